@@ -62,7 +62,7 @@ pub fn hints(data: &[u8]) {
 struct OneFile(String);
 
 impl robinhood::Sources for OneFile {
-    fn read(&self, _path: &Path) -> Result<String, String> {
+    fn read(&self, _path: &Path) -> std::io::Result<String> {
         Ok(self.0.clone())
     }
 

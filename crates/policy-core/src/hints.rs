@@ -1,7 +1,7 @@
 //! The data that a rule attaches to its archive requests, such as `tag=project-{project}`.
 
 use crate::file::Details;
-use crate::keywords::Keywords;
+use crate::keywords::{Keywords, UnknownWord};
 use crate::paths;
 
 /// Lustre rejects a request of 1706 bytes or more (`LL_IOC_HSM_REQUEST` in `llite/dir.c`). The header and one
@@ -43,18 +43,37 @@ const PLACEHOLDERS: Keywords<Placeholder> = Keywords {
     ],
 };
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HintsError {
+    #[error("the hints are longer than {MAX_DATA_BYTES} bytes")]
+    TemplateTooLong,
+    #[error("the braces are not balanced")]
+    UnbalancedBraces,
+    #[error(transparent)]
+    UnknownPlaceholder(#[from] UnknownWord),
+    #[error("a placeholder must be in the value of a hint, as in `tag={name}`")]
+    PlaceholderInName { name: String },
+    #[error("`{hint}` is not a hint; write NAME=VALUE,NAME=VALUE without spaces or line breaks")]
+    InvalidHint { hint: String },
+    #[error("the hints need the file's {placeholder}, which is unknown")]
+    UnknownValue { placeholder: &'static str },
+    #[error("the hints take {bytes} bytes, but the limit is {MAX_DATA_BYTES}")]
+    DataTooLong { bytes: usize },
+}
+
 impl Hints {
     /// Parses a template of the form `NAME=VALUE,NAME=VALUE`.
-    pub fn parse(template: &str) -> Result<Self, String> {
+    pub fn parse(template: &str) -> Result<Self, HintsError> {
         if template.len() > MAX_DATA_BYTES {
-            return Err(format!("the hints are longer than {MAX_DATA_BYTES} bytes"));
+            return Err(HintsError::TemplateTooLong);
         }
         template.split(',').try_for_each(check_hint)?;
+
         let mut parts = Vec::new();
         let mut rest = template;
         while let Some(brace) = rest.find(['{', '}']) {
             let placeholder = rest[brace..].strip_prefix('{').and_then(|inner| inner.split_once('}'));
-            let (name, after) = placeholder.ok_or("the braces are not balanced")?;
+            let (name, after) = placeholder.ok_or(HintsError::UnbalancedBraces)?;
             parts.push(Part::Text(rest[..brace].to_owned()));
             parts.push(Part::Placeholder(PLACEHOLDERS.parse(name)?));
             rest = after;
@@ -64,36 +83,34 @@ impl Hints {
     }
 
     /// Returns the request's data, or the reason why the file cannot be archived with these hints.
-    pub fn render(&self, file: &Details) -> Result<Vec<u8>, String> {
+    pub fn render(&self, file: &Details) -> Result<Vec<u8>, HintsError> {
         let mut data = Vec::new();
         for part in &self.0 {
             match part {
                 Part::Text(text) => data.extend_from_slice(text.as_bytes()),
                 Part::Placeholder(placeholder) => {
-                    let value = placeholder.value(file).ok_or_else(|| {
-                        format!(
-                            "the hints need the file's {}, which is unknown",
-                            PLACEHOLDERS.word(*placeholder)
-                        )
+                    let value = placeholder.value(file).ok_or_else(|| HintsError::UnknownValue {
+                        placeholder: PLACEHOLDERS.word(*placeholder),
                     })?;
                     push_encoded(&mut data, &value);
                 }
             }
         }
+
         if data.len() > MAX_DATA_BYTES {
-            return Err(format!("the hints take {} bytes, but the limit is {MAX_DATA_BYTES}", data.len()));
+            return Err(HintsError::DataTooLong { bytes: data.len() });
         }
         Ok(data)
     }
 }
 
-fn check_hint(hint: &str) -> Result<(), String> {
+fn check_hint(hint: &str) -> Result<(), HintsError> {
     let name = hint.split_once('=').map_or(hint, |(name, _)| name);
     if name.contains('{') {
         // Otherwise users could choose the name of a hint.
-        Err(format!("a placeholder must be in the value of a hint, as in `tag={name}`"))
+        Err(HintsError::PlaceholderInName { name: name.to_owned() })
     } else if name.is_empty() || name.contains(char::is_whitespace) || hint.contains(char::is_control) {
-        Err(format!("`{hint}` is not a hint; write NAME=VALUE,NAME=VALUE without spaces or line breaks"))
+        Err(HintsError::InvalidHint { hint: hint.to_owned() })
     } else {
         Ok(())
     }
@@ -136,7 +153,7 @@ fn push_encoded(data: &mut Vec<u8>, value: &[u8]) {
 mod tests {
     use super::*;
 
-    fn render(template: &str, path: &[u8]) -> Result<String, String> {
+    fn render(template: &str, path: &[u8]) -> Result<String, HintsError> {
         let mut file = Details { paths: Some(vec![b"zz".into(), path.into()]), ..Details::default() };
         file.attributes.uid = 7;
         Ok(String::from_utf8(Hints::parse(template)?.render(&file)?).unwrap())
@@ -164,7 +181,7 @@ mod tests {
             ("a={project}", "which is unknown"),
             ("a={path}", "1802 bytes"),
         ] {
-            let error = render(template, &[b' '; 600]).unwrap_err();
+            let error = render(template, &[b' '; 600]).unwrap_err().to_string();
             assert!(error.contains(message), "{template}: {error}");
         }
     }

@@ -1,5 +1,7 @@
 //! Tables of the words that a policy file accepts for a value.
 
+use std::fmt;
+
 use coordinatool_base::config::suggest::nearest;
 
 pub(crate) struct Keywords<T: 'static> {
@@ -9,13 +11,13 @@ pub(crate) struct Keywords<T: 'static> {
 }
 
 impl<T: Copy + PartialEq> Keywords<T> {
-    pub fn parse(&self, word: &str) -> Result<T, String> {
-        match self.words.iter().find(|(known, _)| *known == word) {
-            Some((_, value)) => Ok(*value),
-            None => {
-                Err(unknown(self.noun, word, &Vec::from_iter(self.words.iter().map(|(known, _)| *known))))
-            }
+    pub fn parse(&self, word: &str) -> Result<T, UnknownWord> {
+        if let Some((_, value)) = self.words.iter().find(|(known, _)| *known == word) {
+            return Ok(*value);
         }
+
+        let known: Vec<_> = self.words.iter().map(|(known, _)| *known).collect();
+        Err(UnknownWord::new(self.noun, word, &known))
     }
 
     /// Returns the first word for a value.
@@ -24,11 +26,41 @@ impl<T: Copy + PartialEq> Keywords<T> {
     }
 }
 
-/// Builds the error for an unknown word. It suggests a similar word, or else lists all.
-pub(crate) fn unknown(noun: &str, word: &str, known: &[&str]) -> String {
-    let shown = coordinatool_yaml::sanitized(word);
-    match nearest(word, known.iter().copied()) {
-        Some(similar) => format!("unknown {noun} `{shown}`, did you mean `{similar}`?"),
-        None => format!("unknown {noun} `{shown}`; use one of: {}", known.join(", ")),
+/// Its text suggests a similar word, or else lists all.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownWord {
+    noun: &'static str,
+    word: String,
+    advice: Advice,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Advice {
+    Similar(&'static str),
+    OneOf(Vec<&'static str>),
+}
+
+impl UnknownWord {
+    pub(crate) fn new(noun: &'static str, word: &str, known: &[&'static str]) -> Self {
+        match nearest(word, known.iter().copied()) {
+            Some(similar) => Self::instead_of(noun, word, similar),
+            None => Self { noun, word: word.to_owned(), advice: Advice::OneOf(known.to_vec()) },
+        }
+    }
+
+    pub(crate) fn instead_of(noun: &'static str, word: &str, similar: &'static str) -> Self {
+        Self { noun, word: word.to_owned(), advice: Advice::Similar(similar) }
     }
 }
+
+impl fmt::Display for UnknownWord {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "unknown {} `{}`", self.noun, coordinatool_yaml::sanitized(&self.word))?;
+        match &self.advice {
+            Advice::Similar(similar) => write!(f, ", did you mean `{similar}`?"),
+            Advice::OneOf(known) => write!(f, "; use one of: {}", known.join(", ")),
+        }
+    }
+}
+
+impl std::error::Error for UnknownWord {}

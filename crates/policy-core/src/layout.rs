@@ -50,17 +50,25 @@ const MAX_POOL_NAME_BYTES: usize = 15;
 /// `lov_pool_is_reserved` in `lustre_user.h`.
 const RESERVED_POOL_NAMES: [&str; 3] = ["none", "ignore", "inherit"];
 
-pub(crate) fn parse_pool_name(text: &str) -> Result<String, String> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    if let Some((_, pool)) = text.split_once('.') {
-        Err(format!("write the pool `{text}` without the name of the file system: `{pool}`"))
-    } else if RESERVED_POOL_NAMES.contains(&text) {
-        Err(format!("Lustre reserves the name `{text}`, so no pool has it"))
-    } else if !(1..=MAX_POOL_NAME_BYTES).contains(&text.len()) || !text.chars().all(is_allowed) {
-        Err(format!(
-            "`{text}` is not a pool name; use 1 to {MAX_POOL_NAME_BYTES} letters, digits, `_` or `-`"
-        ))
-    } else {
-        Ok(text.to_owned())
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPoolName {
+    #[error("write the pool `{fsname}.{pool}` without the name of the file system: `{pool}`")]
+    Qualified { fsname: String, pool: String },
+    #[error("Lustre reserves the name `{0}`, so no pool has it")]
+    Reserved(String),
+    #[error("`{0}` is not a pool name; use 1 to {MAX_POOL_NAME_BYTES} letters, digits, `_` or `-`")]
+    Syntax(String),
+}
+
+pub(crate) fn parse_pool_name(text: &str) -> Result<String, InvalidPoolName> {
+    if let Some((fsname, pool)) = text.split_once('.') {
+        return Err(InvalidPoolName::Qualified { fsname: fsname.to_owned(), pool: pool.to_owned() });
     }
+    if RESERVED_POOL_NAMES.contains(&text) {
+        return Err(InvalidPoolName::Reserved(text.to_owned()));
+    }
+
+    let is_valid = (1..=MAX_POOL_NAME_BYTES).contains(&text.len())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');
+    if is_valid { Ok(text.to_owned()) } else { Err(InvalidPoolName::Syntax(text.to_owned())) }
 }

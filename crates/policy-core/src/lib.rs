@@ -39,6 +39,7 @@ pub mod time;
 pub mod undelete;
 pub mod units;
 
+pub use keywords::UnknownWord;
 pub use lustreapi_sys::Fid;
 
 /// Whether a worker has more work at once.

@@ -13,18 +13,43 @@ const MAX_DURATION: Duration = DAY.saturating_mul(100 * 365);
 /// The prefixes of the powers of 1024, from the first power.
 const SIZE_PREFIXES: [&str; 6] = ["K", "M", "G", "T", "P", "E"];
 
+/// Each variant holds the rejected text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidQuantity {
+    #[error("`{text}` is not a whole number from {min} to {max}")]
+    Number { text: String, min: String, max: String },
+    #[error("`{0}` is not a size; write it like 4096, 10MiB or 1.5TiB")]
+    Size(String),
+    #[error("`{0}` is not a percentage from 0% to 100%; write it like 85%")]
+    Percent(String),
+    #[error("`{0}` is not a duration; use a number with the unit s, min, h, d, w or y")]
+    Duration(String),
+    #[error("the duration `{0}` has no unit; write {0}d for days or {0}s for seconds")]
+    DurationWithoutUnit(String),
+    #[error("`{0}` is ambiguous; write minutes like 6min, and months in days, like 180d")]
+    AmbiguousDuration(String),
+    #[error("`{0}` is longer than 100 years")]
+    DurationTooLong(String),
+    #[error("`{0}` is not a whole number of seconds")]
+    FractionOfSecond(String),
+}
+
 /// Parses a decimal number. Unlike in `coordinatool.conf`, a leading zero does not mean octal.
-pub(crate) fn parse_number<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
+pub(crate) fn parse_number<T>(text: &str, range: RangeInclusive<T>) -> Result<T, InvalidQuantity>
 where
     T: FromStr + PartialOrd + Display,
 {
     let number = text.parse().ok().filter(|number| range.contains(number));
-    number.ok_or_else(|| format!("`{text}` is not a whole number from {} to {}", range.start(), range.end()))
+    number.ok_or_else(|| InvalidQuantity::Number {
+        text: text.to_owned(),
+        min: range.start().to_string(),
+        max: range.end().to_string(),
+    })
 }
 
 /// Parses a number of bytes, such as `4096` or `1.5GiB`. As in `lfs`, `G` and `GB` are powers of 1024 too.
-pub fn parse_size(text: &str) -> Result<u64, String> {
-    size_in_bytes(text).ok_or_else(|| format!("`{text}` is not a size; write it like 4096, 10MiB or 1.5TiB"))
+pub fn parse_size(text: &str) -> Result<u64, InvalidQuantity> {
+    size_in_bytes(text).ok_or_else(|| InvalidQuantity::Size(text.to_owned()))
 }
 
 fn size_in_bytes(text: &str) -> Option<u64> {
@@ -43,37 +68,35 @@ fn size_in_bytes(text: &str) -> Option<u64> {
 }
 
 /// Parses a duration of whole seconds, such as `30d` or `1h30m`. Only `0` needs no unit.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, InvalidQuantity> {
     use coordinatool_base::duration::parse;
 
     let text = text.trim();
     let is_number = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_digit() || c == '.');
     if is_number(text) && text != "0" {
-        return Err(format!(
-            "the duration `{text}` has no unit; write {text}d for days or {text}s for seconds"
-        ));
+        return Err(InvalidQuantity::DurationWithoutUnit(text.to_owned()));
     }
     if text.contains('M') || text.contains("mo") {
-        return Err(format!("`{text}` is ambiguous; write minutes like 6min, and months in days, like 180d"));
+        return Err(InvalidQuantity::AmbiguousDuration(text.to_owned()));
     }
     let in_unit = |unit: char, days: u32| {
         let number = text.strip_suffix(unit).filter(|number| is_number(number.trim_end()))?;
         parse(&format!("{number}d"))?.checked_mul(days)
     };
     match parse(text).or_else(|| in_unit('w', 7)).or_else(|| in_unit('y', 365)) {
-        None => Err(format!("`{text}` is not a duration; use a number with the unit s, min, h, d, w or y")),
-        Some(time) if time > MAX_DURATION => Err(format!("`{text}` is longer than 100 years")),
-        Some(time) if time.subsec_nanos() != 0 => Err(format!("`{text}` is not a whole number of seconds")),
+        None => Err(InvalidQuantity::Duration(text.to_owned())),
+        Some(time) if time > MAX_DURATION => Err(InvalidQuantity::DurationTooLong(text.to_owned())),
+        Some(time) if time.subsec_nanos() != 0 => Err(InvalidQuantity::FractionOfSecond(text.to_owned())),
         Some(time) => Ok(time),
     }
 }
 
 /// Requires the percent sign, because `0.85` could mean 85%.
-pub(crate) fn parse_percent(text: &str) -> Result<f64, String> {
+pub(crate) fn parse_percent(text: &str) -> Result<f64, InvalidQuantity> {
     let number = text.strip_suffix('%').and_then(|number| number.trim_end().parse().ok());
     number
         .filter(|number| (0.0..=100.0).contains(number))
-        .ok_or_else(|| format!("`{text}` is not a percentage from 0% to 100%; write it like 85%"))
+        .ok_or_else(|| InvalidQuantity::Percent(text.to_owned()))
 }
 
 /// Uses the largest unit that is exact. The result is part of the canonical text of a condition.

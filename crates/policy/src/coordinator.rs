@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_base::error::{self, Context};
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::remote::Remote;
 use coordinatool_hsm_core::ops::{FileActivities, FileActivity, LastRequest, MAX_QUERIED_FILES, Workload};
@@ -29,34 +30,34 @@ pub struct DaemonClient {
     configured_mdt_limit: Option<u64>,
 }
 
-pub fn tls_paths(config: &Config) -> std::result::Result<Paths, String> {
+pub fn tls_paths(config: &Config) -> error::Result<Paths> {
     let files = config.tls.clone().ok_or("TLS needs `tls_ca`, `tls_cert` and `tls_key`")?;
     Ok(Paths { authority: files.ca, certificate: files.cert, key: files.key })
 }
 
+fn remote_daemon(config: &Config, hosts: &[String]) -> error::Result<Remote> {
+    let identity = Identity::load(&tls_paths(config)?)?;
+    let mut servers = Vec::new();
+    for host in hosts {
+        servers.push(split(host, HSM_PORT).ok_or_else(|| format!("hsm_daemon: invalid host {host:?}"))?);
+    }
+    Ok(Remote::new(servers, identity))
+}
+
 impl DaemonClient {
     /// Does not connect yet.
-    pub fn new(config: &Config, fsname: &str) -> std::result::Result<Self, String> {
+    pub fn new(config: &Config, fsname: &str) -> error::Result<Self> {
         let certificate = config.tls.as_ref().map(|files| files.cert.clone());
         let api = match &config.hsm_daemon {
             None => Api::hsm(Some(usual_socket(fsname)), None, certificate),
             Some(HsmDaemon::Socket(path)) => Api::hsm(Some(path.clone()), None, certificate),
-            Some(HsmDaemon::Tls(hosts)) => {
-                let identity = Identity::load(&tls_paths(config)?).map_err(|error| error.to_string())?;
-                let servers = hosts
-                    .iter()
-                    .map(|host| {
-                        split(host, HSM_PORT).ok_or_else(|| format!("hsm_daemon: invalid host {host:?}"))
-                    })
-                    .collect::<std::result::Result<_, _>>()?;
-                Api::hsm(None, Some(Remote::new(servers, identity)), None)
-            }
+            Some(HsmDaemon::Tls(hosts)) => Api::hsm(None, Some(remote_daemon(config, hosts)?), None),
         };
+
         Ok(Self {
-            // A runner repeats its step, and shows the reason in the meantime.
+            // Do not wait for a standby daemon. A runner repeats its step, and shows the reason in the meantime.
             api: api.with_takeover_timeout(Duration::ZERO),
-            runtime: coordinatool_system::runtime()
-                .map_err(|error| format!("cannot create the client of the HSM daemon: {error}"))?,
+            runtime: coordinatool_system::runtime().context("cannot create the client of the HSM daemon")?,
             fsname: fsname.to_owned(),
             configured_mdt_limit: config.mdt_max_requests,
         })

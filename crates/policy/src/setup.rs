@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use coordinatool_base::error::{Context, Result};
 use coordinatool_base::time::Now;
 use coordinatool_policy_core::config::{
     self, Accounts, ChangelogUser, Config, MAX_FILE_BYTES, Parsed, Problem,
@@ -49,23 +50,24 @@ impl ports::Clock for SystemClock {
 }
 
 /// Rejects invalid UTF-8, because an exclusion with a replaced character would no longer match.
-pub fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = read_whole(path, MAX_FILE_BYTES as u64)
-        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+pub fn read_text(path: &Path) -> Result<String> {
+    let bytes =
+        read_whole(path, MAX_FILE_BYTES as u64).with_context(|| format!("cannot read {}", path.display()))?;
     String::from_utf8(bytes).map_err(|error| {
-        let line = error.as_bytes()[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-        format!("{}:{line}: invalid character; save the file as UTF-8", path.display())
+        let valid_start = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+        let line = valid_start.split(|byte| *byte == b'\n').count();
+        format!("{}:{line}: invalid character; save the file as UTF-8", path.display()).into()
     })
 }
 
 /// The error has one line per problem.
-pub fn parse(path: &Path) -> Result<Parsed, String> {
-    config::parse(&read_text(path)?, &SystemAccounts).map_err(|problems| describe(path, &problems))
+pub fn parse(path: &Path) -> Result<Parsed> {
+    config::parse(&read_text(path)?, &SystemAccounts).map_err(|problems| describe(path, &problems).into())
 }
 
 /// See [`config::parse_without_rules`].
-pub fn load_without_rules(path: &Path) -> Result<Config, String> {
-    config::parse_without_rules(&read_text(path)?).map_err(|problems| describe(path, &problems))
+pub fn load_without_rules(path: &Path) -> Result<Config> {
+    config::parse_without_rules(&read_text(path)?).map_err(|problems| describe(path, &problems).into())
 }
 
 fn describe(path: &Path, problems: &[Problem]) -> String {
@@ -74,40 +76,39 @@ fn describe(path: &Path, problems: &[Problem]) -> String {
 }
 
 /// Like [`parse`], without the warnings.
-pub fn load(path: &Path) -> Result<Config, String> {
+pub fn load(path: &Path) -> Result<Config> {
     Ok(parse(path)?.config)
 }
 
-pub fn open_lustre(config: &Config) -> Result<Lustre, String> {
-    Lustre::open(&config.mount, config.scan_threads).map_err(|error| error.to_string())
+pub fn open_lustre(config: &Config) -> Result<Lustre> {
+    Ok(Lustre::open(&config.mount, config.scan_threads)?)
 }
 
 /// Opens the index for a command. Fails if it belongs to another file system.
-pub fn open_index(config: &Config, lustre: &Lustre) -> Result<Database, String> {
-    let open = || -> ports::Result<Database> {
-        let index = Database::open(&config.index(lustre.fsname()))?;
-        let state: IndexerState = documents::load(&index, IndexerState::KEY)?;
-        state.check_file_system(&lustre.identity()?)?;
-        Ok(index)
-    };
-    open().map_err(|error| error.to_string())
+pub fn open_index(config: &Config, lustre: &Lustre) -> Result<Database> {
+    let index = Database::open(&config.index(lustre.fsname()))?;
+    let state: IndexerState = documents::load(&index, IndexerState::KEY)?;
+    state.check_file_system(&lustre.identity()?)?;
+    Ok(index)
 }
 
 /// Returns the changelog user of each MDT. The result is empty in scan-only mode.
-pub fn changelog_users(config: &Config, lustre: &Lustre) -> Result<BTreeMap<MdtIndex, String>, String> {
+pub fn changelog_users(config: &Config, lustre: &Lustre) -> Result<BTreeMap<MdtIndex, String>> {
     if config.changelog_user == ChangelogUser::None {
         return Ok(BTreeMap::new());
     }
-    let mdts = lustre.mdts().map_err(|error| error.to_string())?;
+    let mdts = lustre.mdts()?;
     mdts.into_iter().map(|mdt| Ok((mdt, changelog_user(config, mdt)?))).collect()
 }
 
-pub fn changelog_user(config: &Config, mdt: MdtIndex) -> Result<String, String> {
-    config.changelog_user.of(mdt).map(str::to_owned).ok_or_else(|| {
-        format!(
-            "`changelog_user` has no entry for MDT {}; run `lctl changelog_register` for that MDT, and add the \
-             user to the policy file",
+pub fn changelog_user(config: &Config, mdt: MdtIndex) -> Result<String> {
+    let Some(user) = config.changelog_user.of(mdt) else {
+        let message = format!(
+            "`changelog_user` has no entry for MDT {}; run `lctl changelog_register` for that MDT, and add \
+             the user to the policy file",
             mdt.0
-        )
-    })
+        );
+        return Err(message.into());
+    };
+    Ok(user.to_owned())
 }

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use super::{ParseError, PatternError};
+
 /// An element of a pattern over bytes or over the names of a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Element<T> {
@@ -12,15 +14,19 @@ enum Element<T> {
     Star,
 }
 
+/// Returns whether `pattern` matches all `items`. `accepts` compares one element with one item.
+///
 /// Backtracks only to the last star, so the time is at most the product of both lengths.
 fn matches<T, I>(mut pattern: &[Element<T>], mut items: I, accepts: impl Fn(&T, I::Item) -> bool) -> bool
 where
     I: Iterator + Clone,
 {
+    // The pattern after the last star, and the items that this star has not consumed.
     let mut last_star = None;
     loop {
         match pattern {
             [Element::Star] => return true,
+            // A star first matches nothing.
             [Element::Star, rest @ ..] => {
                 last_star = Some((rest, items.clone()));
                 pattern = rest;
@@ -33,13 +39,18 @@ where
                     continue;
                 }
             }
-            [] if items.next().is_none() => return true,
-            [] => {}
+            [] => {
+                if items.next().is_none() {
+                    return true;
+                }
+            }
         }
-        let Some((after_star, unmatched)) = &mut last_star else { return false };
-        unmatched.next();
+
+        // An item did not match. Let the last star consume one more item, and try the rest of the pattern again.
+        let Some((after_star, unconsumed)) = &mut last_star else { return false };
+        unconsumed.next();
         pattern = after_star;
-        items = unmatched.clone();
+        items = unconsumed.clone();
     }
 }
 
@@ -63,7 +74,7 @@ impl ByteSet {
     }
 
     /// Parses the text that follows a `[`, and returns the text after the `]`.
-    fn parse_class(text: &[u8]) -> Result<(Self, &[u8]), &'static str> {
+    fn parse_class(text: &[u8]) -> Result<(Self, &[u8]), PatternError> {
         let negated = matches!(text, [b'!' | b'^', ..]);
         let mut rest = &text[usize::from(negated)..];
         let mut ranges = Vec::new();
@@ -74,7 +85,7 @@ impl ByteSet {
                 _ => (first, after_first),
             };
             if first > last {
-                return Err("a range in `[...]` is reversed");
+                return Err(PatternError::ReversedRange);
             }
             ranges.push(first..=last);
             rest = after_last;
@@ -85,11 +96,11 @@ impl ByteSet {
     }
 }
 
-fn class_member(text: &[u8]) -> Result<(u8, &[u8]), &'static str> {
+fn class_member(text: &[u8]) -> Result<(u8, &[u8]), PatternError> {
     match text {
-        [] => Err("a `[` has no `]`; write `\\[` for the character itself"),
-        [b'[', b':' | b'=' | b'.', ..] => Err("named classes are not supported; use a range such as [0-9]"),
-        [b'\\', 0x80..=0xff, ..] | [0x80..=0xff, ..] => Err("`[...]` accepts only ASCII characters"),
+        [] => Err(PatternError::UnclosedClass),
+        [b'[', b':' | b'=' | b'.', ..] => Err(PatternError::NamedClass),
+        [b'\\', 0x80..=0xff, ..] | [0x80..=0xff, ..] => Err(PatternError::NonAsciiClass),
         [b'\\', byte, rest @ ..] | [byte, rest @ ..] => Ok((*byte, rest)),
     }
 }
@@ -103,16 +114,16 @@ pub struct Glob {
 }
 
 impl Glob {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ParseError> {
         let elements = parse_elements(text.as_bytes()).map_err(|cause| invalid(text, cause))?;
         Ok(Self { text: escape(text, &['"']), elements })
     }
 
     /// Parses a pattern for one name in a directory.
-    pub(super) fn parse_name(text: &str) -> Result<Self, String> {
+    pub(super) fn parse_name(text: &str) -> Result<Self, ParseError> {
         match text {
-            "" | "." | ".." => Err(invalid(text, "no file has this name")),
-            _ if text.contains('/') => Err(invalid(text, "a name contains no slash; use `path`")),
+            "" | "." | ".." => Err(invalid(text, PatternError::ImpossibleName)),
+            _ if text.contains('/') => Err(invalid(text, PatternError::SlashInName)),
             _ => Self::parse(text),
         }
     }
@@ -155,13 +166,13 @@ pub(crate) fn escape(pattern: &str, special: &[char]) -> String {
     escaped
 }
 
-fn parse_elements(mut text: &[u8]) -> Result<Vec<Element<ByteSet>>, &'static str> {
+fn parse_elements(mut text: &[u8]) -> Result<Vec<Element<ByteSet>>, PatternError> {
     let mut elements = Vec::new();
     loop {
         let (element, rest) = match text {
             [] => return Ok(elements),
-            [b'\\'] => return Err("it ends with a backslash"),
-            [b'{', ..] => return Err("braces are not expanded; use `in (...)`, or `\\{` for the character"),
+            [b'\\'] => return Err(PatternError::FinalBackslash),
+            [b'{', ..] => return Err(PatternError::Braces),
             [b'*', rest @ ..] => (Element::Star, rest),
             [b'?', rest @ ..] => (Element::One(ByteSet::Any), rest),
             [b'[', rest @ ..] => ByteSet::parse_class(rest).map(|(set, rest)| (Element::One(set), rest))?,
@@ -172,8 +183,8 @@ fn parse_elements(mut text: &[u8]) -> Result<Vec<Element<ByteSet>>, &'static str
     }
 }
 
-fn invalid(pattern: &str, cause: &str) -> String {
-    format!("invalid pattern \"{pattern}\": {cause}")
+fn invalid(pattern: &str, cause: PatternError) -> ParseError {
+    ParseError::InvalidPattern { pattern: pattern.to_owned(), cause }
 }
 
 impl fmt::Display for Glob {
@@ -187,16 +198,16 @@ impl fmt::Display for Glob {
 pub struct PathGlob(Vec<Element<Glob>>);
 
 impl PathGlob {
-    pub(super) fn exact(text: &str, mount: &Path) -> Result<Self, String> {
+    pub(super) fn exact(text: &str, mount: &Path) -> Result<Self, ParseError> {
         let elements = parse_path(text, mount)?;
         if elements.is_empty() || text.ends_with('/') || text.ends_with("/.") {
-            return Err(invalid(text, "`==` does not match the files in a directory; use `path under`"));
+            return Err(invalid(text, PatternError::EqualsDirectory));
         }
         Ok(Self(elements))
     }
 
     /// Matches a directory and everything below it.
-    pub(super) fn under(text: &str, mount: &Path) -> Result<Self, String> {
+    pub(super) fn under(text: &str, mount: &Path) -> Result<Self, ParseError> {
         let mut elements = parse_path(text, mount)?;
         elements.push(Element::Star);
         Ok(Self(elements))
@@ -230,33 +241,34 @@ impl PathGlob {
     }
 }
 
-fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, String> {
+/// Returns one element for each name of a path, relative to the root of the file system.
+fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, ParseError> {
     if text.is_empty() {
-        return Err(invalid(text, "the path is empty; the root directory is \".\""));
+        return Err(invalid(text, PatternError::EmptyPath));
     }
     if text.starts_with(['~', '$']) {
-        return Err(invalid(
-            text,
-            "`~` and variables are not expanded; put `\\` before a literal `~` or `$`",
-        ));
+        return Err(invalid(text, PatternError::ShellExpansion));
     }
+
     if text.starts_with('/') {
-        return match Path::new(text).strip_prefix(mount).ok().and_then(Path::to_str) {
-            Some(relative) => parse_path(&format!("./{relative}"), mount),
-            None => Err(format!(
-                "the path \"{text}\" is not under the mount point {}; a path without the leading slash is \
-                 relative to it",
-                mount.display()
-            )),
+        let Some(relative) = Path::new(text).strip_prefix(mount).ok().and_then(Path::to_str) else {
+            return Err(ParseError::OutsideMount { path: text.to_owned(), mount: mount.to_owned() });
         };
+        // With `./`, the rest can be empty or start with `~`.
+        return parse_path(&format!("./{relative}"), mount);
     }
-    let element = |name: &str| match name {
-        "**" => Ok(Element::Star),
-        ".." => Err(invalid(text, "write the path without `..`")),
-        _ if name.contains("**") => Err(invalid(text, "`**` must stand between slashes, as in \"**/*.tmp\"")),
-        _ => Glob::parse(name).map(Element::One),
-    };
-    text.split('/').filter(|name| !matches!(*name, "" | ".")).map(element).collect()
+
+    let mut elements = Vec::new();
+    for name in text.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => return Err(invalid(text, PatternError::ParentDirectory)),
+            "**" => elements.push(Element::Star),
+            _ if name.contains("**") => return Err(invalid(text, PatternError::PartialDoubleStar)),
+            _ => elements.push(Element::One(Glob::parse(name)?)),
+        }
+    }
+    Ok(elements)
 }
 
 /// Writes the operator and the pattern.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::ParseError;
+
 const OPERATOR_CHARACTERS: [char; 6] = ['=', '!', '<', '>', '&', '|'];
 const PUNCTUATION: [char; 5] = ['(', ')', '[', ']', ','];
 const QUOTES: [char; 2] = ['"', '\''];
@@ -15,37 +17,44 @@ pub(super) enum Token<'a> {
     End,
 }
 
-pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, String> {
+pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
     let mut tokens = Vec::new();
     let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
-        let split_while =
-            |belongs: fn(char) -> bool| rest.split_at(rest.find(|c| !belongs(c)).unwrap_or(rest.len()));
-        let (token, after) = if QUOTES.contains(&first) {
-            quoted(&rest[1..], first)?
-        } else if PUNCTUATION.contains(&first) {
-            (Token::Symbol(&rest[..1]), &rest[1..])
-        } else if OPERATOR_CHARACTERS.contains(&first) {
-            let (symbol, after) = split_while(|c| OPERATOR_CHARACTERS.contains(&c));
-            (Token::Symbol(symbol), after)
-        } else if is_word_character(first) {
-            let (word, after) = split_while(is_word_character);
-            (Token::Word(word), after)
-        } else {
-            // Typographic quotes, for example, must not become part of a pattern.
-            return Err(format!("unexpected character {first:?}; put text between straight quotes (\")"));
-        };
+        let (token, after) = next_token(rest, first)?;
         tokens.push(token);
         rest = after.trim_start();
     }
     Ok(tokens)
 }
 
+/// Returns the token at the start of `text`, whose first character is `first`, and the text after it.
+fn next_token(text: &str, first: char) -> Result<(Token<'_>, &str), ParseError> {
+    if QUOTES.contains(&first) {
+        quoted(&text[1..], first)
+    } else if PUNCTUATION.contains(&first) {
+        Ok((Token::Symbol(&text[..1]), &text[1..]))
+    } else if OPERATOR_CHARACTERS.contains(&first) {
+        let (symbol, after) = split_while(text, |c| OPERATOR_CHARACTERS.contains(&c));
+        Ok((Token::Symbol(symbol), after))
+    } else if is_word_character(first) {
+        let (word, after) = split_while(text, is_word_character);
+        Ok((Token::Word(word), after))
+    } else {
+        // Typographic quotes, for example, must not become part of a pattern.
+        Err(ParseError::UnexpectedCharacter(first))
+    }
+}
+
+fn split_while(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()))
+}
+
 fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || "_-./*?@:+".contains(character)
 }
 
-fn quoted(text: &str, quote: char) -> Result<(Token<'_>, &str), String> {
+fn quoted(text: &str, quote: char) -> Result<(Token<'_>, &str), ParseError> {
     let mut is_escaped = false;
     for (offset, character) in text.char_indices().take_while(|(_, character)| !character.is_control()) {
         if character == quote && !is_escaped {
@@ -53,7 +62,7 @@ fn quoted(text: &str, quote: char) -> Result<(Token<'_>, &str), String> {
         }
         is_escaped = character == '\\' && !is_escaped;
     }
-    Err(format!("the closing quote of {quote}{} is missing", coordinatool_yaml::sanitized(text)))
+    Err(ParseError::UnclosedQuote { quote, text: text.to_owned() })
 }
 
 impl fmt::Display for Token<'_> {

@@ -1,5 +1,6 @@
 //! Conditions on files, such as `size > 1GiB and last_access > 30d`.
 
+mod error;
 mod expression;
 mod glob;
 mod lexer;
@@ -10,6 +11,7 @@ mod tests;
 
 use std::path::Path;
 
+pub use self::error::{Expected, ParseError, PatternError};
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
 use self::predicate::FileTime;
@@ -84,17 +86,13 @@ pub struct Context<'a> {
     pub accounts: &'a dyn Accounts,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ParseError(String);
-
 /// `Display` gives the canonical text, which parses to the same condition. Approvals of rules are stored in this
 /// form, so it must not change between versions.
 pub type Condition = Expression<Predicate>;
 
 impl Condition {
     pub fn parse(text: &str, context: &Context<'_>) -> Result<Self, ParseError> {
-        parser::parse(text, context).map_err(ParseError)
+        parser::parse(text, context)
     }
 
     /// Does not allocate.

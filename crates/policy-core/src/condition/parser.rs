@@ -13,18 +13,19 @@ use std::time::Duration;
 use super::glob::{Glob, PathGlob};
 use super::lexer::{self, Token};
 use super::predicate::{ATTRIBUTES, Attribute, COMPARISONS, Comparison, FLAGS, Quantity};
-use super::{Condition, Context, Predicate};
+use super::{Condition, Context, Expected, ParseError, Predicate};
 use crate::file::{STATES, TYPES};
+use crate::keywords::UnknownWord;
 use crate::layout::parse_pool_name;
 use crate::units::{parse_duration, parse_number, parse_size};
 
 /// Bounds the recursion of the parser and of every function that walks a condition.
-const MAX_NESTING: usize = 32;
+pub(super) const MAX_NESTING: usize = 32;
 /// `XATTR_NAME_MAX` of Linux.
-const MAX_XATTR_NAME_BYTES: usize = 255;
+pub(super) const MAX_XATTR_NAME_BYTES: usize = 255;
 const XATTR_NAMESPACES: [&str; 5] = ["user", "trusted", "security", "system", "lustre"];
 
-type Result<T> = std::result::Result<T, String>;
+type Result<T> = std::result::Result<T, ParseError>;
 
 pub(super) fn parse(text: &str, context: &Context<'_>) -> Result<Condition> {
     let tokens = lexer::tokens(text)?;
@@ -32,9 +33,13 @@ pub(super) fn parse(text: &str, context: &Context<'_>) -> Result<Condition> {
     let condition = parser.condition()?;
     match parser.next() {
         Token::End => Ok(condition),
-        Token::Symbol("[") => Err("unexpected `[`; put a pattern with brackets between quotes".to_owned()),
-        found => Err(format!("expected `and` or `or`, but found {found}")),
+        Token::Symbol("[") => Err(ParseError::UnquotedBracket),
+        found => Err(unexpected(found, Expected::Connective)),
     }
+}
+
+fn unexpected(found: Token<'_>, expected: Expected) -> ParseError {
+    ParseError::UnexpectedToken { expected, found: found.to_string() }
 }
 
 struct Parser<'a> {
@@ -69,16 +74,20 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the content of brackets that are already open, and the closing bracket.
-    fn enclosed<T>(&mut self, closing: &str, content: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    fn enclosed<T>(
+        &mut self,
+        closing: &'static str,
+        content: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
         if self.nesting == MAX_NESTING {
-            return Err(format!("parentheses are nested more than {MAX_NESTING} levels deep"));
+            return Err(ParseError::TooDeep);
         }
         self.nesting += 1;
         let content = content(self)?;
         self.nesting -= 1;
         match self.next() {
             Token::Symbol(symbol) if symbol == closing => Ok(content),
-            found => Err(format!("expected `{closing}`, but found {found}")),
+            found => Err(unexpected(found, Expected::ClosingBracket(closing))),
         }
     }
 
@@ -100,34 +109,54 @@ impl<'a> Parser<'a> {
             Token::Word("false") => Condition::Constant(false),
             Token::Word(name) => self.comparison(name)?,
             Token::Symbol("(") => self.enclosed(")", Self::condition)?,
-            found => return Err(format!("expected a comparison such as `size > 1GiB`, but found {found}")),
+            found => return Err(unexpected(found, Expected::Comparison)),
         };
         Ok(if negated { !operand } else { operand })
     }
 
+    /// Parses the operator and the values that follow the attribute `name`.
     fn comparison(&mut self, name: &str) -> Result<Condition> {
         let attribute = attribute(name)?;
-        let compare = |parser: &mut Self, comparison| {
-            predicate(name, attribute, comparison, parser.value(name)?, parser.context).map(Condition::Leaf)
-        };
         let negated = self.accept(Token::Word("not"));
+
         let condition = match self.next() {
             Token::Word("in") => self
-                .list(|parser| compare(parser, Comparison::Equal))?
-                .ok_or_else(|| format!("expected a list such as (a, b) after `{name} in`"))?,
+                .list(|parser| parser.compare_with_value(name, attribute, Comparison::Equal))?
+                .ok_or_else(|| ParseError::MissingList { attribute: name.to_owned() })?,
             Token::Word("under") if attribute == Attribute::Path => match self.list(Self::directory)? {
                 Some(directories) => directories,
                 None => self.directory()?,
             },
-            Token::Symbol("!=") if !negated => !compare(self, Comparison::Equal)?,
+            // `not` can stand only before the two operators above.
+            Token::Symbol("!=") if !negated => {
+                !self.compare_with_value(name, attribute, Comparison::Equal)?
+            }
             Token::Symbol(symbol @ ("==" | "<" | "<=" | ">" | ">=")) if !negated => {
-                compare(self, COMPARISONS.parse(symbol)?)?
+                self.compare_with_value(name, attribute, COMPARISONS.parse(symbol)?)?
             }
             found => {
-                return Err(format!("expected {} after `{name}`, but found {found}", operators(attribute)));
+                let expected =
+                    Expected::Operator { attribute: name.to_owned(), operators: operators(attribute) };
+                return Err(unexpected(found, expected));
             }
         };
         Ok(if negated { !condition } else { condition })
+    }
+
+    fn compare_with_value(
+        &mut self,
+        name: &str,
+        attribute: Attribute,
+        comparison: Comparison,
+    ) -> Result<Condition> {
+        let value = self.value(name)?;
+        if !allows(attribute, comparison) {
+            return Err(ParseError::WrongOperator {
+                attribute: name.to_owned(),
+                operators: operators(attribute),
+            });
+        }
+        predicate(name, attribute, comparison, value, self.context).map(Condition::Leaf)
     }
 
     /// Returns `None` if no list starts here.
@@ -147,17 +176,19 @@ impl<'a> Parser<'a> {
     }
 
     fn value(&mut self, name: &str) -> Result<&'a str> {
-        let is_keyword =
-            |word: &str| ["and", "or", "not"].iter().any(|known| known.eq_ignore_ascii_case(word));
         match (self.next(), self.tokens.first()) {
             (Token::Word(number), Some(Token::Word(unit))) if is_split_quantity(number, unit) => {
-                Err(format!("write `{number}{unit}` without a space"))
+                Err(ParseError::SplitQuantity { number: number.to_owned(), unit: (*unit).to_owned() })
             }
             (Token::Word(word), _) if !is_keyword(word) => Ok(word),
             (Token::Quoted(text), _) => Ok(text),
-            (found, _) => Err(format!("expected a value for `{name}`, but found {found}")),
+            (found, _) => Err(unexpected(found, Expected::Value { attribute: name.to_owned() })),
         }
     }
+}
+
+fn is_keyword(word: &str) -> bool {
+    ["and", "or", "not"].iter().any(|known| known.eq_ignore_ascii_case(word))
 }
 
 fn is_split_quantity(number: &str, unit: &str) -> bool {
@@ -175,9 +206,9 @@ fn attribute(name: &str) -> Result<Attribute> {
         "gid" => "group",
         "tree" => "path under",
         _ if name.starts_with("xattr.") => return Ok(Attribute::Xattr),
-        _ => return ATTRIBUTES.parse(name),
+        _ => return Ok(ATTRIBUTES.parse(name)?),
     };
-    Err(format!("unknown attribute `{name}`, did you mean `{suggestion}`?"))
+    Err(UnknownWord::instead_of(ATTRIBUTES.noun, name, suggestion).into())
 }
 
 fn operators(attribute: Attribute) -> &'static str {
@@ -189,6 +220,16 @@ fn operators(attribute: Attribute) -> &'static str {
     }
 }
 
+fn allows(attribute: Attribute, comparison: Comparison) -> bool {
+    match attribute {
+        Attribute::Number(_) | Attribute::Ost => true,
+        // An age is equal to a duration for only one second.
+        Attribute::Age(_) => comparison != Comparison::Equal,
+        _ => comparison == Comparison::Equal,
+    }
+}
+
+/// Parses `value` in the syntax of its attribute.
 fn predicate(
     name: &str,
     attribute: Attribute,
@@ -196,15 +237,6 @@ fn predicate(
     value: &str,
     context: &Context<'_>,
 ) -> Result<Predicate> {
-    let is_allowed = match attribute {
-        Attribute::Number(_) | Attribute::Ost => true,
-        // An age is equal to a duration for only one second.
-        Attribute::Age(_) => comparison != Comparison::Equal,
-        _ => comparison == Comparison::Equal,
-    };
-    if !is_allowed {
-        return Err(format!("compare `{name}` with {}", operators(attribute)));
-    }
     Ok(match attribute {
         Attribute::Path => Predicate::Path(PathGlob::exact(value, context.mount)?),
         Attribute::Name => Predicate::Name(Glob::parse_name(value)?),
@@ -214,37 +246,45 @@ fn predicate(
         Attribute::Type => Predicate::Type(TYPES.parse(value)?),
         Attribute::State => Predicate::State(STATES.parse(value)?),
         Attribute::Flag => Predicate::Flag(FLAGS.parse(value)?),
-        Attribute::Ost if value.len() > 1 && value.starts_with('0') => {
-            return Err(format!("write the OST index `{value}` in decimal, without leading zeros"));
-        }
-        Attribute::Ost => Predicate::Ost(comparison, parse_number(value, 0..=u16::MAX)?.into()),
-        Attribute::Number(quantity) => {
-            Predicate::Number(quantity, comparison, number(quantity, value, context)?)
-        }
+        Attribute::Ost => Predicate::Ost(comparison, ost_index(value)?),
+        Attribute::Number(kind) => Predicate::Number(kind, comparison, number(kind, value, context)?),
         Attribute::Age(time) => Predicate::Age(time, comparison, age(value)?),
     })
+}
+
+/// Lustre writes an index such as `OST0010` in hexadecimal, so leading zeros make a number ambiguous.
+fn ost_index(value: &str) -> Result<u32> {
+    if value.len() > 1 && value.starts_with('0') {
+        return Err(ParseError::PaddedOstIndex(value.to_owned()));
+    }
+    Ok(parse_number(value, 0..=u16::MAX)?.into())
 }
 
 /// In the age of a file, `6m` more often means months than minutes.
 fn age(value: &str) -> Result<Duration> {
     if value.strip_suffix('m').is_some_and(|number| number.trim_end().parse::<f64>().is_ok()) {
-        return Err(format!(
-            "`{value}` is ambiguous; write minutes like {value}in, and months in days, like 180d"
-        ));
+        return Err(ParseError::AmbiguousAge(value.to_owned()));
     }
-    parse_duration(value)
+    Ok(parse_duration(value)?)
 }
 
+/// An owner or a group can also be a name.
 fn number(quantity: Quantity, value: &str, context: &Context<'_>) -> Result<u64> {
-    let unknown =
-        |kind| format!("the {kind} `{value}` is unknown on this host; check the name, or use the id");
+    if quantity == Quantity::Size {
+        return Ok(parse_size(value)?);
+    }
+
+    let accounts = context.accounts;
     let number = match (quantity, parse_number(value, 0..=u32::MAX)) {
-        (Quantity::Size, _) => return parse_size(value),
-        (Quantity::Owner, Err(_)) => context.accounts.uid(value).ok_or_else(|| unknown("user")),
-        (Quantity::Group, Err(_)) => context.accounts.gid(value).ok_or_else(|| unknown("group")),
-        (_, number) => number,
+        (Quantity::Owner, Err(_)) => {
+            accounts.uid(value).ok_or_else(|| ParseError::UnknownUser(value.to_owned()))?
+        }
+        (Quantity::Group, Err(_)) => {
+            accounts.gid(value).ok_or_else(|| ParseError::UnknownGroup(value.to_owned()))?
+        }
+        (_, number) => number?,
     };
-    number.map(u64::from)
+    Ok(number.into())
 }
 
 fn pool_pattern(value: &str) -> Result<Glob> {
@@ -258,12 +298,12 @@ fn pool_pattern(value: &str) -> Result<Glob> {
 fn xattr_name(attribute: &str) -> Result<String> {
     let name = attribute.strip_prefix("xattr.").unwrap_or(attribute);
     if name.len() > MAX_XATTR_NAME_BYTES || name.contains(['*', '?']) {
-        return Err(format!("`{attribute}` has a wildcard or is longer than {MAX_XATTR_NAME_BYTES} bytes"));
+        return Err(ParseError::InvalidXattrName(attribute.to_owned()));
     }
     match name.split_once('.') {
         Some((namespace, rest)) if XATTR_NAMESPACES.contains(&namespace) && !rest.is_empty() => {
             Ok(name.to_owned())
         }
-        _ => Err(format!("`{attribute}` needs a namespace and a name, as in `xattr.user.keep`")),
+        _ => Err(ParseError::IncompleteXattrName(attribute.to_owned())),
     }
 }

@@ -1,5 +1,6 @@
 //! Parses the policy file. `docs/policy/rules.md` describes its format.
 
+mod error;
 mod reader;
 mod rules;
 mod settings;
@@ -116,12 +117,14 @@ pub fn parse(text: &str, accounts: &dyn Accounts) -> Result<Parsed, Vec<Problem>
     if text.len() > MAX_FILE_BYTES {
         return Err(vec![Problem::new(1, &format!("the file is larger than {MAX_FILE_BYTES} bytes"))]);
     }
+
     let root = coordinatool_yaml::parse(text, 0)
         .map_err(|faults| faults.into_iter().map(Problem::from).collect::<Vec<_>>())?;
     if root.text_bytes() > MAX_FILE_BYTES {
         let message = format!("the file is larger than {MAX_FILE_BYTES} bytes when its aliases are expanded");
         return Err(vec![Problem::new(1, &message)]);
     }
+
     let errors = reader::Errors::default();
     let config = settings::read(&root, settings::Rules::Read(accounts), &errors);
     let errors = errors.into_sorted();

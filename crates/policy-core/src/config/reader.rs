@@ -10,7 +10,7 @@ use std::fmt::Display;
 use coordinatool_yaml::{Key, Node, sanitized};
 
 use super::Problem;
-use crate::keywords;
+use crate::keywords::UnknownWord;
 
 const MAX_ERRORS: usize = 100;
 
@@ -55,17 +55,17 @@ impl<'a> Field<'a> {
     }
 
     /// Parses a scalar that is not empty.
-    pub fn parse<T>(self, parser: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    pub fn parse<T, E: Display>(self, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         match self.node.text().map(str::trim) {
             Some(text) if !text.is_empty() && !self.node.is_null() => {
-                parser(text).map_err(|message| self.error(message)).ok()
+                parser(text).map_err(|error| self.error(error)).ok()
             }
             _ => self.unexpected("a single value"),
         }
     }
 
     /// Parses a scalar, or each element of a list that is not empty.
-    pub fn parse_each<T>(self, parser: impl Fn(&str) -> Result<T, String>) -> Option<Vec<T>> {
+    pub fn parse_each<T, E: Display>(self, parser: impl Fn(&str) -> Result<T, E>) -> Option<Vec<T>> {
         let fields = if self.node.items().is_some() { self.list()? } else { vec![self] };
         if fields.is_empty() {
             self.error("the list is empty");
@@ -89,12 +89,12 @@ impl<'a> Field<'a> {
     }
 
     /// Checks that this is a mapping, and reports its unknown keys.
-    pub fn mapping(self, known: &[&str]) -> Option<Self> {
+    pub fn mapping(self, known: &[&'static str]) -> Option<Self> {
         if self.node.entries().is_none() {
             return self.unexpected("a mapping (`key: value`)");
         }
         for entry in self.entries().filter(|entry| !known.contains(&entry.key)) {
-            let mut message = keywords::unknown("key", entry.key, known);
+            let mut message = UnknownWord::new("key", entry.key, known).to_string();
             if entry.node.is_null() {
                 message += " (in `{...}`, put single quotes around a value with commas)";
             }
@@ -111,7 +111,7 @@ impl<'a> Field<'a> {
         self.get(key).is_some()
     }
 
-    pub fn optional<T>(self, key: &str, parser: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    pub fn optional<T, E: Display>(self, key: &str, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         self.get(key)?.parse(parser)
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::value::parse_switch;
 
+use super::error::InvalidValue;
 use super::reader::Field;
 use crate::condition::{Condition, Context};
 use crate::file::ArchiveId;
@@ -16,7 +17,7 @@ use crate::units::{HOUR, MINUTE, parse_duration, parse_number, parse_percent, pa
 
 /// Each rule has a thread, and reads the whole index in each run.
 pub(crate) const MAX_RULES: usize = 100;
-const MAX_NAME_BYTES: usize = 64;
+pub(super) const MAX_NAME_BYTES: usize = 64;
 /// A run keeps its candidates in memory, at 40 bytes each.
 pub(crate) const MAX_FILES: usize = 2_000_000;
 pub(crate) const DEFAULT_MAX_FILES: usize = 100_000;
@@ -58,6 +59,32 @@ const KINDS: Keywords<Kind> = Keywords {
 };
 
 impl Kind {
+    fn default_limits(self) -> Limits {
+        Limits {
+            max_files: DEFAULT_MAX_FILES,
+            max_bytes: u64::MAX,
+            max_share_percent: match self {
+                Self::Remove => 10.0,
+                Self::Release => 50.0,
+                Self::Archive | Self::Mirror | Self::Resync | Self::Migrate => 100.0,
+            },
+            min_errors: 100,
+            max_error_percent: 50.0,
+            parallel: match self {
+                Self::Archive | Self::Remove => 1000,
+                Self::Release => 16,
+                Self::Mirror | Self::Resync | Self::Migrate => 4,
+            },
+        }
+    }
+
+    fn max_parallel(self) -> usize {
+        match self {
+            Self::Archive | Self::Remove => MAX_PARALLEL_REQUESTS,
+            Self::Release | Self::Mirror | Self::Resync | Self::Migrate => MAX_PARALLEL_OPERATIONS,
+        }
+    }
+
     fn keys(self) -> &'static [&'static str] {
         match self {
             Self::Archive => &["quiet", "archive_id", "hints"],
@@ -85,14 +112,17 @@ fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -
     let rule = field.mapping(&[COMMON_KEYS, ACTION_KEYS].concat())?;
     let name = rule.required("name", "a word that identifies the rule");
     let name = name.and_then(|name| name.parse(|text| parse_name(text, names)));
-    let when = rule.optional("when", |text| parse_condition(text, context));
+    let when = rule.optional("when", |text| Condition::parse(text, context));
     let unless = exclusion(rule.get("unless"), context);
     let every = rule.optional("every", parse_interval);
+
+    // The other keys and their defaults depend on the action.
     let kind = rule.required("action", "archive, release, remove, mirror, resync or migrate")?;
     let kind = kind.parse(|text| KINDS.parse(text))?;
     check_keys(rule, kind);
     let limits = limits(rule, kind);
     let action = action(rule, kind)?;
+
     let every = every.unwrap_or(match kind {
         _ if action.watermark().is_some() => MINUTE,
         Kind::Archive | Kind::Mirror | Kind::Resync => 5 * MINUTE,
@@ -122,14 +152,13 @@ fn action(rule: Field<'_>, kind: Kind) -> Option<Action> {
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
     let quiet = rule.optional("quiet", parse_duration).unwrap_or(default_quiet);
     let watermark = rule.get("watermark").and_then(watermark);
+
     Some(match kind {
-        Kind::Archive => Action::Archive {
-            quiet,
-            archive: rule
-                .optional("archive_id", |text| parse_number(text, 1..=u32::MAX))
-                .map_or(ArchiveId::UNSPECIFIED, ArchiveId),
-            hints: rule.optional("hints", Hints::parse).unwrap_or_default(),
-        },
+        Kind::Archive => {
+            let archive_id = rule.optional("archive_id", |text| parse_number(text, 1..=u32::MAX));
+            let hints = rule.optional("hints", Hints::parse).unwrap_or_default();
+            Action::Archive { quiet, archive: archive_id.map_or(ArchiveId::UNSPECIFIED, ArchiveId), hints }
+        }
         Kind::Release => Action::Release { watermark },
         Kind::Remove => {
             let grace = rule.required("grace", "the time for which files can be undeleted, such as 30d")?;
@@ -141,17 +170,20 @@ fn action(rule: Field<'_>, kind: Kind) -> Option<Action> {
             drop_others: rule.optional("drop_others", parse_switch).unwrap_or(false),
         },
         Kind::Resync => Action::Resync { quiet },
-        Kind::Migrate => {
-            let pool = rule.required("pool", "the pool that the files move to")?.parse(parse_pool_name)?;
-            if let Some(field) = rule.get("watermark")
-                && let Some(source) = field.required("pool", "the pool that the files leave")
-                && source.node.text() == Some(&pool)
-            {
-                source.error("the watermark's pool is the one that the files leave, not their destination");
-            }
-            Action::Migrate { quiet, pool, watermark }
-        }
+        Kind::Migrate => Action::Migrate { quiet, pool: migration_pool(rule)?, watermark },
     })
+}
+
+/// Returns the pool to fill. A watermark must name another pool, because moving files within one frees no space.
+fn migration_pool(rule: Field<'_>) -> Option<String> {
+    let pool = rule.required("pool", "the pool that the files move to")?.parse(parse_pool_name)?;
+    if let Some(watermark) = rule.get("watermark")
+        && let Some(source) = watermark.required("pool", "the pool that the files leave")
+        && source.node.text() == Some(&pool)
+    {
+        source.error("the watermark's pool is the one that the files leave, not their destination");
+    }
+    Some(pool)
 }
 
 fn mirror_pools(rule: Field<'_>) -> Vec<Option<String>> {
@@ -188,71 +220,50 @@ fn watermark(field: Field<'_>) -> Option<Watermark> {
 }
 
 fn limits(rule: Field<'_>, kind: Kind) -> Limits {
-    let (parallel, max_parallel) = match kind {
-        Kind::Archive | Kind::Remove => (1000, MAX_PARALLEL_REQUESTS),
-        Kind::Release => (16, MAX_PARALLEL_OPERATIONS),
-        Kind::Mirror | Kind::Resync | Kind::Migrate => (4, MAX_PARALLEL_OPERATIONS),
-    };
-    let default = Limits {
-        max_files: DEFAULT_MAX_FILES,
-        max_bytes: u64::MAX,
-        max_share_percent: match kind {
-            Kind::Remove => 10.0,
-            Kind::Release => 50.0,
-            _ => 100.0,
-        },
-        min_errors: 100,
-        max_error_percent: 50.0,
-        parallel,
-    };
+    let default = kind.default_limits();
     let Some(field) = rule.get("limits").and_then(|field| field.mapping(LIMIT_KEYS)) else { return default };
-    let count = |key, max| field.optional(key, |text| parse_number(text, 1..=max));
+
+    let max_files = field.optional("max_files", |text| parse_number(text, 1..=MAX_FILES));
+    let max_bytes = field.optional("max_bytes", |text| nonzero(parse_size(text)?));
+    let max_share = field.optional("max_share", |text| nonzero(parse_percent(text)?));
+    let min_errors = field.optional("min_errors", |text| parse_number(text, 1..=MAX_FILES as u64));
+    let max_error_rate = field.optional("max_error_rate", parse_percent);
+    let parallel = field.optional("parallel", |text| parse_number(text, 1..=kind.max_parallel()));
+
     Limits {
-        max_files: count("max_files", MAX_FILES).unwrap_or(default.max_files),
-        max_bytes: field
-            .optional("max_bytes", |text| nonzero(parse_size(text)?))
-            .unwrap_or(default.max_bytes),
-        max_share_percent: field
-            .optional("max_share", |text| nonzero(parse_percent(text)?))
-            .unwrap_or(default.max_share_percent),
-        min_errors: count("min_errors", MAX_FILES).map_or(default.min_errors, |count| count as u64),
-        max_error_percent: field
-            .optional("max_error_rate", parse_percent)
-            .unwrap_or(default.max_error_percent),
-        parallel: count("parallel", max_parallel).unwrap_or(default.parallel),
+        max_files: max_files.unwrap_or(default.max_files),
+        max_bytes: max_bytes.unwrap_or(default.max_bytes),
+        max_share_percent: max_share.unwrap_or(default.max_share_percent),
+        min_errors: min_errors.unwrap_or(default.min_errors),
+        max_error_percent: max_error_rate.unwrap_or(default.max_error_percent),
+        parallel: parallel.unwrap_or(default.parallel),
     }
 }
 
 /// Reads one condition, or a list of which any one excludes a file.
 fn exclusion(field: Option<Field<'_>>, context: &Context<'_>) -> Condition {
-    let conditions = field.and_then(|field| field.parse_each(|text| parse_condition(text, context)));
+    let conditions = field.and_then(|field| field.parse_each(|text| Condition::parse(text, context)));
     Condition::any(conditions.unwrap_or_default())
 }
 
-fn parse_condition(text: &str, context: &Context<'_>) -> Result<Condition, String> {
-    Condition::parse(text, context).map_err(|error| error.to_string())
-}
-
 /// Names appear unescaped in commands, URLs and the labels of metrics.
-fn parse_name(text: &str, taken: &mut BTreeSet<String>) -> Result<String, String> {
+fn parse_name(text: &str, taken: &mut BTreeSet<String>) -> Result<String, InvalidValue> {
     let is_valid = text.len() <= MAX_NAME_BYTES
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
     if !is_valid {
-        return Err(format!(
-            "use up to {MAX_NAME_BYTES} ASCII letters, digits, `_`, `-` or `.`; start with a letter or digit"
-        ));
+        return Err(InvalidValue::RuleName);
     }
     if !taken.insert(text.to_owned()) {
-        return Err(format!("another rule is also named `{text}`"));
+        return Err(InvalidValue::RepeatedRuleName(text.to_owned()));
     }
     Ok(text.to_owned())
 }
 
-pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_interval(text: &str) -> Result<Duration, InvalidValue> {
     nonzero(parse_duration(text)?)
 }
 
-fn nonzero<T: Default + PartialEq>(value: T) -> Result<T, String> {
-    if value == T::default() { Err("the value must be above zero".to_owned()) } else { Ok(value) }
+fn nonzero<T: Default + PartialEq>(value: T) -> Result<T, InvalidValue> {
+    if value == T::default() { Err(InvalidValue::Zero) } else { Ok(value) }
 }

@@ -8,6 +8,7 @@ use coordinatool_base::config::address::{is_host_and_port, listen_address};
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_yaml::Node;
 
+use super::error::InvalidValue;
 use super::reader::{Errors, Field};
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
@@ -94,8 +95,8 @@ pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Co
             .unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),
         keep_deleted: file.optional("keep_deleted", parse_interval).unwrap_or(default_keep_deleted),
         api_socket: file.optional("api_socket", parse_path),
-        api_group: file.optional("api_group", |text| Ok(text.to_owned())),
-        api_read_group: file.optional("api_read_group", |text| Ok(text.to_owned())),
+        api_group: file.optional("api_group", str::parse),
+        api_read_group: file.optional("api_read_group", str::parse),
         web: file.optional("web", str::parse).unwrap_or_default(),
         metrics_listen: file.optional("metrics_listen", listen_address).flatten(),
         tls: tls_files(file, api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)))),
@@ -137,9 +138,10 @@ fn changelog_user(file: Field<'_>) -> Option<ChangelogUser> {
             _ => parse_changelog_user(text).map(ChangelogUser::All),
         });
     }
+
     let mut users = BTreeMap::new();
     for entry in field.entries() {
-        let parsed = entry.parse(|user| Ok((parse_mdt(entry.key)?, parse_changelog_user(user)?)));
+        let parsed = entry.parse(|user| parse_mdt_user(entry.key, user));
         if let Some((mdt, user)) = parsed
             && users.insert(mdt, user).is_some()
         {
@@ -149,22 +151,26 @@ fn changelog_user(file: Field<'_>) -> Option<ChangelogUser> {
     Some(ChangelogUser::PerMdt(users))
 }
 
+fn parse_mdt_user(mdt: &str, user: &str) -> Result<(MdtIndex, String), InvalidValue> {
+    Ok((parse_mdt(mdt)?, parse_changelog_user(user)?))
+}
+
 /// Reduces `cl1-NAME` to `cl1`, because a client accepts only that form (`chlg_write` in `mdc_changelog.c`).
-fn parse_changelog_user(text: &str) -> Result<String, String> {
+fn parse_changelog_user(text: &str) -> Result<String, InvalidValue> {
     let id = text.split_once('-').map_or(text, |(id, _name)| id);
     match id.strip_prefix("cl").map(|number| parse_number(number, 1..=u32::MAX)) {
         Some(Ok(number)) => Ok(format!("cl{number}")),
-        _ => Err(format!("`{text}` is not an id from `lctl changelog_register`, such as cl1")),
+        _ => Err(InvalidValue::ChangelogUser(text.to_owned())),
     }
 }
 
-fn parse_mdt(text: &str) -> Result<MdtIndex, String> {
+fn parse_mdt(text: &str) -> Result<MdtIndex, InvalidValue> {
     let index = match text.strip_prefix("MDT") {
         Some(digits) if digits.len() == 4 => u16::from_str_radix(digits, 16).ok(),
         // `0010` could be decimal or hexadecimal.
         _ => text.parse().ok().filter(|index: &u16| index.to_string() == text),
     };
-    let index = index.ok_or("expected an MDT's decimal index or name, such as 10 or MDT000a")?;
+    let index = index.ok_or(InvalidValue::Mdt)?;
     Ok(MdtIndex(index.into()))
 }
 
@@ -186,27 +192,26 @@ fn tls_files(file: Field<'_>, is_needed: bool) -> Option<TlsFiles> {
     Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
 }
 
-/// The error does not repeat the text, which could be a URL with a password.
-fn parse_path(text: &str) -> Result<PathBuf, String> {
+fn parse_path(text: &str) -> Result<PathBuf, InvalidValue> {
     let path = Path::new(text);
     let has_parent = path.components().any(|component| component == Component::ParentDir);
     if !path.is_absolute() || has_parent || text.contains(char::is_control) {
-        return Err("expected an absolute path without `..`".to_owned());
+        return Err(InvalidValue::Path);
     }
     Ok(path.components().collect())
 }
 
-fn parse_interval_or_never(text: &str) -> Result<Option<Duration>, String> {
+fn parse_interval_or_never(text: &str) -> Result<Option<Duration>, InvalidValue> {
     match text {
         "never" => Ok(None),
-        _ => parse_interval(text).map(Some).map_err(|error| format!("{error} (`never` turns it off)")),
+        _ => parse_interval(text).map(Some).map_err(|error| InvalidValue::OptionalInterval(Box::new(error))),
     }
 }
 
-fn parse_address(text: &str) -> Result<String, String> {
+fn parse_address(text: &str) -> Result<String, InvalidValue> {
     if is_host_and_port(text) && !text.contains(['/', ' ']) {
         Ok(text.to_owned())
     } else {
-        Err(format!("`{text}` is not HOST:PORT ([ADDRESS]:PORT for IPv6)"))
+        Err(InvalidValue::Address(text.to_owned()))
     }
 }

@@ -1,6 +1,7 @@
 //! Finds settings and rules that are valid, but probably not intended.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coordinatool_base::duration::span;
 use coordinatool_yaml::Node;
@@ -47,44 +48,59 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
     let policy = &config.policy;
     let mut messages = Vec::from_iter(shallow_path(&rule.unless, true));
     messages.extend(shallow_path(&rule.when, false));
+
     if let Some(earlier) = policy.rules_ahead_of(rule).find(|earlier| shadows(earlier, rule)) {
         messages.push(format!(
             "it never acts, because the earlier rule `{}` matches all its files; put the narrower rule first",
             earlier.name
         ));
     }
+
     let has_archive_rule = policy.rules.iter().any(|rule| matches!(rule.action, Action::Archive { .. }));
-    if matches!(rule.action, Action::Release { .. }) && !has_archive_rule {
-        messages.push("only archived files can be released, but the policy has no archive rule".to_owned());
+    match rule.action {
+        Action::Release { .. } if !has_archive_rule => {
+            messages
+                .push("only archived files can be released, but the policy has no archive rule".to_owned());
+        }
+        Action::Remove { grace } => messages.extend(of_remove_rule(config, rule, grace)),
+        _ => {}
     }
-    if let Action::Remove { grace } = rule.action {
-        let rules = policy.rules_ahead_of(rule).chain([rule]);
-        let conditions: Vec<_> =
-            rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
-        let is_scan_only = config.changelog_user == ChangelogUser::None;
-        if is_scan_only && policy.migrate_hsm_allowed != MdtSetting::Off {
-            messages.push(
-                "it never acts, because only a changelog tells a deletion from a move to another MDT; set \
-                 `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such moves"
-                    .to_owned(),
-            );
-        }
-        if is_scan_only && conditions.iter().copied().any(tests_name) {
-            messages.push(
-                "it never acts where the result depends on a path or name, because only a changelog shows where a \
-                 file was when it was deleted; set `changelog_user`, or test the owner or project instead"
-                    .to_owned(),
-            );
-        }
-        if let Some(name) = conditions.into_iter().flat_map(Condition::xattrs).next() {
-            messages.push(format!(
-                "it never acts where the result depends on `xattr.{name}`, because rules cannot test the extended \
-                 attributes of deleted files; test them only in rules with other actions"
-            ));
-        }
-        if grace < HOUR {
-            messages.push(format!("deleted files can be undeleted for only {}", span(grace)));
-        }
+    messages
+}
+
+/// A remove rule acts only on certain knowledge, and less is known about a deleted file than about a living one.
+fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
+    let policy = &config.policy;
+    let is_scan_only = config.changelog_user == ChangelogUser::None;
+    let mut messages = Vec::new();
+    if is_scan_only && policy.migrate_hsm_allowed != MdtSetting::Off {
+        messages.push(
+            "it never acts, because only a changelog tells a deletion from a move to another MDT; set \
+             `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such moves"
+                .to_owned(),
+        );
+    }
+
+    // The earlier rules and `exclude` also decide whether this rule takes a file.
+    let rules = policy.rules_ahead_of(rule).chain([rule]);
+    let conditions: Vec<_> =
+        rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
+    if is_scan_only && conditions.iter().copied().any(tests_name) {
+        messages.push(
+            "it never acts where the result depends on a path or name, because only a changelog shows where \
+             a file was when it was deleted; set `changelog_user`, or test the owner or project instead"
+                .to_owned(),
+        );
+    }
+    if let Some(name) = conditions.into_iter().flat_map(Condition::xattrs).next() {
+        messages.push(format!(
+            "it never acts where the result depends on `xattr.{name}`, because rules cannot test the \
+             extended attributes of deleted files; test them only in rules with other actions"
+        ));
+    }
+
+    if grace < HOUR {
+        messages.push(format!("deleted files can be undeleted for only {}", span(grace)));
     }
     messages
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Result;
 use super::tree::{Block, Item};
+use super::{Error, Result};
 use crate::hints::MAX_DATA_BYTES;
 
 /// A command can refer to a parameter, and that one to a second parameter.
@@ -84,16 +84,15 @@ impl Invocation<'_> {
         Ok(Request { archive_id, hints: hints.join(",") })
     }
 
-    /// A command receives only the parameters that it names.
+    /// Accepts only a plain `lfs hsm_*` command for the policy's own file, because the rule will not run it. A command
+    /// receives only the parameters that it names.
     fn of_command(&self, command: &str, kind: Kind) -> Result<Request> {
-        let subcommand = format!("hsm_{}", kind.name());
-        let unsupported =
-            || self.action.place.error(format!("the only supported command is a plain `lfs {subcommand}`"));
-        let mut words = split_words(command).ok_or_else(unsupported)?.into_iter();
+        let mut words = split_words(command).ok_or_else(|| self.unsupported_command(kind))?.into_iter();
         let is_lfs = matches!(words.next().as_deref(), Some("lfs" | "/bin/lfs" | "/usr/bin/lfs"));
-        if !is_lfs || words.next().as_ref() != Some(&subcommand) {
-            return Err(unsupported());
+        if !is_lfs || words.next() != Some(format!("hsm_{}", kind.name())) {
+            return Err(self.unsupported_command(kind));
         }
+
         let mut request = Request::default();
         let mut files = Vec::new();
         while let Some(word) = words.next() {
@@ -101,29 +100,34 @@ impl Invocation<'_> {
                 files.push(self.expand(&word, 0)?);
                 continue;
             }
-            let joined = if word.starts_with("--") {
-                word.split_once('=')
-            } else {
-                word.split_at_checked(2).filter(|(_, value)| !value.is_empty())
+
+            let (option, value) = match split_attached_value(&word) {
+                Some((option, value)) => (option, value.to_owned()),
+                None => (word.as_str(), words.next().ok_or_else(|| self.unsupported_command(kind))?),
             };
-            let (option, value) = match joined {
-                Some((option, value)) => (option, self.expand(value, 0)?),
-                None => (word.as_str(), self.expand(&words.next().ok_or_else(unsupported)?, 0)?),
-            };
+            let value = self.expand(&value, 0)?;
             match option {
                 "-a" | "--archive" => request.archive_id = self.archive_id(&value)?,
                 "-D" | "--data" => request.hints = value,
                 "-m" | "--mntpath" if value == self.mount => {}
-                _ => return Err(unsupported()),
+                _ => return Err(self.unsupported_command(kind)),
             }
         }
+
         match files.as_slice() {
-            [file] if matches!(file.strip_prefix(self.mount), Some("/{path}" | "/.lustre/fid/{fid}")) => {
-                Ok(request)
-            }
-            [file] if file == "{fid}" && kind == Kind::Remove => Ok(request),
-            _ => Err(unsupported()),
+            [file] if self.is_selected_file(file, kind) => Ok(request),
+            _ => Err(self.unsupported_command(kind)),
         }
+    }
+
+    /// Returns whether an expanded operand names the file that the policy has selected.
+    fn is_selected_file(&self, operand: &str, kind: Kind) -> bool {
+        matches!(operand.strip_prefix(self.mount), Some("/{path}" | "/.lustre/fid/{fid}"))
+            || (operand == "{fid}" && kind == Kind::Remove)
+    }
+
+    fn unsupported_command(&self, kind: Kind) -> Error {
+        self.action.place.error(format!("the only supported command is a plain `lfs hsm_{}`", kind.name()))
     }
 
     fn archive_id(&self, text: &str) -> Result<u32> {
@@ -149,7 +153,9 @@ impl Invocation<'_> {
 
     /// Searches in the order of `build_cmd` in `param_utils.c`.
     fn placeholder(&self, name: &str, depth: usize) -> Result<String> {
-        if let Some(value) = self.parameters.get(name).filter(|_| depth < MAX_PARAMETER_DEPTH) {
+        if depth < MAX_PARAMETER_DEPTH
+            && let Some(value) = self.parameters.get(name)
+        {
             return self.expand(value, depth + 1);
         }
         Ok(match (name.to_ascii_lowercase().as_str(), self.class) {
@@ -164,6 +170,15 @@ impl Invocation<'_> {
                 return Err(self.action.place.error(message));
             }
         })
+    }
+}
+
+/// Splits `--archive=1` or `-a1`. Returns `None` if the option's value is the next word.
+fn split_attached_value(word: &str) -> Option<(&str, &str)> {
+    if word.starts_with("--") {
+        word.split_once('=')
+    } else {
+        word.split_at_checked(2).filter(|(_, value)| !value.is_empty())
     }
 }
 

@@ -94,45 +94,41 @@ impl Translator<'_> {
         }
     }
 
+    /// Translates `name == value`. `name` is the term's criterion in lower case.
     fn equality(&self, term: &Term, name: &str, value: &str) -> Result<Formula> {
-        let leaf = |left: &str, pattern: &str| Formula::Leaf(format!("{left} {}", quoted(pattern)));
-        let flag = |flag: &str, prevented: Kind| {
-            let is_set = if self.kind == Some(prevented) {
-                Formula::Constant(false)
-            } else {
-                Formula::Leaf(format!("flag == {flag}"))
-            };
-            Some(if values::boolean(value)? { is_set } else { !is_set })
-        };
-        // Robinhood compares a missing pool or extended attribute as an empty string.
-        let or_missing = |attribute: &str| match value {
-            "" => !leaf(&format!("{attribute} =="), "?*"),
-            "*" => Formula::Constant(true),
-            _ => leaf(&format!("{attribute} =="), value),
-        };
         let formula = match name {
-            "tree" => self.path(value).map(|path| leaf("path under", &path)),
-            "path" => self.path(value).map(|path| leaf("path ==", &path)),
+            "tree" => self.path(value).map(|path| pattern_test("path under", &path)),
+            "path" => self.path(value).map(|path| pattern_test("path ==", &path)),
+            // Our patterns have `**` only in paths.
             _ if value.contains("**") => None,
-            "name" | "iname" | "owner" | "group" => Some(leaf(&format!("{name} =="), value)),
+            "name" | "iname" | "owner" | "group" => Some(pattern_test(&format!("{name} =="), value)),
+
+            // Rules act only on regular files in a known state, so these two tests have a fixed result.
             "type" => file_type(value).map(|file_type| Formula::Constant(file_type == "file")),
             "status" if STATUSES.contains(&value) => {
                 self.status.map(|status| Formula::Constant(status == value))
             }
-            "no_archive" => flag("noarchive", Kind::Archive),
-            "no_release" => flag("norelease", Kind::Release),
+
+            "no_archive" => self.flag_test("noarchive", Kind::Archive, value),
+            "no_release" => self.flag_test("norelease", Kind::Release, value),
+
             // The criteria below are not reliably known for a deleted file.
             _ if self.kind == Some(Kind::Remove) => None,
-            "ost_pool" => Some(or_missing("pool")),
+            "ost_pool" => Some(optional_attribute_test("pool", value)),
             "ost_index" => value.parse().ok().map(|index: u32| Formula::Leaf(format!("ost == {index}"))),
-            _ => match term.name.split_once('.') {
-                Some((prefix, xattr)) if prefix.eq_ignore_ascii_case("xattr") => {
-                    Some(or_missing(&format!("xattr.{xattr}")))
-                }
-                _ => None,
-            },
+            _ => xattr_name(term).map(|xattr| optional_attribute_test(&format!("xattr.{xattr}"), value)),
         };
         formula.ok_or_else(|| unsupported(term))
+    }
+
+    /// A rule never takes a file whose `flag` prevents its action, so for that rule the flag is never set.
+    fn flag_test(&self, flag: &str, prevented: Kind, value: &str) -> Option<Formula> {
+        let is_set = if self.kind == Some(prevented) {
+            Formula::Constant(false)
+        } else {
+            Formula::Leaf(format!("flag == {flag}"))
+        };
+        Some(if values::boolean(value)? { is_set } else { !is_set })
     }
 
     /// Returns the comparison for the files below a directory that matches the term, or `None` if none exists.
@@ -152,17 +148,20 @@ impl Translator<'_> {
         Ok(Expression::Leaf(pattern.map(|pattern| format!("path under {}", quoted(&pattern)))))
     }
 
-    /// Translates a path pattern (`process_any_level_condition` and `TestPathRegexp`).
+    /// Translates a path pattern (`process_any_level_condition` and `TestPathRegexp`). Returns `None` if no pattern of
+    /// ours matches the same files.
     fn path(&self, pattern: &str) -> Option<String> {
         let mut names: Vec<_> = pattern.strip_suffix('/').unwrap_or(pattern).split('/').collect();
-        // Our parser would normalize these, but in robinhood they match no file.
-        let is_void = names.contains(&".") || names.iter().skip(1).any(|name| name.is_empty());
-        // Together with `**`, these could match a slash.
-        let is_mixed =
+
+        // Our parser would drop `.` and empty names, but in robinhood such a pattern matches no file.
+        let matches_nothing = names.contains(&".") || names.iter().skip(1).any(|name| name.is_empty());
+        // In a pattern that has `**`, robinhood lets the other wildcards match a slash too.
+        let has_mixed_wildcards =
             names.contains(&"**") && names.iter().any(|name| *name != "**" && name.contains(['*', '[']));
-        if is_void || is_mixed {
+        if matches_nothing || has_mixed_wildcards {
             return None;
         }
+
         // After a leading `**`, robinhood also matches the names in the mount point.
         if let ["**", second, ..] = names[..] {
             let glob = Glob::parse(second).ok()?;
@@ -170,10 +169,12 @@ impl Translator<'_> {
                 return None;
             }
         }
+
         // Any other `**` stands for at least one name.
         for name in names.iter_mut().skip(1).filter(|name| **name == "**") {
             *name = "*/**";
         }
+
         // `fs_path` can be a subdirectory. An absolute pattern keeps its meaning when `mount` is corrected.
         if !matches!(names[..], ["" | "**", ..]) {
             names.insert(0, self.site.mount);
@@ -187,6 +188,27 @@ pub(super) fn comparison(term: &Term) -> Result<(String, &'static str, &str)> {
     let Form::Comparison { operator, value } = &term.form else { return Err(unsupported(term)) };
     let name = term.name.to_ascii_lowercase();
     Ok((name.strip_prefix("lhsm.").unwrap_or(&name).to_owned(), operator, value))
+}
+
+/// `left` is an attribute with its operator.
+fn pattern_test(left: &str, pattern: &str) -> Formula {
+    Formula::Leaf(format!("{left} {}", quoted(pattern)))
+}
+
+/// Robinhood compares a missing pool or extended attribute as an empty string.
+fn optional_attribute_test(attribute: &str, value: &str) -> Formula {
+    let left = format!("{attribute} ==");
+    match value {
+        "" => !pattern_test(&left, "?*"),
+        "*" => Formula::Constant(true),
+        _ => pattern_test(&left, value),
+    }
+}
+
+/// Returns the `NAME` of `xattr.NAME` in its original case.
+fn xattr_name(term: &Term) -> Option<&str> {
+    let (prefix, name) = term.name.split_once('.')?;
+    if prefix.eq_ignore_ascii_case("xattr") { Some(name) } else { None }
 }
 
 fn ordered(name: &str, operator: &str, value: &str) -> Option<Formula> {

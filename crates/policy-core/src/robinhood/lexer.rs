@@ -27,7 +27,8 @@ pub(super) enum Token {
 
 pub(super) fn tokens(path: &Path, sources: &dyn Sources) -> Result<Vec<(Token, Place)>> {
     let mut lexer = Lexer { sources, tokens: Vec::new(), total_bytes: 0 };
-    lexer.file(path, &sources.read(path).map_err(Error)?, 0)?;
+    let text = sources.read(path).map_err(|error| Error { place: None, message: error.to_string() })?;
+    lexer.add_file(path, &text, 0)?;
     Ok(lexer.tokens)
 }
 
@@ -38,38 +39,50 @@ struct Lexer<'a> {
 }
 
 impl Lexer<'_> {
-    fn file(&mut self, path: &Path, text: &str, depth: usize) -> Result<()> {
+    /// Adds the tokens of one file, and those of the files that it includes.
+    fn add_file(&mut self, path: &Path, text: &str, depth: usize) -> Result<()> {
         let mut place = Place { file: path.into(), line: 1 };
         self.total_bytes += text.len();
         if self.total_bytes > MAX_TOTAL_BYTES {
             return Err(place.error(format!("the files are larger than {MAX_TOTAL_BYTES} bytes in total")));
         }
+
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let mut rest = text.as_str();
         while !rest.is_empty() {
-            let after = if rest.starts_with(char::is_whitespace) {
-                rest.trim_start()
-            } else if rest.starts_with('#') || rest.starts_with("//") {
-                rest.trim_start_matches(|c| c != '\n')
-            } else if let Some((directive, argument)) = rest.split_at_checked(INCLUDE.len())
-                && directive.eq_ignore_ascii_case(INCLUDE)
-            {
-                let (name, after) = quoted(argument.trim_start(), &place)?;
-                self.include(name, &place, depth)?;
-                after
-            } else {
-                let (token, after) = self.token(rest, &place)?;
-                if matches!(&token, Token::Value(text) | Token::Identifier(text) if text.len() > MAX_VALUE_BYTES)
-                {
-                    return Err(place.error(format!("a value is longer than {MAX_VALUE_BYTES} bytes")));
-                }
-                self.tokens.push((token, place.clone()));
-                after
-            };
-            place.line += rest[..rest.len() - after.len()].matches('\n').count();
+            let after = self.consume(rest, &place, depth)?;
+            let consumed = &rest[..rest.len() - after.len()];
+            place.line += consumed.matches('\n').count();
             rest = after;
         }
         Ok(())
+    }
+
+    /// Consumes white space, a comment, an include or a token, and returns the text after it.
+    fn consume<'t>(&mut self, text: &'t str, place: &Place, depth: usize) -> Result<&'t str> {
+        if text.starts_with(char::is_whitespace) {
+            return Ok(text.trim_start());
+        }
+        if text.starts_with('#') || text.starts_with("//") {
+            return Ok(text.trim_start_matches(|c| c != '\n'));
+        }
+
+        if let Some((directive, argument)) = text.split_at_checked(INCLUDE.len())
+            && directive.eq_ignore_ascii_case(INCLUDE)
+        {
+            let (name, after) = quoted(argument.trim_start(), place)?;
+            self.include(name, place, depth)?;
+            return Ok(after);
+        }
+
+        let (token, after) = self.token(text, place)?;
+        if let Token::Value(value) | Token::Identifier(value) = &token
+            && value.len() > MAX_VALUE_BYTES
+        {
+            return Err(place.error(format!("a value is longer than {MAX_VALUE_BYTES} bytes")));
+        }
+        self.tokens.push((token, place.clone()));
+        Ok(after)
     }
 
     fn include(&mut self, name: String, place: &Place, depth: usize) -> Result<()> {
@@ -84,7 +97,7 @@ impl Lexer<'_> {
         };
         let path = place.file.parent().unwrap_or(Path::new("")).join(name);
         let text = self.sources.read(&path).map_err(|cause| place.error(format!("%include: {cause}")))?;
-        self.file(&path, &text, depth + 1)
+        self.add_file(&path, &text, depth + 1)
     }
 
     fn token<'t>(&self, text: &'t str, place: &Place) -> Result<(Token, &'t str)> {
@@ -94,6 +107,7 @@ impl Lexer<'_> {
         if text.starts_with(['"', '\'']) {
             return quoted(text, place).map(|(value, after)| (Token::Value(value), after));
         }
+
         let end = text.find(|c: char| c.is_whitespace() || "\"'#(),;=<>!{}".contains(c));
         let (word, after) = text.split_at(end.unwrap_or(text.len()));
         let token = if word.is_empty() {

@@ -18,12 +18,14 @@ mod values;
 mod yaml;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use coordinatool_base::text::one_line;
 
 use self::site::Site;
-use self::tree::{Block, Item};
+use self::tree::{Block, Item, Place};
 use crate::config::{self, Accounts, MAX_RULES};
 
 /// Blocks that are read elsewhere, or that have no influence on which files a policy takes.
@@ -43,7 +45,8 @@ const OTHER_BLOCKS: &[&str] = &[
 
 /// Supplies the files and environment variables that a configuration refers to.
 pub trait Sources {
-    fn read(&self, path: &Path) -> std::result::Result<String, String>;
+    /// The text of an error must name the file.
+    fn read(&self, path: &Path) -> io::Result<String>;
     fn variable(&self, name: &str) -> Option<String>;
 }
 
@@ -65,10 +68,26 @@ pub struct Failure {
     pub cause: Error,
 }
 
-/// A message that starts with the file and the line, where these are known.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", one_line(.0))]
-pub struct Error(String);
+/// Why a configuration or one of its policies cannot be converted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Error {
+    /// The file and the line. `None` if the main file cannot be read.
+    place: Option<(PathBuf, usize)>,
+    message: String,
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.place {
+            Some((file, line)) => {
+                f.write_str(&one_line(&format!("{}:{line}: {}", file.display(), self.message)))
+            }
+            None => f.write_str(&one_line(&self.message)),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
 
 type Result<T> = std::result::Result<T, Error>;
 type Notes = BTreeSet<String>;
@@ -79,7 +98,8 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
     let site = Site::read(&file, accounts)?;
     let mut notes = Vec::new();
     let mut import = Import { yaml: site.settings(&mut notes)?, notes, ..Import::default() };
-    let mut warnings = validate(&import.yaml, accounts).map_err(|message| file.place.error(message))?;
+    let mut warnings = validate(&import.yaml, accounts, &file.place)?;
+
     if let Some(excess) = file.all("define_policy").nth(MAX_RULES) {
         return Err(excess.place.error(format!("more than {MAX_RULES} policies are defined")));
     }
@@ -94,6 +114,7 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
             Err(cause) => import.failed.push(Failure { policy: name, cause }),
         }
     }
+
     import.report_other_blocks(&file);
     import.notes.extend(warnings);
     Ok(import)
@@ -106,7 +127,7 @@ impl Import {
         let Some(rules) = policy::convert(definition, site, &mut notes)? else { return Ok(None) };
         let heading = if self.converted.is_empty() { "\nrules:" } else { "" };
         let yaml = format!("{}{heading}{rules}", self.yaml);
-        let warnings = validate(&yaml, site.accounts).map_err(|message| definition.place.error(message))?;
+        let warnings = validate(&yaml, site.accounts, &definition.place)?;
         let name = definition.id()?;
         self.notes.extend(notes.iter().map(|note| one_line(&format!("{name}: {note}"))));
         self.yaml = yaml;
@@ -128,12 +149,16 @@ impl Import {
     }
 }
 
-/// Returns the warnings of the policy file's parser, or its errors.
-fn validate(yaml: &str, accounts: &dyn Accounts) -> std::result::Result<Vec<String>, String> {
-    let messages =
-        |problems: Vec<config::Problem>| Vec::from_iter(problems.into_iter().map(|problem| problem.message));
+/// Returns the warnings of the policy file's parser, or reports its errors at `place`.
+fn validate(yaml: &str, accounts: &dyn Accounts, place: &Place) -> Result<Vec<String>> {
     match config::parse(yaml, accounts) {
-        Ok(parsed) => Ok(messages(parsed.warnings)),
-        Err(errors) => Err(format!("the result would be invalid: {}", messages(errors).join("; "))),
+        Ok(parsed) => Ok(messages_of(parsed.warnings)),
+        Err(errors) => {
+            Err(place.error(format!("the result would be invalid: {}", messages_of(errors).join("; "))))
+        }
     }
+}
+
+fn messages_of(problems: Vec<config::Problem>) -> Vec<String> {
+    problems.into_iter().map(|problem| problem.message).collect()
 }

@@ -36,20 +36,9 @@ pub(super) fn owner<'a>(block: &Item, policies: &'a [String]) -> Option<(&'a str
 /// Returns the elements of the YAML list `rules`, or `None` if the policy is defined but not used.
 pub(super) fn convert(definition: &Item, site: &Site<'_>, notes: &mut Notes) -> Result<Option<String>> {
     let name = definition.id()?;
-    let policies = names(site.file);
-    let mut rules = Vec::new();
-    for item in &site.file.items {
-        let Some((_, part)) = owner(item, &policies).filter(|(policy, _)| definition.has_id(policy)) else {
-            continue;
-        };
-        match part.as_str() {
-            "rules" | "policies" => rules.push(item),
-            "parameters" | "trigger" | "config" => {}
-            _ => return Err(item.unsupported()),
-        }
-    }
-    let Some(rules) = at_most_one(rules.into_iter())? else { return Ok(None) };
+    let Some(rules) = rules_block(definition, site.file)? else { return Ok(None) };
     at_most_one(site.file.all("define_policy").filter(|other| other.has_id(name)))?;
+
     let no_parameters = Block { place: definition.place.clone(), items: Vec::new() };
     let policy = Policy {
         site,
@@ -59,10 +48,30 @@ pub(super) fn convert(definition: &Item, site: &Site<'_>, notes: &mut Notes) -> 
         parameters: site.file.block(&format!("{name}_parameters"))?.unwrap_or(&no_parameters),
         rules: rules.block()?,
     };
+
+    // An unknown key could restrict the policy, so it must not be dropped.
     policy.definition.allow_only(DEFINITION_KEYS)?;
     policy.rules.allow_only(&["ignore", "ignore_fileclass", "rule", "policy"])?;
     triggers::check_parameters(policy.parameters, notes)?;
+
     policy.to_yaml(notes).map(Some)
+}
+
+/// Returns the block with the rules of a policy. Fails if the policy has a block of an unknown kind.
+fn rules_block<'a>(definition: &Item, file: &'a Block) -> Result<Option<&'a Item>> {
+    let policies = names(file);
+    let mut rules = Vec::new();
+    for item in &file.items {
+        let Some((_, part)) = owner(item, &policies).filter(|(policy, _)| definition.has_id(policy)) else {
+            continue;
+        };
+        match part.as_str() {
+            "rules" | "policies" => rules.push(item),
+            "parameters" | "trigger" | "config" => {}
+            _ => return Err(item.unsupported()),
+        }
+    }
+    at_most_one(rules.into_iter())
 }
 
 struct Policy<'a> {
@@ -92,43 +101,49 @@ impl Policy<'_> {
     fn to_yaml(&self, notes: &mut Notes) -> Result<String> {
         let mut rules = Vec::new();
         for trigger in self.triggers()? {
-            let watermarks = triggers::watermarks(trigger, self.kind)?;
-            self.check_order(!watermarks.is_empty(), notes)?;
-            let unless = yaml::exclusion("unless", &self.ignored()?);
-            let common = [unless, triggers::schedule(trigger, self.parameters, self.kind, notes)?].concat();
-            let groups = self.groups(trigger, notes)?;
-            if rules.len() + groups.len() * watermarks.len().max(1) > MAX_RULES {
-                return Err(trigger
-                    .place
-                    .error(format!("the result would have more than {MAX_RULES} rules")));
-            }
-            for Group { alternatives, settings } in groups {
-                let when = Formula::any(alternatives);
-                let lines = |when: &Formula| {
-                    [settings.clone(), yaml::when(when), common.clone()].concat().join("\n    ")
-                };
-                for watermark in &watermarks {
-                    let when = Formula::all([when.clone(), watermark.files.clone()]);
-                    rules.push(format!("{}\n    {}", lines(&when), watermark.line));
-                }
-                if watermarks.is_empty() {
-                    rules.push(lines(&when));
-                }
-            }
+            self.add_rules(trigger, &mut rules, notes)?;
         }
         if rules.len() > 1 {
             notes.insert(format!("it became {} rules, and the caps apply to each of them", rules.len()));
         }
+
         let mut text = String::new();
-        for (index, lines) in rules.iter().enumerate() {
-            let suffix = if rules.len() > 1 { format!("-{}", index + 1) } else { String::new() };
+        for (number, lines) in (1..).zip(&rules) {
+            let name = if rules.len() > 1 { format!("{}-{number}", self.name) } else { self.name.to_owned() };
             text += &format!(
-                "\n  - name: {}{suffix}\n    action: {}\n    {lines}\n",
-                self.name,
-                self.kind.name()
+                "\n  - name: {name}\n    action: {}\n    {}\n",
+                self.kind.name(),
+                lines.join("\n    ")
             );
         }
         Ok(text)
+    }
+
+    /// Adds the YAML lines of the rules for one trigger: one rule for each group and watermark.
+    fn add_rules(&self, trigger: &Block, rules: &mut Vec<Vec<String>>, notes: &mut Notes) -> Result<()> {
+        let watermarks = triggers::watermarks(trigger, self.kind)?;
+        self.check_order(!watermarks.is_empty(), notes)?;
+        let mut common_lines = yaml::exclusion("unless", &self.ignored()?);
+        common_lines.extend(triggers::schedule(trigger, self.parameters, self.kind, notes)?);
+
+        let groups = self.groups(trigger, notes)?;
+        if rules.len() + groups.len() * watermarks.len().max(1) > MAX_RULES {
+            return Err(trigger.place.error(format!("the result would have more than {MAX_RULES} rules")));
+        }
+
+        for Group { alternatives, settings } in groups {
+            let when = Formula::any(alternatives);
+            if watermarks.is_empty() {
+                rules.push([settings.clone(), yaml::when(&when), common_lines.clone()].concat());
+            }
+            for watermark in &watermarks {
+                let when = Formula::all([when.clone(), watermark.files.clone()]);
+                let mut lines = [settings.clone(), yaml::when(&when), common_lines.clone()].concat();
+                lines.push(watermark.line.clone());
+                rules.push(lines);
+            }
+        }
+        Ok(())
     }
 
     fn triggers(&self) -> Result<Vec<&Block>> {
@@ -190,7 +205,9 @@ impl Policy<'_> {
         Ok(Formula::any(ignored))
     }
 
+    /// Turns robinhood's ordered rules into conditions that exclude each other, grouped by their settings.
     fn groups(&self, trigger: &Block, notes: &mut Notes) -> Result<Vec<Group>> {
+        // The default rule applies last, wherever it stands in the file.
         let mut rules: Vec<_> =
             self.rules.items.iter().filter(|item| item.is_any(&["rule", "policy"])).collect();
         rules.sort_by_key(|rule| rule.has_id("default"));
@@ -198,37 +215,41 @@ impl Policy<'_> {
         for rule in rules {
             cases.extend(self.cases(rule, trigger, notes)?);
         }
+
         let mut groups: Vec<Group> = Vec::new();
-        let mut undecided = Formula::Constant(true);
+        let mut in_no_earlier_class = Formula::Constant(true);
+        // Neighboring cases that differ only in their class share one condition, which keeps the result short.
         for alike in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
             let Case { condition, settings, .. } = &alike[0];
             let class = Formula::any(alike.iter().map(|case| case.class.clone()));
-            self.site.classes.count_terms(undecided.leaves().len(), &self.rules.place)?;
-            let selected = Formula::all([class.clone(), condition.clone(), undecided.clone()]);
-            undecided = Formula::all([undecided, !class]);
+            self.site.classes.count_terms(in_no_earlier_class.leaves().len(), &self.rules.place)?;
+            let selected = Formula::all([class.clone(), condition.clone(), in_no_earlier_class.clone()]);
+            in_no_earlier_class = Formula::all([in_no_earlier_class, !class]);
+
             match groups.iter_mut().find(|group| group.settings == *settings) {
                 Some(group) => group.alternatives.push(selected),
                 None if selected == Formula::Constant(false) => {}
                 None => groups.push(Group { alternatives: vec![selected], settings: settings.clone() }),
             }
         }
+
         if groups.is_empty() {
             return Err(self.rules.place.error("none of its rules can match a regular file"));
         }
         Ok(groups)
     }
 
+    /// Returns one case for each target class of a rule, because a class can have its own action parameters.
     fn cases(&self, rule: &Item, trigger: &Block, notes: &mut Notes) -> Result<Vec<Case>> {
         let block = rule.block()?;
         let own_parameters = format!("{}_action_params", self.name);
         block.allow_only(&["target_fileclass", "condition", "action", "action_params", &own_parameters])?;
         let (condition, grace) = self.condition(block.required("condition")?)?;
-        let action = match block.optional("action")?.or(self.parameters.optional("action")?) {
-            Some(action) => action,
-            None => self.definition.required("default_action")?,
-        };
+        let action = self.action(block)?;
+
         let mut cases = Vec::new();
         for (target, class) in self.targets(rule)? {
+            // Work out the request that robinhood would send for a file of this class.
             let mut levels = vec![self.parameters, trigger, block];
             levels.extend(target.map(Item::block).transpose()?);
             let parameters = action_parameters(&levels, &own_parameters)?;
@@ -241,24 +262,28 @@ impl Policy<'_> {
                 rule: rule.id()?,
                 class: class_name,
             };
-            let mut condition = condition.clone();
-            let settings = match (self.kind, invocation.request(self.kind)?) {
-                (Kind::Archive, request) => archive_settings(&request, notes),
+            let request = invocation.request(self.kind)?;
+
+            let (condition, settings) = match self.kind {
+                Kind::Archive => (condition.clone(), archive_settings(&request, notes)),
                 // A release reaches no mover, so its parameters have no effect.
-                (Kind::Release, _) => Vec::new(),
-                (Kind::Remove, Request { archive_id, hints }) if hints.is_empty() => {
-                    // With a fixed archive id, robinhood leaves the copies in other archives alone.
-                    if archive_id != 0 {
-                        condition =
-                            Formula::all([condition, Formula::Leaf(format!("archive_id == {archive_id}"))]);
-                    }
-                    vec![format!("grace: {}", format_duration(grace))]
-                }
-                (Kind::Remove, _) => return Err(rule.place.error("remove requests cannot carry parameters")),
+                Kind::Release => (condition.clone(), Vec::new()),
+                Kind::Remove => (
+                    remove_condition(condition.clone(), &request, rule)?,
+                    vec![format!("grace: {}", format_duration(grace))],
+                ),
             };
             cases.push(Case { class, condition, settings });
         }
         Ok(cases)
+    }
+
+    /// The action of a rule overrides that of the policy's parameters, which overrides the default.
+    fn action<'b>(&'b self, rule: &'b Block) -> Result<&'b Item> {
+        match rule.optional("action")?.or(self.parameters.optional("action")?) {
+            Some(action) => Ok(action),
+            None => self.definition.required("default_action"),
+        }
     }
 
     /// Returns each target class with its definition. The default rule has no class.
@@ -300,6 +325,17 @@ fn expression_or(item: &Item, all_files: &str) -> Result<Expression<Term>> {
         Ok(text) if text.eq_ignore_ascii_case(all_files) => Ok(Expression::Constant(true)),
         _ => item.expression().cloned(),
     }
+}
+
+/// With a fixed archive id, robinhood leaves the copies in other archives alone.
+fn remove_condition(condition: Formula, request: &Request, rule: &Item) -> Result<Formula> {
+    if !request.hints.is_empty() {
+        return Err(rule.place.error("remove requests cannot carry parameters"));
+    }
+    if request.archive_id == 0 {
+        return Ok(condition);
+    }
+    Ok(Formula::all([condition, Formula::Leaf(format!("archive_id == {}", request.archive_id))]))
 }
 
 fn archive_settings(request: &Request, notes: &mut Notes) -> Vec<String> {

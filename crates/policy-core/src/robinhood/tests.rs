@@ -9,11 +9,11 @@ use crate::units::DAY;
 struct Files<'a>(&'a str);
 
 impl Sources for Files<'_> {
-    fn read(&self, path: &Path) -> std::result::Result<String, String> {
+    fn read(&self, path: &Path) -> io::Result<String> {
         match path.to_str().unwrap() {
             "etc/main.conf" => Ok(format!("\u{feff}%include \"$BASE\" // comment\r\n{}", self.0)),
             "etc/base.inc" => Ok(include_str!("test_policies.conf").to_owned()),
-            other => Err(format!("{other} does not exist")),
+            other => Err(io::Error::other(format!("{other} does not exist"))),
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) enum Form {
 
 impl Place {
     pub fn error(&self, message: impl Display) -> Error {
-        Error(format!("{}:{}: {message}", self.file.display(), self.line))
+        Error { place: Some((self.file.to_path_buf(), self.line)), message: message.to_string() }
     }
 }
 

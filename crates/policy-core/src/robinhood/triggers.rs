@@ -71,27 +71,47 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
     let event = trigger.required("trigger_on")?;
     let (name, pools) = event.call()?;
     let scopes = match (name.to_ascii_lowercase().as_str(), pools, kind) {
-        ("periodic" | "scheduled", [], _) => return trigger.allow_only(TRIGGER_KEYS).map(|()| Vec::new()),
-        ("ost_usage", [], Kind::Release) => vec![(String::new(), Formula::Constant(true))],
-        ("global_usage", [], Kind::Release) => vec![(", per_ost: false".to_owned(), Formula::Constant(true))],
+        ("periodic" | "scheduled", [], _) => {
+            trigger.allow_only(TRIGGER_KEYS)?;
+            return Ok(Vec::new());
+        }
+        ("ost_usage", [], Kind::Release) => vec![Scope::EachOst],
+        ("global_usage", [], Kind::Release) => vec![Scope::FileSystem],
+        // A watermark has one pool, so each pool needs its own rule.
         ("pool_usage", [_, ..], Kind::Release) => {
-            let scope = |pool: &String| {
-                let pool = parse_pool_name(pool).map_err(|cause| event.place.error(cause))?;
-                Ok((format!(", per_ost: false, pool: {pool}"), Formula::Leaf(format!("pool == \"{pool}\""))))
-            };
-            pools.iter().map(scope).collect::<Result<_>>()?
+            let scopes = pools.iter().map(|pool| parse_pool_name(pool).map(Scope::Pool));
+            scopes.collect::<std::result::Result<_, _>>().map_err(|cause| event.place.error(cause))?
         }
         _ => {
-            return Err(event
-                .place
-                .error(format!("{} rules have no trigger like this `{name}`", kind.name())));
+            let message = format!("{} rules have no trigger like this `{name}`", kind.name());
+            return Err(event.place.error(message));
         }
     };
+
     trigger.allow_only(&[TRIGGER_KEYS, THRESHOLD_KEYS].concat())?;
     let high = trigger.required("high_threshold_pct")?.parse(values::percent)?;
     let low = trigger.required("low_threshold_pct")?.parse(values::percent)?;
-    let line = |scope| format!("watermark: {{high: {high}%, low: {low}%{scope}}}");
-    Ok(scopes.into_iter().map(|(scope, files)| Watermark { line: line(scope), files }).collect())
+    Ok(scopes.into_iter().map(|scope| scope.watermark(high, low)).collect())
+}
+
+/// The space whose usage a trigger measures.
+enum Scope {
+    EachOst,
+    FileSystem,
+    Pool(String),
+}
+
+impl Scope {
+    fn watermark(self, high: f64, low: f64) -> Watermark {
+        let (keys, files) = match self {
+            Self::EachOst => (String::new(), Formula::Constant(true)),
+            Self::FileSystem => (", per_ost: false".to_owned(), Formula::Constant(true)),
+            Self::Pool(pool) => {
+                (format!(", per_ost: false, pool: {pool}"), Formula::Leaf(format!("pool == \"{pool}\"")))
+            }
+        };
+        Watermark { line: format!("watermark: {{high: {high}%, low: {low}%{keys}}}"), files }
+    }
 }
 
 /// Returns the lines `every` and `limits`.
@@ -101,44 +121,66 @@ pub(super) fn schedule(
     kind: Kind,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
-    // The lower cap applies, and zero means none (`set_limits` in `policy_triggers.c`).
-    let cap = |key, parser: fn(&str) -> Option<u64>| -> Result<Option<u64>> {
-        let caps = [trigger.parse(key, parser)?, parameters.parse(key, parser)?];
-        Ok(caps.into_iter().flatten().filter(|cap| *cap > 0).min())
-    };
-    let mut limits = Vec::new();
-    match cap("max_action_count", values::count)? {
-        Some(files) if files <= MAX_FILES as u64 => limits.push(format!("max_files: {files}")),
-        Some(_) => {
-            limits.push(format!("max_files: {MAX_FILES}"));
-            notes.insert(format!("`max_action_count` was lowered to the largest `max_files`, {MAX_FILES}"));
-        }
-        None => {
-            notes.insert(format!(
-                "robinhood had no cap, but a run now takes at most {DEFAULT_MAX_FILES} files; raise `max_files` in \
-                 `limits`, or shorten `every`"
-            ));
-        }
-    }
-    if kind != Kind::Archive {
-        notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
-    }
-    if let Some(bytes) = cap("max_action_volume", values::size)? {
-        limits.push(format!("max_bytes: {}", format_size(bytes)));
-    }
-    if let Some(errors @ 1..) = parameters.parse("suspend_error_min", values::count)?
-        && let Some(rate) = parameters.parse("suspend_error_pct", values::percent)?.filter(|rate| *rate > 0.0)
-    {
-        limits.push(format!("min_errors: {errors}, max_error_rate: {rate}%"));
-    }
-    // For the other actions, robinhood's threads only submit requests, and do not wait for them.
-    if let (Kind::Release, Some(threads)) = (kind, parameters.parse("nb_threads", values::count)?) {
-        limits.push(format!("parallel: {}", threads.min(MAX_PARALLEL_OPERATIONS as u64)));
-    }
+    let limits = limits(trigger, parameters, kind, notes)?;
     let every = trigger.required("check_interval")?.parse(values::duration)?;
+
     let mut lines = vec![format!("every: {}", format_duration(every))];
     if !limits.is_empty() {
         lines.push(format!("limits: {{{}}}", limits.join(", ")));
     }
     Ok(lines)
+}
+
+/// Returns the entries of `limits`.
+fn limits(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) -> Result<Vec<String>> {
+    let mut limits = Vec::new();
+    let file_cap = lower_cap(trigger, parameters, "max_action_count", values::count)?;
+    limits.extend(max_files(file_cap, notes));
+    if kind != Kind::Archive {
+        notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
+    }
+    if let Some(bytes) = lower_cap(trigger, parameters, "max_action_volume", values::size)? {
+        limits.push(format!("max_bytes: {}", format_size(bytes)));
+    }
+
+    // Our defaults apply unless both thresholds are set.
+    if let Some(errors @ 1..) = parameters.parse("suspend_error_min", values::count)?
+        && let Some(rate) = parameters.parse("suspend_error_pct", values::percent)?
+        && rate > 0.0
+    {
+        limits.push(format!("min_errors: {errors}, max_error_rate: {rate}%"));
+    }
+
+    // For the other actions, robinhood's threads only submit requests, and do not wait for them.
+    if let (Kind::Release, Some(threads)) = (kind, parameters.parse("nb_threads", values::count)?) {
+        limits.push(format!("parallel: {}", threads.min(MAX_PARALLEL_OPERATIONS as u64)));
+    }
+    Ok(limits)
+}
+
+/// Both blocks can have a cap. The lower one applies, and zero means none (`set_limits` in `policy_triggers.c`).
+fn lower_cap(
+    trigger: &Block,
+    parameters: &Block,
+    key: &str,
+    parser: fn(&str) -> Option<u64>,
+) -> Result<Option<u64>> {
+    let caps = [trigger.parse(key, parser)?, parameters.parse(key, parser)?];
+    Ok(caps.into_iter().flatten().filter(|cap| *cap > 0).min())
+}
+
+/// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from robinhood's.
+fn max_files(cap: Option<u64>, notes: &mut Notes) -> Option<String> {
+    let Some(files) = cap else {
+        notes.insert(format!(
+            "robinhood had no cap, but a run now takes at most {DEFAULT_MAX_FILES} files; raise `max_files` \
+             in `limits`, or shorten `every`"
+        ));
+        return None;
+    };
+
+    if files > MAX_FILES as u64 {
+        notes.insert(format!("`max_action_count` was lowered to the largest `max_files`, {MAX_FILES}"));
+    }
+    Some(format!("max_files: {}", files.min(MAX_FILES as u64)))
 }

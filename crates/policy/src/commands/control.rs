@@ -36,6 +36,7 @@ pub fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) -> Resu
     let status = engine.active_status()?;
     let running = find_rule(&status, name)?;
     let file = options.common.policy.as_deref();
+
     // `preview` shows the rule of the file, so the approval must not apply to another version in the engine.
     let definition = if file.is_some() || (options.socket.is_none() && options.remote.server.is_none()) {
         let policy = load_policy(file)?.policy;
@@ -46,6 +47,7 @@ pub fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) -> Resu
     } else {
         running.state.definition.clone()
     };
+
     let reply = engine.send("enable", Some(running), &json!({ "definition": definition }))?;
     show(options, &reply, &format!("{} Its action: {}.", reply.message, running.description));
     Ok(Exit::Success)
@@ -55,6 +57,7 @@ pub fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Ex
     let engine = Engine::new(options)?;
     let reply = engine.send("scan", None, &json!({}))?;
     show(options, &reply, &reply.message);
+
     let Some(waiter) = Waiter::start(&engine, waiting) else { return Ok(Exit::Success) };
     loop {
         let status = waiter.next_status()?;
@@ -64,6 +67,7 @@ pub fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Ex
         else {
             continue;
         };
+
         let duration = span(scan.ended.unwrap_or(status.time).since(scan.started));
         show(options, &index, &format!("Scanned {} entries in {duration}.", scan.entries));
         if let Some(error) = &index.last_error {
@@ -73,6 +77,7 @@ pub fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Ex
     }
 }
 
+/// Requests a run of one rule or of all, and with `--wait` waits for their results.
 pub fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Result<Exit> {
     let options = &selection.engine;
     let engine = Engine::new(options)?;
@@ -84,36 +89,47 @@ pub fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Result<Exit
         }
         None => &status.rules,
     };
-    let mut requests = Vec::new();
+
+    // A rule that cannot run, such as a paused one, does not keep the others from running.
+    let mut runs = Vec::new();
     for rule in rules {
         match engine.send("run", Some(rule), &json!({})) {
             Ok(reply) => {
                 show(options, &reply, &reply.message);
-                requests.push((&rule.name, reply.request.unwrap_or_default()));
+                runs.push(AwaitedRun::new(&rule.name, reply.request.unwrap_or_default()));
             }
             Err(error) => print_error(&error.message),
         }
     }
-    let mut has_succeeded = requests.len() == rules.len();
-    let Some(waiter) = Waiter::start(&engine, waiting) else { return Ok(Exit::success_if(has_succeeded)) };
-    let mut runs: Vec<_> =
-        requests.into_iter().map(|(name, request)| AwaitedRun::new(name, request)).collect();
+
+    let mut has_succeeded = runs.len() == rules.len();
+    if let Some(waiter) = Waiter::start(&engine, waiting) {
+        has_succeeded &= wait_for_runs(runs, &waiter, options)?;
+    }
+    Ok(Exit::success_if(has_succeeded))
+}
+
+/// Prints the report of each run when it ends. Returns whether all have succeeded.
+fn wait_for_runs(
+    mut runs: Vec<AwaitedRun<'_>>,
+    waiter: &Waiter<'_>,
+    options: &EngineOptions,
+) -> Result<bool> {
+    let mut have_succeeded = true;
     while !runs.is_empty() {
         let status = waiter.next_status()?;
         for mut run in std::mem::take(&mut runs) {
-            let Some(report) = run.poll(&status, &waiter)? else {
+            let Some(report) = run.poll(&status, waiter)? else {
                 runs.push(run);
                 continue;
             };
-            show(
-                options,
-                &json!({ "rule": run.name, "run": report }),
-                &format!("{}: {}", run.name, describe_run(report)),
-            );
-            has_succeeded &= is_success(report);
+
+            let text = format!("{}: {}", run.name, describe_run(report));
+            show(options, &json!({ "rule": run.name, "run": report }), &text);
+            have_succeeded &= is_success(report);
         }
     }
-    Ok(Exit::success_if(has_succeeded))
+    Ok(have_succeeded)
 }
 
 fn is_success(report: &RunReport) -> bool {
@@ -156,26 +172,32 @@ impl<'a> AwaitedRun<'a> {
         let name = self.name;
         let rule = find_rule(status, name)?;
         let state = &rule.state;
-        if let Some(reason) = state.blocked.as_ref().filter(|_| state.blocked != self.blocked) {
+        if state.blocked != self.blocked
+            && let Some(reason) = &state.blocked
+        {
             print_error(&format!("{name} is waiting: {reason}"));
             self.blocked = Some(reason.clone());
         }
+
+        // The rule stores the number of the request when it starts the run.
         if state.run_requests < self.request {
             return match rule.mode {
                 Mode::Paused => Err(format!("the rule {name} was paused before its run started").into()),
                 Mode::Active | Mode::DryRun => Ok(None),
             };
         }
-        // A run that takes longer than `every` is followed by the next one at once.
-        match &state.current {
-            Some(current) if *self.started.get_or_insert(current.started) == current.started => {
-                waiter.show_progress(&format!("{name}: {}", describe_run(current)));
-                Ok(None)
-            }
-            _ => {
-                Ok(state.history.iter().find(|run| Some(run.started) == self.started).or(state.last.as_ref()))
-            }
+
+        // A run that takes longer than `every` is followed by the next one at once, so the start time identifies ours.
+        if let Some(current) = &state.current
+            && *self.started.get_or_insert(current.started) == current.started
+        {
+            waiter.show_progress(&format!("{name}: {}", describe_run(current)));
+            return Ok(None);
         }
+
+        // The history omits a run without files, and a short run can end before the first poll.
+        let in_history = state.history.iter().find(|run| Some(run.started) == self.started);
+        Ok(in_history.or(state.last.as_ref()))
     }
 }
 
@@ -188,8 +210,11 @@ struct Waiter<'a> {
 impl<'a> Waiter<'a> {
     /// Returns `None` without `--wait`.
     fn start(engine: &'a Engine, options: &WaitOptions) -> Option<Self> {
+        if !options.wait {
+            return None;
+        }
         let deadline = options.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        options.wait.then(|| Self { engine, deadline, bar: Bar::start() })
+        Some(Self { engine, deadline, bar: Bar::start() })
     }
 
     fn next_status(&self) -> Result<Status> {

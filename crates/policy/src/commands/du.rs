@@ -53,13 +53,14 @@ struct Row {
 pub fn run(options: &DuOptions) -> Result<Exit> {
     let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let query = Query::new(&site, &options.search)?;
+
     let mut total = Usage::default();
     let mut sums = BTreeMap::<Key, Usage>::new();
     let is_complete = query.run(&site, &mut |file| {
         if file.attributes.file_type == FileType::File {
             let key = Key::of(&file, options.by, &query.top);
-            let fits = sums.len() < MAX_ROWS || sums.contains_key(&key);
-            sums.entry(if fits { key } else { Key::Other }).or_default().add(&file);
+            let has_row = sums.len() < MAX_ROWS || sums.contains_key(&key);
+            sums.entry(if has_row { key } else { Key::Other }).or_default().add(&file);
             total.add(&file);
         }
     })?;
@@ -68,10 +69,8 @@ pub fn run(options: &DuOptions) -> Result<Exit> {
             "the table is limited to {MAX_ROWS} rows; the remaining files are in the row `(other)`"
         ));
     }
-    let mut names = Names::default();
-    let mut rows: Vec<_> =
-        sums.into_iter().map(|(key, usage)| Row { name: key.name(&mut names), usage }).collect();
-    rows.sort_by_key(|row| Reverse(row.usage.all.bytes));
+
+    let mut rows = largest_first(sums);
     if options.search.common.json {
         print_json(&json!({ "rows": rows, "total": total, "complete": is_complete }));
     } else {
@@ -79,6 +78,14 @@ pub fn run(options: &DuOptions) -> Result<Exit> {
         print_rows(rows, options.by);
     }
     Ok(Exit::success_if(is_complete))
+}
+
+fn largest_first(sums: BTreeMap<Key, Usage>) -> Vec<Row> {
+    let mut names = Names::default();
+    let mut rows: Vec<_> =
+        sums.into_iter().map(|(key, usage)| Row { name: key.name(&mut names), usage }).collect();
+    rows.sort_by_key(|row| Reverse(row.usage.all.bytes));
+    rows
 }
 
 fn print_rows(rows: Vec<Row>, by: Grouping) {

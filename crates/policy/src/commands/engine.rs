@@ -87,7 +87,7 @@ fn configured_socket(policy: &Path) -> Result<PathBuf> {
 
 fn only_socket() -> Option<PathBuf> {
     let mut sockets = daemons::sockets(Path::new(sockets::DIRECTORY), sockets::POLICY_PREFIX);
-    sockets.pop().filter(|_| sockets.is_empty()).map(|socket| socket.path)
+    if sockets.len() == 1 { sockets.pop().map(|socket| socket.path) } else { None }
 }
 
 impl From<ApiError> for Error {

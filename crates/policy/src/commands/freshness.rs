@@ -24,17 +24,21 @@ pub fn check(site: &Site) -> Result<bool> {
         warn("the index is incomplete, because the first scan has not finished");
         return Ok(false);
     };
+
+    // Without changelogs, the index is only as recent as its last scan.
     let scan_age = site.now.since(scan.started);
     if site.config.changelog_user == ChangelogUser::None && scan_age > MAX_DELAY {
         warn(&format!("the index is from a scan that started {} ago", span(scan_age)));
     } else if let Some(problem) = staleness(site, &indexer) {
         warn(&problem);
     }
+
     let mdts: Vec<_> = setup::changelog_users(&site.config, &site.lustre)?.into_keys().collect();
     let cursors = Cursors::load(&site.index, &mdts)?;
     if !indexer.is_complete(&cursors) {
         warn("the index may be incomplete, because changelog records are missing; see `ctool policy status`");
     }
+
     let IndexStatus { complete, unreadable, last_error, .. } =
         IndexStatus::new(indexer, &cursors, &site.index)?;
     if unreadable > 0 {
@@ -66,6 +70,7 @@ pub fn wait_until_settled(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());
     }
+
     let started = Instant::now();
     let mut indexer = site.indexer()?;
     // A reader can learn of a later uptime only after this moment, and reads to the end of its log after that.
@@ -73,13 +78,17 @@ pub fn wait_until_settled(site: &Site) -> Result<()> {
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));
     while indexer.located <= uptime {
-        let timeout = (started.elapsed() > MAX_DELAY).then(|| "the engine is busy or stopped".to_owned());
-        if let Some(problem) = staleness(site, &indexer).or(timeout) {
+        let mut problem = staleness(site, &indexer);
+        if problem.is_none() && started.elapsed() > MAX_DELAY {
+            problem = Some("the engine is busy or stopped".to_owned());
+        }
+        if let Some(problem) = problem {
             return Err(format!(
                 "the latest deletions may be unknown: {problem}. Try again later, or continue with --no-wait"
             )
             .into());
         }
+
         std::thread::sleep(POLL_INTERVAL);
         indexer = site.indexer()?;
     }

@@ -1,5 +1,6 @@
 //! `ctool policy import`.
 
+use std::io;
 use std::path::Path;
 
 use coordinatool_cli_common::console::{print, print_error};
@@ -12,8 +13,8 @@ use crate::setup::{self, SystemAccounts};
 struct SystemSources;
 
 impl Sources for SystemSources {
-    fn read(&self, path: &Path) -> std::result::Result<String, String> {
-        setup::read_text(path)
+    fn read(&self, path: &Path) -> io::Result<String> {
+        setup::read_text(path).map_err(io::Error::other)
     }
 
     fn variable(&self, name: &str) -> Option<String> {

@@ -20,6 +20,7 @@ mod status;
 mod undelete;
 mod watermark;
 
+use std::fmt::Display;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -53,8 +54,8 @@ impl Exit {
         if has_succeeded { Self::Success } else { Self::Failure }
     }
 
-    fn because(self, message: impl Into<String>) -> Error {
-        Error { exit: self, message: message.into() }
+    fn because(self, message: impl Display) -> Error {
+        Error { exit: self, message: message.to_string() }
     }
 }
 
@@ -71,9 +72,15 @@ impl From<String> for Error {
     }
 }
 
+impl From<coordinatool_base::error::Error> for Error {
+    fn from(error: coordinatool_base::error::Error) -> Self {
+        Exit::Failure.because(error)
+    }
+}
+
 impl From<ports::Error> for Error {
     fn from(error: ports::Error) -> Self {
-        error.to_string().into()
+        Exit::Failure.because(error)
     }
 }
 
@@ -81,7 +88,10 @@ type Result<T> = std::result::Result<T, Error>;
 
 /// Runs a command if the program's first argument names one.
 pub fn run_if_requested() -> Option<ExitCode> {
-    std::env::args_os().nth(1).filter(|word| word.to_str().is_some_and(Command::has_subcommand))?;
+    if !Command::has_subcommand(std::env::args_os().nth(1)?.to_str()?) {
+        return None;
+    }
+
     PROGRAM.get_or_init(|| "ctool");
     raise_file_limit();
     let exit = match Command::try_parse().map(run) {

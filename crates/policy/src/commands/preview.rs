@@ -48,15 +48,12 @@ struct ListedFile<'a> {
 pub fn run(options: &PreviewOptions) -> Result<Exit> {
     let common = &options.source.common;
     let site = Site::open(options.source.file.as_deref().or(common.policy.as_deref()))?;
-    let is_selected = |rule: &&Rule| options.rule.as_ref().is_none_or(|name| *name == rule.name);
-    let rules: Vec<_> = site.config.policy.rules.iter().filter(is_selected).collect();
-    if rules.is_empty() {
-        let which = options.rule.as_ref().map_or("rules".to_owned(), |name| format!("rule `{name}`"));
-        return Err(Exit::NoMatch.because(format!("the policy file has no {which}")));
-    }
+    let rules = selected_rules(&site, options.rule.as_deref())?;
     let mut is_complete = freshness::check(&site)?;
+
     let mut table = Table::new(&["RULE", "ACTION", "MODE", "MATCHING", "NEXT RUN, UP TO"]);
     for rule in rules {
+        // An error of one rule, such as a missing pool, does not hide the others.
         let (preview, selected) = match Preview::new(&site, rule) {
             Ok(result) => result,
             Err(error) => {
@@ -65,6 +62,7 @@ pub fn run(options: &PreviewOptions) -> Result<Exit> {
                 continue;
             }
         };
+
         if options.list {
             list(&site, rule, selected, common.json)?;
         }
@@ -74,8 +72,20 @@ pub fn run(options: &PreviewOptions) -> Result<Exit> {
             preview.add_to(&mut table);
         }
     }
+
     print_table(&table);
     Ok(Exit::success_if(is_complete))
+}
+
+/// Returns the rule with this name, or all rules.
+fn selected_rules<'a>(site: &'a Site, name: Option<&str>) -> Result<Vec<&'a Rule>> {
+    let all = site.config.policy.rules.iter();
+    let rules: Vec<_> = all.filter(|rule| name.is_none_or(|name| name == rule.name)).collect();
+    if rules.is_empty() {
+        let missing = name.map_or("rules".to_owned(), |name| format!("rule `{name}`"));
+        return Err(Exit::NoMatch.because(format!("the policy file has no {missing}")));
+    }
+    Ok(rules)
 }
 
 fn select(site: &Site, rule: &Rule, pressure: Option<Pressure>) -> Result<Selected> {
@@ -107,12 +117,15 @@ fn list(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> 
 impl<'a> Preview<'a> {
     fn new(site: &Site, rule: &'a Rule) -> Result<(Self, Selected)> {
         let watermark = Level::measure(site, rule)?;
+
+        // The first pass counts all matching files. The second one selects only those on the full OSTs.
         let mut selected = select(site, rule, None)?;
         let Nominated { due, uncertain, deferred, waiting } = selected.nominated;
         if let Some(level) = &watermark {
             selected = select(site, rule, Some(level.pressure.clone()))?;
         }
-        let acts = watermark.as_ref().is_none_or(|level| level.reached);
+
+        let would_act_now = watermark.as_ref().is_none_or(|level| level.reached);
         let preview = Self {
             rule: &rule.name,
             action: rule.action.name(),
@@ -121,11 +134,11 @@ impl<'a> Preview<'a> {
             uncertain,
             waiting,
             deferred,
-            next_run: if acts { selected.amount } else { Amount::default() },
+            next_run: if would_act_now { selected.amount } else { Amount::default() },
             capped: selected.end == RunEnd::Capped
                 && selected.amount.files == selected.candidates.len() as u64,
             watermark,
-            at_watermark: (!acts).then_some(selected.amount),
+            at_watermark: if would_act_now { None } else { Some(selected.amount) },
         };
         Ok((preview, selected))
     }
@@ -138,24 +151,33 @@ impl<'a> Preview<'a> {
             amount(self.matching),
             amount(self.next_run),
         ]);
-        let mut note = |text: &str| table.line(format!("    {text}"));
+        for note in self.notes() {
+            table.line(format!("    {note}"));
+        }
+    }
+
+    /// Explains why the next run takes other files than those that match.
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
         if let Some(level) = &self.watermark {
-            note(&level.describe());
+            notes.push(level.describe());
         }
         if let Some(taken) = self.at_watermark {
-            note(&format!("at the watermark, a run would take up to {}", amount(taken)));
+            notes.push(format!("at the watermark, a run would take up to {}", amount(taken)));
         }
         if self.capped {
-            note("the rule's `limits` leave the remaining files to later runs");
+            notes.push("the rule's `limits` leave the remaining files to later runs".to_owned());
         }
+
         for (files, label) in [
             (self.waiting, "still in the quiet time or grace period"),
             (self.uncertain, "possibly matching, depending on xattrs or hard links"),
             (self.deferred, "waiting for a retry"),
         ] {
             if files.files > 0 {
-                note(&format!("{label}: {}", amount(files)));
+                notes.push(format!("{label}: {}", amount(files)));
             }
         }
+        notes
     }
 }

@@ -169,28 +169,32 @@ pub fn below<'a>(path: &'a [u8], directory: &[u8]) -> &'a [u8] {
 }
 
 /// Like `find`, this follows a symbolic link in the file system only if a slash comes after its name.
-fn relative_to(mount: &Path, path: &Path) -> std::result::Result<Vec<u8>, String> {
-    let root = mount.canonicalize().map_err(|error| error.to_string())?;
+fn relative_to(mount: &Path, path: &Path) -> coordinatool_base::error::Result<Vec<u8>> {
+    let root = mount.canonicalize()?;
     let absolute = std::path::absolute(path).map_err(|error| format!("{error}; give an absolute path"))?;
-    let resolve = |kept_names| {
-        let (existing, real) = absolute
-            .ancestors()
-            .skip(kept_names)
-            .find_map(|ancestor| Some((ancestor, ancestor.canonicalize().ok()?)))?;
-        let mut resolved = real;
-        for component in absolute.strip_prefix(existing).ok()?.components() {
-            if component == Component::ParentDir {
-                resolved.pop();
-            } else {
-                resolved.push(component);
-            }
+
+    // A link outside the file system is followed in any case, because it can lead into the file system.
+    let kept_names = if path.as_os_str().as_bytes().ends_with(b"/") { 0 } else { 1 };
+    resolve_below(&root, &absolute, kept_names)
+        .or_else(|| resolve_below(&root, &absolute, 0))
+        .ok_or_else(|| format!("it is not below {}, the `mount` of the policy file", shown(mount)).into())
+}
+
+/// Follows the links in the part of `absolute` that exists, except in its last `kept_names` names. Returns `None` if
+/// the result is not below `root`.
+fn resolve_below(root: &Path, absolute: &Path, kept_names: usize) -> Option<Vec<u8>> {
+    let mut ancestors = absolute.ancestors().skip(kept_names);
+    let (existing, mut resolved) =
+        ancestors.find_map(|ancestor| Some((ancestor, ancestor.canonicalize().ok()?)))?;
+
+    for component in absolute.strip_prefix(existing).ok()?.components() {
+        if component == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(component);
         }
-        Some(resolved.strip_prefix(&root).ok()?.as_os_str().as_bytes().to_vec())
-    };
-    let keeps_last_name = !path.as_os_str().as_bytes().ends_with(b"/");
-    resolve(usize::from(keeps_last_name))
-        .or_else(|| resolve(0))
-        .ok_or_else(|| format!("it is not below {}, the `mount` of the policy file", shown(mount)))
+    }
+    Some(resolved.strip_prefix(root).ok()?.as_os_str().as_bytes().to_vec())
 }
 
 #[cfg(test)]

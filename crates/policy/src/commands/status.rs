@@ -6,6 +6,7 @@ use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::policy::EngineOptions;
 use coordinatool_cli_common::table::{Table, columns, folded};
 use coordinatool_cli_common::text::{count, one_line, span};
+use coordinatool_policy_core::alerts::{Severity, StatusAlert};
 use coordinatool_policy_core::documents::{Mode, RunEnd, RunReport};
 use coordinatool_policy_core::status::{IndexStatus, RuleStatus, Status};
 use coordinatool_policy_core::time::Timestamp;
@@ -28,32 +29,13 @@ pub fn run(options: &EngineOptions) -> Result<Exit> {
 }
 
 fn render(status: &Status, columns: usize) -> String {
-    let mut out = folded(
-        &one_line(&format!("{}: {}", status.engine.fsname, status.describe_headline())),
-        LABEL_WIDTH,
-        columns,
-    ) + "\n";
-    let mut line = |label: &str, text: &str| {
-        out += &folded(&format!("{label:<LABEL_WIDTH$}{}", one_line(text)), LABEL_WIDTH, columns);
+    let headline = format!("{}: {}", status.engine.fsname, status.describe_headline());
+    let mut out = folded(&one_line(&headline), LABEL_WIDTH, columns) + "\n";
+    for (label, text) in labeled_lines(status) {
+        out += &folded(&format!("{label:<LABEL_WIDTH$}{}", one_line(&text)), LABEL_WIDTH, columns);
         out.push('\n');
-    };
-    for alert in &status.alerts {
-        line(alert.severity.label(), &alert.message);
     }
-    if let Some(headline) = &status.headline {
-        let text = format!(
-            "{} as of {} ago; deleted with a copy: {}",
-            amount(headline.total),
-            span(status.time.since(headline.time)),
-            amount(headline.deleted_with_copy)
-        );
-        line("Data", &text);
-    }
-    line("Engine", &status.describe_engine());
-    if let Some(index) = &status.index {
-        line("Index", &describe_index(index, status.time));
-        line("Changes", &describe_changes(status, index));
-    }
+
     let mut table = Table::new(&["RULE", "ACTION", "MODE", "NEXT RUN", "LATEST RUN"]);
     for rule in &status.rules {
         add_rule(rule, status.time, &mut table);
@@ -63,6 +45,31 @@ fn render(status: &Status, columns: usize) -> String {
         table.print(columns, &mut out);
     }
     out
+}
+
+/// Returns the lines between the headline and the rules, with the alerts first.
+fn labeled_lines(status: &Status) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    for StatusAlert { common: alert, .. } in &status.alerts {
+        lines.push((Severity::from(alert.severity).label(), alert.text.clone()));
+    }
+
+    if let Some(headline) = &status.headline {
+        let text = format!(
+            "{} as of {} ago; deleted with a copy: {}",
+            amount(headline.total),
+            span(status.time.since(headline.time)),
+            amount(headline.deleted_with_copy)
+        );
+        lines.push(("Data", text));
+    }
+
+    lines.push(("Engine", status.describe_engine()));
+    if let Some(index) = &status.index {
+        lines.push(("Index", describe_index(index, status.time)));
+        lines.push(("Changes", describe_changes(status, index)));
+    }
+    lines
 }
 
 pub fn describe_index(index: &IndexStatus, now: Timestamp) -> String {

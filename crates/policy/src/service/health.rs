@@ -28,7 +28,9 @@ impl Health {
     pub fn set_error(&self, name: &str, error: Option<String>) {
         let mut entries = self.0.lock();
         let entry = entries.entry(name.to_owned()).or_default();
-        if let Some(text) = error.as_ref().filter(|_| error != entry.error) {
+        if error != entry.error
+            && let Some(text) = &error
+        {
             tracing::error!("{name}: {text}");
         }
         entry.error = error;

@@ -71,7 +71,7 @@ impl Job {
         let policy = Arc::new(config.policy.clone());
         let mut jobs = Vec::new();
         for &mdt in &mdts {
-            let user = setup::changelog_user(config, mdt).map_err(Error::Lustre);
+            let user = setup::changelog_user(config, mdt).map_err(|error| Error::Lustre(error.to_string()));
             if let Ok(user) = &user {
                 jobs.push(Self::Probe { mdt, user: user.clone() });
             }
@@ -109,54 +109,72 @@ impl Job {
         }
     }
 
+    /// Creates the worker from its stored state, and returns the function that runs its steps.
     pub fn start<'a>(&'a self, engine: &'a Engine, term: &'a Term) -> Result<Stepper<'a>> {
-        let index = &term.index;
-        let clock = &engine.clock;
-        Ok(match self {
-            Self::Indexer { mdts, scan_interval } => {
-                let ports = indexer::Ports { index, file_system: &engine.lustre, clock };
-                let settings = indexer::Settings {
-                    file_system: term.identity.clone(),
-                    mdts: mdts.clone(),
-                    scan_interval: *scan_interval,
-                };
-                let mut indexer = Indexer::new(settings, ports)?;
-                Box::new(move || indexer.step(ports).map(delay_after))
-            }
-            Self::Reader { mdt, user } => {
-                let mut changelog = engine.lustre.changelog(*mdt);
-                let mut reader = Reader::new(*mdt, user.clone()?, index)?;
-                probe::prepare_first_read(engine, index, *mdt)?;
-                Box::new(move || match reader.step(&mut changelog, index, clock)? {
-                    Step::Busy => Ok(Duration::ZERO),
-                    Step::Idle => Ok(reader_delay(changelog.search_time())),
-                })
-            }
+        match self {
+            Self::Indexer { mdts, scan_interval } => start_indexer(engine, term, mdts, *scan_interval),
+            Self::Reader { mdt, user } => start_reader(engine, term, *mdt, user.clone()?),
             Self::Probe { mdt, .. } => {
-                let mut probe = Probe::new(*mdt, index)?;
-                Box::new(move || probe.step(engine, index).map(|()| IDLE_DELAY))
+                let mut probe = Probe::new(*mdt, &term.index)?;
+                Ok(Box::new(move || probe.step(engine, &term.index).map(|()| IDLE_DELAY)))
             }
-            Self::Runner { rule, policy, mdts } => {
-                let mut runner =
-                    Runner::new(policy, rule, mdts.clone(), runner_ports(engine, term, &engine.clients()))?;
-                Box::new(move || {
-                    match runner.step(policy, rule, runner_ports(engine, term, &engine.clients()))? {
-                        Step::Idle if runner.is_running() => Ok(POLL_DELAY),
-                        step => Ok(delay_after(step)),
-                    }
-                })
-            }
-            Self::Protections { policy } => Box::new(move || {
-                let found = protections::find_empty(policy, &engine.lustre)?;
-                *engine.empty_protections.lock() = found;
-                Ok(PROTECTIONS_INTERVAL)
-            }),
+            Self::Runner { rule, policy, mdts } => start_runner(engine, term, policy, rule, mdts),
+            Self::Protections { policy } => Ok(Box::new(move || check_protections(engine, policy))),
             Self::Survey { config, mdts } => {
                 let mut survey = Survey::new(mdts.clone());
-                Box::new(move || survey.step(config, index, clock).map(delay_after))
+                Ok(Box::new(move || survey.step(config, &term.index, &engine.clock).map(delay_after)))
             }
-        })
+        }
     }
+}
+
+fn start_indexer<'a>(
+    engine: &'a Engine,
+    term: &'a Term,
+    mdts: &[MdtIndex],
+    scan_interval: Option<Duration>,
+) -> Result<Stepper<'a>> {
+    let ports = indexer::Ports { index: &term.index, file_system: &engine.lustre, clock: &engine.clock };
+    let settings =
+        indexer::Settings { file_system: term.identity.clone(), mdts: mdts.to_vec(), scan_interval };
+    let mut indexer = Indexer::new(settings, ports)?;
+    Ok(Box::new(move || indexer.step(ports).map(delay_after)))
+}
+
+fn start_reader<'a>(engine: &'a Engine, term: &'a Term, mdt: MdtIndex, user: String) -> Result<Stepper<'a>> {
+    let mut changelog = engine.lustre.changelog(mdt);
+    let mut reader = Reader::new(mdt, user, &term.index)?;
+    probe::prepare_first_read(engine, &term.index, mdt)?;
+
+    Ok(Box::new(move || match reader.step(&mut changelog, &term.index, &engine.clock)? {
+        Step::Busy => Ok(Duration::ZERO),
+        Step::Idle => Ok(reader_delay(changelog.search_time())),
+    }))
+}
+
+fn start_runner<'a>(
+    engine: &'a Engine,
+    term: &'a Term,
+    policy: &'a Policy,
+    rule: &'a Rule,
+    mdts: &[MdtIndex],
+) -> Result<Stepper<'a>> {
+    let mut runner = Runner::new(policy, rule, mdts.to_vec(), runner_ports(engine, term, &engine.clients()))?;
+
+    Ok(Box::new(move || {
+        // A reload can replace the clients between two steps.
+        let clients = engine.clients();
+        match runner.step(policy, rule, runner_ports(engine, term, &clients))? {
+            Step::Idle if runner.is_running() => Ok(POLL_DELAY),
+            step => Ok(delay_after(step)),
+        }
+    }))
+}
+
+fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
+    let found = protections::find_empty(policy, &engine.lustre)?;
+    *engine.empty_protections.lock() = found;
+    Ok(PROTECTIONS_INTERVAL)
 }
 
 fn runner_ports<'a>(engine: &'a Engine, term: &'a Term, clients: &'a Clients) -> runner::Ports<'a> {

@@ -15,6 +15,7 @@ mod supervisor;
 mod term;
 mod worker;
 
+use std::fmt::Display;
 use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -36,16 +37,25 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn run(options: &Options) -> Result<(), Failure> {
     raise_file_limit();
-    let (config, rules_error) = settings::load_at_start(&options.policy)?;
-    let lustre = setup::open_lustre(&config).map_err(Failure::System)?;
-    let clients = Clients::open(&config, &lustre)?;
+    let (config, rules_error) = settings::load_at_start(&options.policy).map_err(user_failure)?;
+    // The file system may not be mounted yet, so systemd must try again.
+    let lustre = setup::open_lustre(&config).map_err(system_failure)?;
+    let clients = Clients::open(&config, &lustre).map_err(user_failure)?;
     let engine = Arc::new(Engine::new(options.policy.clone(), config, lustre, clients));
     *engine.rules_error.lock() = rules_error;
-    let failure = |error: io::Error| Failure::System(error.to_string());
-    let runtime = coordinatool_system::runtime().map_err(failure)?;
+
+    let runtime = coordinatool_system::runtime().map_err(system_failure)?;
     let result = LocalSet::new().block_on(&runtime, serve(&engine));
     runtime.shutdown_background();
-    result.map_err(failure)
+    result.map_err(system_failure)
+}
+
+fn user_failure(error: impl Display) -> Failure {
+    Failure::User(vec![error.to_string()])
+}
+
+fn system_failure(error: impl Display) -> Failure {
+    Failure::System(error.to_string())
 }
 
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
@@ -57,12 +67,14 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     spawn_local(status::log_alerts(Arc::clone(engine)));
     spawn_local(feed_watchdog());
     systemd::ready("starting");
+
     let signal = loop {
         tokio::select! {
             signal = &mut stop => break signal,
             _ = hangups.recv() => reloads.send(Reload).map_err(io::Error::other)?,
         }
     };
+
     tracing::info!("received {signal}; stopping");
     systemd::stopping();
     drop(reloads);

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use coordinatool_base::error::{Error, Result};
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::policy::Action;
@@ -19,7 +20,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn open(config: &Config, lustre: &Lustre) -> Result<Self, String> {
+    pub fn open(config: &Config, lustre: &Lustre) -> Result<Self> {
         let mut archives = Destinations::open(&config.mount)?;
         archives.verifies_checksums = config.verify_checksums;
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
@@ -34,18 +35,23 @@ impl Clients {
 }
 
 /// Also returns why the rules are missing, if they are. An engine without rules still drains the changelogs.
-pub fn load_at_start(path: &Path) -> Result<(Config, Option<String>), String> {
+pub fn load_at_start(path: &Path) -> Result<(Config, Option<String>)> {
     let error = match load(path) {
         Ok(config) => return Ok((config, None)),
         Err(error) => error,
     };
     match setup::load_without_rules(path) {
-        Ok(config) => Ok((config, Some(error.replace('\n', "; ")))),
+        Ok(config) => Ok((config, Some(single_line(&error)))),
         Err(_) => Err(error),
     }
 }
 
-fn load(path: &Path) -> Result<Config, String> {
+/// The error of a policy file has one line per problem, but the status and the log need a single line.
+pub fn single_line(error: &Error) -> String {
+    error.to_string().replace('\n', "; ")
+}
+
+fn load(path: &Path) -> Result<Config> {
     let parsed = setup::parse(path)?;
     for warning in &parsed.warnings {
         tracing::warn!("{}:{warning}", path.display());
@@ -54,10 +60,10 @@ fn load(path: &Path) -> Result<Config, String> {
 }
 
 /// Applies the whole policy file, or nothing of it.
-pub fn reload(engine: &Engine) -> Result<(), String> {
+pub fn reload(engine: &Engine) -> Result<()> {
     let config = load(&engine.policy_path)?;
     if let Some(key) = key_that_needs_restart(&engine.config(), &config) {
-        return Err(format!("a change of `{key}` needs a restart of the engine"));
+        return Err(format!("a change of `{key}` needs a restart of the engine").into());
     }
     let clients = Clients::open(&config, &engine.lustre)?;
     engine.reconfigure(config, clients);

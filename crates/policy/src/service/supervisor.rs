@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use coordinatool_base::error::Context;
 use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::ports::{Actions, Error, Index, Result};
 
@@ -58,22 +59,24 @@ pub fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinH
 }
 
 impl Supervisor {
-    fn step(&mut self) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    fn step(&mut self) -> coordinatool_base::error::Result {
         if self.active.take_if(|active| active.term.has_ended()).is_some() {
             *self.engine.role.lock() = Role::Inactive;
             self.workers.stop_all();
             return Ok(());
         }
+
         self.retry_rules();
         if self.active.is_none() {
             self.try_activate().inspect_err(|_| *self.engine.role.lock() = Role::Inactive)?;
         }
         let Some(active) = &mut self.active else { return Ok(()) };
+
+        // The jobs change with the policy and with the set of MDTs.
         let jobs = Job::all(&self.engine.config(), &active.term);
         self.workers.stop_others(&jobs);
-        self.workers
-            .start_missing(jobs, &self.engine, &active.term)
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        self.workers.start_missing(jobs, &self.engine, &active.term).context("cannot start a thread")?;
+
         match active.check(&self.engine) {
             Err(error @ Error::Superseded) => active.term.end(error),
             result => result?,
@@ -111,7 +114,7 @@ impl Supervisor {
     }
 
     fn reload(&mut self) {
-        let error = settings::reload(&self.engine).err().map(|error| error.replace('\n', "; "));
+        let error = settings::reload(&self.engine).err().map(|error| settings::single_line(&error));
         self.engine.reload_error.lock().clone_from(&error);
         if let Some(active) = &self.active {
             self.workers.stop_others(&Job::all(&self.engine.config(), &active.term));

@@ -62,7 +62,7 @@ fn check_user(config: &Config, cursor: &Cursor, mdt: MdtIndex, name: &str, findi
     }
     let user = match setup::changelog_user(config, mdt) {
         Ok(user) => user,
-        Err(error) => return findings.error("changelog_user", error),
+        Err(error) => return findings.error("changelog_user", error.to_string()),
     };
 
     if cursor.user == user && cursor.user_lost {

@@ -11,7 +11,7 @@ use coordinatool_cli_common::text::{one_line, shown, size, span};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
 use coordinatool_policy_core::deleted::{Deleted, Evidence};
-use coordinatool_policy_core::documents::Mode;
+use coordinatool_policy_core::documents::{Mode, RuleState};
 use coordinatool_policy_core::file::{Attributes, Details};
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
@@ -53,41 +53,48 @@ struct Decision<'a> {
 pub fn run(options: &ExplainOptions) -> Result<Exit> {
     let site = Site::open(options.common.policy.as_deref())?;
     freshness::check(&site)?;
-    let subject = Subject::find(&site, &options.file)?.ok_or_else(|| {
-        Exit::NoMatch
-            .because(format!("{} does not exist, and its deletion is not recorded", shown(&options.file)))
-    })?;
-    let (path, deleted) = match &subject {
-        Subject::Living { file, .. } => (file.paths.iter().flatten().next(), None),
-        Subject::Deleted(file) => (file.path.as_ref(), Some(file.time)),
+    let Some(subject) = Subject::find(&site, &options.file)? else {
+        let message = format!("{} does not exist, and its deletion is not recorded", shown(&options.file));
+        return Err(Exit::NoMatch.because(message));
     };
-    let explanation = Explanation {
-        path: site.path_or_fid(path.map(Vec::as_slice), subject.fid()),
-        fid: subject.fid().to_string(),
-        state: state_name(subject.attributes()),
-        deleted,
-        rules: site
-            .config
-            .policy
-            .rules
-            .iter()
-            .map(|rule| decide(&site, rule, &subject))
-            .collect::<Result<_>>()?,
-    };
+
+    let explanation = Explanation::new(&site, &subject)?;
     if options.common.json {
         print_json(&explanation);
-        return Ok(Exit::Success);
+    } else {
+        say(&format!("{} {}\n{}\n", explanation.path, explanation.fid, subject.describe(&site)));
+        print_decisions(explanation.rules);
     }
-    say(&format!("{} {}\n{}\n", explanation.path, explanation.fid, subject.describe(&site)));
+    Ok(Exit::Success)
+}
+
+impl<'a> Explanation<'a> {
+    fn new(site: &'a Site, subject: &Subject) -> Result<Self> {
+        let (path, deleted) = match subject {
+            Subject::Living { file, .. } => (file.paths.iter().flatten().next(), None),
+            Subject::Deleted(file) => (file.path.as_ref(), Some(file.time)),
+        };
+        let decisions = site.config.policy.rules.iter().map(|rule| decide(site, rule, subject));
+
+        Ok(Self {
+            path: site.path_or_fid(path.map(Vec::as_slice), subject.fid()),
+            fid: subject.fid().to_string(),
+            state: state_name(subject.attributes()),
+            deleted,
+            rules: decisions.collect::<Result<_>>()?,
+        })
+    }
+}
+
+fn print_decisions(decisions: Vec<Decision<'_>>) {
     let mut table = Table::new(&["RULE", "ACTION", "RESULT"]);
-    for Decision { rule, action, text, notes, .. } in explanation.rules {
+    for Decision { rule, action, text, notes, .. } in decisions {
         table.row(vec![rule.to_owned(), action.to_owned(), one_line(&text)]);
         for note in notes {
             table.row(vec![String::new(), String::new(), one_line(&note)]);
         }
     }
     print_table(&table);
-    Ok(Exit::Success)
 }
 
 impl Subject {
@@ -164,6 +171,7 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
             decider.deleted(&Deleted { evidence, ..file.clone() }, settled.plus(decider.now.since(now)))
         }
     });
+
     let (due, text) = match verdict {
         Verdict::Due => (Some(now), "due now".to_owned()),
         Verdict::NotBefore(at) => (Some(at), format!("due in {}, at {}", span(at.since(now)), time(at))),
@@ -179,50 +187,62 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
 fn notes(site: &Site, rule: &Rule, subject: &Subject, due: Timestamp) -> Result<Vec<String>> {
     let mut notes = Vec::new();
     let mode = site.mode(rule)?;
-    match mode {
-        Mode::Active => {}
-        Mode::DryRun => {
-            notes.push(format!("but the rule is a dry run until `ctool policy enable {}`", rule.name))
-        }
-        Mode::Paused => notes.push("but the rule is paused; see `ctool policy resume`".to_owned()),
-    }
-    match Level::measure(site, rule) {
-        Ok(None) => {}
-        Ok(Some(level)) if !level.pressure.concerns(subject.attributes()) => {
-            let osts = if level.reached { "that are too full" } else { "of the watermark" };
-            notes.push(format!("but the file has no data on the OSTs {osts}"));
-        }
-        Ok(Some(level)) if level.reached => {
-            notes.push(format!("{}, least recently used first", level.describe()))
-        }
-        Ok(Some(level)) => notes.push(format!("but {}", level.describe())),
-        Err(error) => notes.push(format!("but {error}")),
-    }
+    notes.extend(mode_note(rule, mode));
+    notes.extend(watermark_note(site, rule, subject));
     if let Subject::Living { is_indexed: false, .. } = subject {
         notes.push("but the file is not in the index yet".to_owned());
     }
+
+    // The stored retries and schedule apply only to the definition that the engine runs.
     let Some(state) = site.rule_state(rule)? else {
         notes.push("but the engine has not loaded this version of the rule".to_owned());
         return Ok(notes);
     };
-    let fid = subject.fid();
-    let deferrals = site.index.deferrals(&rule.name, preceding(fid), fid)?;
-    if let Some(deferral) = deferrals.iter().find(|deferral| deferral.fid == fid && deferral.until > due) {
-        notes.push(format!(
-            "but the next attempt is not before {}: {}",
-            time(deferral.until),
-            deferral.reason
-        ));
-    }
-    match state.blocked {
-        Some(reason) => notes.push(format!("but the rule is waiting: {reason}")),
-        None if mode == Mode::Paused => {}
-        None if state.next_run >= due => {
-            notes.push(format!("the next run starts at {}", time(state.next_run)))
-        }
-        None => notes.push(format!("the rule runs every {}", span(rule.every))),
-    }
+    notes.extend(retry_note(site, rule, subject.fid(), due)?);
+    notes.extend(schedule_note(rule, mode, &state, due));
     Ok(notes)
+}
+
+fn mode_note(rule: &Rule, mode: Mode) -> Option<String> {
+    match mode {
+        Mode::Active => None,
+        Mode::DryRun => Some(format!("but the rule is a dry run until `ctool policy enable {}`", rule.name)),
+        Mode::Paused => Some("but the rule is paused; see `ctool policy resume`".to_owned()),
+    }
+}
+
+fn watermark_note(site: &Site, rule: &Rule, subject: &Subject) -> Option<String> {
+    let level = match Level::measure(site, rule) {
+        Ok(level) => level?,
+        Err(error) => return Some(format!("but {error}")),
+    };
+
+    Some(if !level.pressure.concerns(subject.attributes()) {
+        let osts = if level.reached { "that are too full" } else { "of the watermark" };
+        format!("but the file has no data on the OSTs {osts}")
+    } else if level.reached {
+        format!("{}, least recently used first", level.describe())
+    } else {
+        format!("but {}", level.describe())
+    })
+}
+
+/// A file on which the action has failed, or which was skipped, waits for its next attempt.
+fn retry_note(site: &Site, rule: &Rule, fid: Fid, due: Timestamp) -> Result<Option<String>> {
+    let deferrals = site.index.deferrals(&rule.name, preceding(fid), fid)?;
+    let deferral = deferrals.iter().find(|deferral| deferral.fid == fid && deferral.until > due);
+    Ok(deferral.map(|deferral| {
+        format!("but the next attempt is not before {}: {}", time(deferral.until), deferral.reason)
+    }))
+}
+
+fn schedule_note(rule: &Rule, mode: Mode, state: &RuleState, due: Timestamp) -> Option<String> {
+    match &state.blocked {
+        Some(reason) => Some(format!("but the rule is waiting: {reason}")),
+        None if mode == Mode::Paused => None,
+        None if state.next_run >= due => Some(format!("the next run starts at {}", time(state.next_run))),
+        None => Some(format!("the rule runs every {}", span(rule.every))),
+    }
 }
 
 /// Returns a FID that sorts shortly before `fid`.

@@ -95,22 +95,25 @@ impl<'a> Directories<'a> {
         };
         let Directory { fid, owner, .. } = directory;
         self.open.insert(path.to_vec(), directory);
-        let is_trusted = match former_owner {
-            _ if fid == former => true,
-            _ if self.chosen_path == Some(path) && owner == ROOT_UID => true,
+
+        // Another user can have created a directory of the same name, and must not receive the deleted files.
+        let is_original = fid == former;
+        let is_chosen_by_administrator = self.chosen_path == Some(path) && owner == ROOT_UID;
+        let has_right_owner = match former_owner {
             Some(former_owner) => owner == former_owner,
             None => owner == child_owner || owner == ROOT_UID,
         };
-        if is_trusted {
+        if is_original || is_chosen_by_administrator || has_right_owner {
             return Ok(());
         }
-        Err(format!(
+
+        let message = format!(
             "{} is not the original directory, and belongs to {} instead of {}; choose another place with --to",
             self.site.absolute(path),
             self.names.user(owner),
             self.names.user(former_owner.unwrap_or(child_owner)),
-        )
-        .into())
+        );
+        Err(message.into())
     }
 
     fn original(&self, fid: Fid) -> Result<Option<Original>> {
@@ -130,6 +133,8 @@ impl<'a> Directories<'a> {
         if entry.attributes.file_type != FileType::Directory {
             return Err(format!("{} exists and is not a directory", self.site.absolute(path)).into());
         }
+
+        // An interrupted undelete can have created the directory without giving it its attributes.
         let record = original.and_then(|original| original.record.clone());
         if let Some(Original { attributes, .. }) = original
             && !self.dry_run
@@ -139,10 +144,12 @@ impl<'a> Directories<'a> {
                 .mark_recreated(Directory { fid: entry.fid, owner: attributes.uid, record })
                 .map(Some);
         }
+
         let record = record.filter(|record| record.copy == CopyState::Undeleting(entry.fid));
         Ok(Some(Directory { fid: entry.fid, owner: entry.attributes.uid, record }))
     }
 
+    /// Recreates a directory and its missing parents. Without an `original`, only `child_owner` gets access to it.
     fn create(
         &mut self,
         path: &[u8],
@@ -150,33 +157,44 @@ impl<'a> Directories<'a> {
         child_owner: u32,
         report: &mut Report<'_>,
     ) -> Result<Directory> {
-        let site = self.site;
-        let name = site.absolute(path);
         let is_known = original.is_some();
         let Original { parent, attributes, record } =
             original.unwrap_or_else(|| self.private_directory(child_owner));
         let shortcomings = record.as_ref().map(directory_shortcomings).unwrap_or_default();
         let owner = attributes.uid;
+
         self.provide_parent(path, parent, owner, report)?;
-        let mut directory = Directory { fid: Fid::default(), owner, record: None };
-        if !self.dry_run {
-            if site.lustre.create(path, &attributes)? == Creation::NameInUse {
-                return Err(format!("another process has just created {name}; try again").into());
-            }
-            let entry = site.lustre.entry_at(path)?;
-            let entry = entry.ok_or_else(|| format!("another process has deleted {name} again"))?;
-            let fid = entry.fid;
-            add_to_index(entry, &site.index)?;
-            directory = self.mark_recreated(Directory { fid, owner, record })?;
-        }
+        let directory = if self.dry_run {
+            Directory { fid: Fid::default(), owner, record: None }
+        } else {
+            let fid = self.create_in_lustre(path, &attributes)?;
+            self.mark_recreated(Directory { fid, owner, record })?
+        };
+
         if !is_known {
             warn(&format!(
-                "the former owner and mode of {name} are unknown; only {} gets access",
+                "the former owner and mode of {} are unknown; only {} gets access",
+                self.site.absolute(path),
                 self.names.user(owner)
             ));
         }
         report.add(path, FileType::Directory, &Outcome::Recreated(Recreated { size: 0, shortcomings }));
         Ok(directory)
+    }
+
+    /// Returns the FID of the new directory, which is then also in the index.
+    fn create_in_lustre(&self, path: &[u8], attributes: &Attributes) -> Result<Fid> {
+        let site = self.site;
+        let name = site.absolute(path);
+        if site.lustre.create(path, attributes)? == Creation::NameInUse {
+            return Err(format!("another process has just created {name}; try again").into());
+        }
+
+        let entry = site.lustre.entry_at(path)?;
+        let entry = entry.ok_or_else(|| format!("another process has deleted {name} again"))?;
+        let fid = entry.fid;
+        add_to_index(entry, &site.index)?;
+        Ok(fid)
     }
 
     fn mark_recreated(&self, directory: Directory) -> Result<Directory> {
@@ -221,9 +239,11 @@ impl<'a> Directories<'a> {
         if record.accuracy != Accuracy::NeverRead {
             self.site.lustre.set_times(path, &record.attributes)?;
         }
+
+        // The record stays while deleted files below it remain, because it proves who owned their directory.
         let mut remaining = record.path.iter().flat_map(|path| self.site.deleted_below(path));
         let is_needed = remaining.any(|file| !file.is_ok_and(|file| file.path == record.path));
-        let state = is_needed.then_some(CopyState::Absent);
+        let state = if is_needed { Some(CopyState::Absent) } else { None };
         self.site.index.swap_copy_state(record.fid, CopyState::Undeleting(directory.fid), state).map(drop)
     }
 }

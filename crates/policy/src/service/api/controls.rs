@@ -33,33 +33,56 @@ pub struct Reply {
     pub request: Option<u64>,
 }
 
+impl Reply {
+    fn new(message: String) -> Self {
+        Self { message, request: None }
+    }
+}
+
+/// Why a command does not fit the present state of a rule.
+#[derive(Debug, thiserror::Error)]
+enum Conflict<'a> {
+    #[error("cannot run {rule}: all rules are paused; use `ctool policy resume`")]
+    AllPaused { rule: &'a str },
+    #[error("cannot run {rule}: the rule is paused; use `ctool policy resume {rule}`")]
+    RulePaused { rule: &'a str },
+    #[error(
+        "cannot enable {rule}: the engine runs another version of the rule; reload the engine if you have \
+         edited the policy file, and review the rule again"
+    )]
+    OtherDefinition { rule: &'a str },
+    #[error("cannot disable {rule}: it has no dry-run mode; use `ctool policy pause {rule}`")]
+    NoDryRunMode { rule: &'a str },
+}
+
 impl Command {
     pub fn apply(self, policy: &Policy, controls: &mut Controls) -> Result<Reply, Problem> {
-        let mut request = None;
-        let message = match self {
+        match self {
             Self::Pause => {
                 controls.paused = true;
-                "All rules are paused. Actions that have started will finish.".to_owned()
+                Ok(Reply::new("All rules are paused. Actions that have started will finish.".to_owned()))
             }
-            Self::Resume => {
-                controls.paused = false;
-                let names = policy.rules.iter().map(|rule| rule.name.as_str());
-                let paused: Vec<_> = names.filter(|name| controls.paused_rules.contains(*name)).collect();
-                if paused.is_empty() {
-                    "All rules are resumed.".to_owned()
-                } else {
-                    format!("The rules are resumed, except those paused by name: {}.", paused.join(", "))
-                }
-            }
+            Self::Resume => Ok(resume_all(policy, controls)),
             Self::Scan => {
                 controls.scan_requests += 1;
-                request = Some(controls.scan_requests);
-                "Requested a scan of the file system.".to_owned()
+                let message = "Requested a scan of the file system.".to_owned();
+                Ok(Reply { message, request: Some(controls.scan_requests) })
             }
-            Self::Rule(name, command) => return command.apply(policy, find_rule(policy, &name)?, controls),
-        };
-        Ok(Reply { message, request })
+            Self::Rule(name, command) => command.apply(policy, find_rule(policy, &name)?, controls),
+        }
     }
+}
+
+fn resume_all(policy: &Policy, controls: &mut Controls) -> Reply {
+    controls.paused = false;
+
+    let names = policy.rules.iter().map(|rule| rule.name.as_str());
+    let paused: Vec<_> = names.filter(|name| controls.paused_rules.contains(*name)).collect();
+    Reply::new(if paused.is_empty() {
+        "All rules are resumed.".to_owned()
+    } else {
+        format!("The rules are resumed, except those paused by name: {}.", paused.join(", "))
+    })
 }
 
 fn find_rule<'a>(policy: &'a Policy, name: &str) -> Result<&'a Rule, Problem> {
@@ -71,66 +94,71 @@ fn find_rule<'a>(policy: &'a Policy, name: &str) -> Result<&'a Rule, Problem> {
 
 impl RuleCommand {
     fn apply(self, policy: &Policy, rule: &Rule, controls: &mut Controls) -> Result<Reply, Problem> {
-        self.check(policy, rule, controls).map_err(|error| Problem::new(ErrorKind::Conflict, error))?;
+        self.check(policy, rule, controls).map_err(|conflict| Problem::new(ErrorKind::Conflict, conflict))?;
+
         let name = &rule.name;
-        let mut request = None;
-        let message = match self {
-            Self::Run => {
-                let requests = controls.run_requests.entry(name.clone()).or_default();
-                *requests += 1;
-                request = Some(*requests);
-                match controls.mode(policy, rule) {
-                    Mode::DryRun => format!("Requested a dry run of {name}, which is not enabled."),
-                    _ => format!("Requested a run of {name}."),
-                }
-            }
+        Ok(match self {
+            Self::Run => request_run(policy, rule, controls),
             Self::Pause => {
                 controls.paused_rules.insert(name.clone());
-                format!("The rule {name} is paused. Actions that have started will finish.")
+                Reply::new(format!("The rule {name} is paused. Actions that have started will finish."))
             }
-            Self::Resume => {
-                controls.paused_rules.remove(name);
-                if controls.paused {
-                    format!("All rules are still paused. The rule {name} will resume with them.")
-                } else {
-                    format!("The rule {name} is resumed.")
-                }
-            }
-            Self::Enable(_) if !rule.action.is_destructive() => {
-                format!("The rule {name} deletes no copy of any data, so it is always enabled.")
-            }
-            Self::Enable(definition) => {
-                controls.enabled.insert(name.clone(), definition);
-                match controls.mode(policy, rule) {
-                    Mode::Paused => format!("The rule {name} is enabled, but still paused."),
-                    _ => format!("The rule {name} is enabled, and acts from its next run."),
-                }
-            }
+            Self::Resume => resume_rule(name, controls),
+            Self::Enable(definition) => enable_rule(policy, rule, definition, controls),
             Self::Disable => {
                 controls.enabled.remove(name);
-                format!("The rule {name} is in dry-run mode.")
+                Reply::new(format!("The rule {name} is in dry-run mode."))
             }
-        };
-        Ok(Reply { message, request })
+        })
     }
 
-    fn check(&self, policy: &Policy, rule: &Rule, controls: &Controls) -> Result<(), String> {
-        let name = &rule.name;
+    fn check<'a>(&self, policy: &Policy, rule: &'a Rule, controls: &Controls) -> Result<(), Conflict<'a>> {
+        let name = rule.name.as_str();
         match self {
-            Self::Run if controls.paused => {
-                Err(format!("cannot run {name}: all rules are paused; use `ctool policy resume`"))
+            Self::Run if controls.paused => Err(Conflict::AllPaused { rule: name }),
+            Self::Run if controls.paused_rules.contains(name) => Err(Conflict::RulePaused { rule: name }),
+            Self::Enable(definition) if *definition != policy.definition(rule) => {
+                Err(Conflict::OtherDefinition { rule: name })
             }
-            Self::Run if controls.paused_rules.contains(name) => {
-                Err(format!("cannot run {name}: the rule is paused; use `ctool policy resume {name}`"))
-            }
-            Self::Enable(definition) if *definition != policy.definition(rule) => Err(format!(
-                "cannot enable {name}: the engine runs another version of the rule; reload the engine if you have \
-                 edited the policy file, and review the rule again"
-            )),
-            Self::Disable if !rule.action.is_destructive() => {
-                Err(format!("cannot disable {name}: it has no dry-run mode; use `ctool policy pause {name}`"))
-            }
+            Self::Disable if !rule.action.is_destructive() => Err(Conflict::NoDryRunMode { rule: name }),
             _ => Ok(()),
         }
     }
+}
+
+/// The rule's runner starts a run when it finds that this counter has changed.
+fn request_run(policy: &Policy, rule: &Rule, controls: &mut Controls) -> Reply {
+    let name = &rule.name;
+    let requests = controls.run_requests.entry(name.clone()).or_default();
+    *requests += 1;
+    let request = Some(*requests);
+
+    let message = match controls.mode(policy, rule) {
+        Mode::DryRun => format!("Requested a dry run of {name}, which is not enabled."),
+        Mode::Active | Mode::Paused => format!("Requested a run of {name}."),
+    };
+    Reply { message, request }
+}
+
+fn resume_rule(name: &str, controls: &mut Controls) -> Reply {
+    controls.paused_rules.remove(name);
+    Reply::new(if controls.paused {
+        format!("All rules are still paused. The rule {name} will resume with them.")
+    } else {
+        format!("The rule {name} is resumed.")
+    })
+}
+
+/// The approval is stored with the definition, so that an edited rule is a dry run again.
+fn enable_rule(policy: &Policy, rule: &Rule, definition: String, controls: &mut Controls) -> Reply {
+    let name = &rule.name;
+    if !rule.action.is_destructive() {
+        return Reply::new(format!("The rule {name} deletes no copy of any data, so it is always enabled."));
+    }
+
+    controls.enabled.insert(name.clone(), definition);
+    Reply::new(match controls.mode(policy, rule) {
+        Mode::Paused => format!("The rule {name} is enabled, but still paused."),
+        Mode::Active | Mode::DryRun => format!("The rule {name} is enabled, and acts from its next run."),
+    })
 }

@@ -7,7 +7,7 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use coordinatool_base::prometheus::Kind::{Counter, Gauge};
 use coordinatool_base::prometheus::{CONTENT_TYPE, Page};
-use coordinatool_policy_core::alerts::Severity;
+use coordinatool_policy_core::alerts::{Severity, StatusAlert};
 use coordinatool_policy_core::documents::{Mode, RunReport};
 use coordinatool_policy_core::status::{IndexStatus, RuleStatus, Status};
 use coordinatool_policy_core::survey::Headline;
@@ -40,8 +40,8 @@ fn add_engine(page: &mut Page, status: &Status) {
     let is_active = u8::from(status.index.is_some());
     gauge(page, "lustre_policy_active", "1 if this engine is active and can read its index.", is_active);
     page.family("lustre_policy_alert", Gauge, "1 for each current alert.");
-    for alert in &status.alerts {
-        let severity = match alert.severity {
+    for StatusAlert { common: alert, .. } in &status.alerts {
+        let severity = match Severity::from(alert.severity) {
             Severity::Warning => "warning",
             Severity::Error => "error",
         };
@@ -90,30 +90,34 @@ fn add_index(page: &mut Page, index: &IndexStatus, status: &Status) {
 }
 
 fn add_rules(page: &mut Page, rules: &[RuleStatus]) {
-    let mut family = |name, kind, help, value: fn(&RuleStatus) -> u64| {
-        page.family(name, kind, help);
-        for rule in rules {
-            page.value(&[("rule", &rule.name), ("action", &rule.action)], value(rule));
-        }
-    };
-    family("lustre_policy_rule_paused", Gauge, "1 if the rule is paused.", |rule| {
-        u64::from(rule.mode == Mode::Paused)
-    });
-    family("lustre_policy_rule_dry_run", Gauge, "1 if the rule makes only dry runs.", |rule| {
-        u64::from(rule.mode == Mode::DryRun)
-    });
-    family("lustre_policy_rule_blocked", Gauge, "1 if the rule cannot proceed.", |rule| {
-        u64::from(rule.state.blocked.is_some())
-    });
-    family("lustre_policy_rule_files_total", Counter, "Files on which the action succeeded.", |rule| {
+    page.family("lustre_policy_rule_paused", Gauge, "1 if the rule is paused.");
+    add_per_rule(page, rules, |rule| u64::from(rule.mode == Mode::Paused));
+
+    page.family("lustre_policy_rule_dry_run", Gauge, "1 if the rule makes only dry runs.");
+    add_per_rule(page, rules, |rule| u64::from(rule.mode == Mode::DryRun));
+
+    page.family("lustre_policy_rule_blocked", Gauge, "1 if the rule cannot proceed.");
+    add_per_rule(page, rules, |rule| u64::from(rule.state.blocked.is_some()));
+
+    page.family("lustre_policy_rule_files_total", Counter, "Files on which the action succeeded.");
+    add_per_rule(page, rules, |rule| {
         with_current_run(rule.state.total_done.files, rule, |run| run.done.files)
     });
-    family("lustre_policy_rule_bytes_total", Counter, "Data on which the action succeeded.", |rule| {
+
+    page.family("lustre_policy_rule_bytes_total", Counter, "Data on which the action succeeded.");
+    add_per_rule(page, rules, |rule| {
         with_current_run(rule.state.total_done.bytes, rule, |run| run.done.bytes)
     });
-    family("lustre_policy_rule_failures_total", Counter, "Files on which the action failed.", |rule| {
-        with_current_run(rule.state.total_failed, rule, |run| run.failed)
-    });
+
+    page.family("lustre_policy_rule_failures_total", Counter, "Files on which the action failed.");
+    add_per_rule(page, rules, |rule| with_current_run(rule.state.total_failed, rule, |run| run.failed));
+}
+
+/// Adds one sample for each rule to the current family.
+fn add_per_rule(page: &mut Page, rules: &[RuleStatus], value: fn(&RuleStatus) -> u64) {
+    for rule in rules {
+        page.value(&[("rule", &rule.name), ("action", &rule.action)], value(rule));
+    }
 }
 
 /// The stored totals grow only at the end of a run, which can take days.

@@ -46,7 +46,7 @@ const OPERATIONS: &[Operation] = &[
 ];
 
 type Operator = coordinatool_http::caller::Operator<Arc<Engine>>;
-type Answer = Result<Response, Problem>;
+type ApiResult = Result<Response, Problem>;
 
 fn router(engine: &Arc<Engine>) -> Router {
     let routes = Router::new()
@@ -70,12 +70,12 @@ async fn status(State(engine): State<Arc<Engine>>) -> Response {
     good(StatusCode::OK, super::status::gather(&engine).await)
 }
 
-async fn usage(State(engine): State<Arc<Engine>>) -> Answer {
+async fn usage(State(engine): State<Arc<Engine>>) -> ApiResult {
     let usage = engine.queries.run(active_term(&engine)?, |term| Usage::load(&term.index)).await;
     Ok(good(StatusCode::OK, usage.map_err(|error| Problem::new(ErrorKind::Internal, error))?))
 }
 
-async fn engine_command(operator: Operator, bytes: Bytes, command: Command) -> Answer {
+async fn engine_command(operator: Operator, bytes: Bytes, command: Command) -> ApiResult {
     body::nothing(&bytes)?;
     execute(operator, command).await
 }
@@ -84,7 +84,7 @@ async fn rule_command(
     operator: Operator,
     Path((name, verb)): Path<(String, String)>,
     bytes: Bytes,
-) -> Answer {
+) -> ApiResult {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Approval {
@@ -105,7 +105,7 @@ async fn rule_command(
 }
 
 /// Responds when the command is durable.
-async fn execute((State(engine), ConnectInfo(caller)): Operator, command: Command) -> Answer {
+async fn execute((State(engine), ConnectInfo(caller)): Operator, command: Command) -> ApiResult {
     let config = engine.config();
     let store = move |term: &Term| {
         let mut controls = documents::load(&term.index, Controls::KEY)?;

@@ -1,0 +1,29 @@
+//! The errors of values that only the policy file has.
+
+use super::rules::MAX_NAME_BYTES;
+use crate::units::InvalidQuantity;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum InvalidValue {
+    #[error(
+        "use up to {MAX_NAME_BYTES} ASCII letters, digits, `_`, `-` or `.`; start with a letter or digit"
+    )]
+    RuleName,
+    #[error("another rule is also named `{0}`")]
+    RepeatedRuleName(String),
+    #[error("the value must be above zero")]
+    Zero,
+    #[error("`{0}` is not an id from `lctl changelog_register`, such as cl1")]
+    ChangelogUser(String),
+    #[error("expected an MDT's decimal index or name, such as 10 or MDT000a")]
+    Mdt,
+    /// It does not repeat the text, which could be a URL with a password.
+    #[error("expected an absolute path without `..`")]
+    Path,
+    #[error("`{0}` is not HOST:PORT ([ADDRESS]:PORT for IPv6)")]
+    Address(String),
+    #[error("{0} (`never` turns it off)")]
+    OptionalInterval(#[source] Box<Self>),
+    #[error(transparent)]
+    Quantity(#[from] InvalidQuantity),
+}
