@@ -10,6 +10,8 @@ fn main() {
 fn generate() {
     println!("cargo::rerun-if-env-changed=LUSTRE_INCLUDE");
     let include = std::env::var("LUSTRE_INCLUDE").unwrap_or_else(|_| "/usr/include".to_owned());
+
+    // One C file includes both headers.
     let mut source = "#include <stdbool.h>\n".to_owned();
     for header in ["linux/lustre/lustre_user.h", "linux/lustre/lustre_kernelcomm.h"] {
         let path = format!("{include}/{header}");
@@ -22,8 +24,9 @@ fn generate() {
         println!("cargo::rerun-if-changed={path}");
         source += &format!("#include <{header}>\n");
     }
+
     let out = std::path::PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("system.rs");
-    let made = bindgen::builder()
+    let result = bindgen::builder()
         .header_contents("lustre.h", &source)
         .clang_arg(format!("-I{include}"))
         .allowlist_type("lu_fid|hsm_.*|kuc_hdr|lustre_kernelcomm")
@@ -33,7 +36,9 @@ fn generate() {
         .generate()
         .map_err(|error| error.to_string())
         .and_then(|bindings| bindings.write_to_file(out).map_err(|error| error.to_string()));
-    if let Err(error) = made {
+
+    // Cargo reads one instruction per line.
+    if let Err(error) = result {
         println!(
             "cargo::error=cannot generate bindings from the headers in {include}: {}",
             error.replace('\n', " ")

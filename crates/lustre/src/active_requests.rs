@@ -202,9 +202,10 @@ impl<'a> Words<'a> {
 
     fn decimal<N: std::str::FromStr>(&self, key: &'static str) -> Result<N, LineError> {
         let value = self.required(key)?;
-        let digits = !value.starts_with('+');
-        let number = value.parse().ok().filter(|_| digits);
-        number.ok_or_else(|| bad(key, value, "a decimal number"))
+        match value.parse() {
+            Ok(number) if !value.starts_with('+') => Ok(number),
+            _ => Err(bad(key, value, "a decimal number")),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::{LustreAnswer, LustreCall};
+use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 
 use super::call::Call;
@@ -37,25 +38,13 @@ impl Calls {
         let execute: Execute = {
             let mount = mount.clone();
             let notify = Arc::clone(&notify);
-            Arc::new(move |call: &Call| {
-                let answer = call.execute(&mount.get());
-                if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = answer {
-                    mount.doubt();
-                }
-                notify(answer);
-            })
+            Arc::new(move |call: &Call| notify(execute_call(call, &mount)))
         };
         let find: FindMdt = {
             let mount = mount.clone();
-            Arc::new(move |fid| {
-                let found = sys::mdt_index(mount.get().root(), fid);
-                found
-                    .inspect_err(
-                        |error| tracing::debug!(%fid, "cannot find the MDT that holds the file: {error}"),
-                    )
-                    .ok()
-            })
+            Arc::new(move |fid| find_mdt(fid, &mount))
         };
+
         let routed_mount = Mutex::new(Arc::downgrade(&mount.get()));
         Ok(Self { mount, routed_mount, router: Router::start(find, execute, notify)? })
     }
@@ -82,4 +71,19 @@ impl Calls {
         drop(routed_mount);
         self.router.route(call);
     }
+}
+
+fn execute_call(call: &Call, mount: &CurrentMount) -> FromLustre {
+    let reply = call.execute(&mount.get());
+
+    // An MDT that has lost a request may have lost the copytool registration with it.
+    if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = reply {
+        mount.doubt();
+    }
+    reply
+}
+
+fn find_mdt(fid: Fid, mount: &CurrentMount) -> Option<u32> {
+    let found = sys::mdt_index(mount.get().root(), fid);
+    found.inspect_err(|error| tracing::debug!(%fid, "cannot find the MDT that holds the file: {error}")).ok()
 }

@@ -49,33 +49,19 @@ impl Feed {
     /// Like [`Self::finish`], but [`Self::contents`] stays available.
     #[doc(hidden)]
     pub fn end(&mut self) -> (Vec<Reconcile>, Summary) {
-        let (summary, whole) = self.reader.end(&mut self.records);
+        let (summary, is_complete) = self.reader.end(&mut self.records);
         let mut steps = Vec::new();
         self.flush_records(1, &mut steps);
         if summary.elsewhere > 0 {
             steps.push(Reconcile::Elsewhere(summary.elsewhere));
         }
-        let first = || {
-            let (line, error) =
-                summary.complaints.first().map_or((0, ""), |(line, error)| (*line, error.as_str()));
-            format!("line {line}: {error}")
-        };
-        steps.push(if !whole {
-            Reconcile::Abort(format!(
-                "the listing is cut off after {} lines: {}",
-                summary.lines,
-                last(&summary)
-            ))
-        } else if summary.bad > 0 && summary.records == 0 {
-            Reconcile::Abort(format!("the listing contains no valid request record: {}", first()))
-        } else {
-            Reconcile::End
-        });
+        steps.push(last_step(&summary, is_complete));
+
         if summary.bad > 0 {
             tracing::warn!(
                 lines = summary.bad,
                 "skipped invalid lines in the MDT's request listing; the first is {}",
-                first()
+                first_error(&summary)
             );
         }
         (steps, summary)
@@ -92,8 +78,23 @@ impl Feed {
     }
 }
 
-fn last(summary: &Summary) -> &str {
-    summary.complaints.last().map_or("the last line is incomplete", |(_, error)| error.as_str())
+/// After [`Reconcile::End`], the coordinator takes a request that is not in the listing for one that the MDT has lost.
+/// A listing that is cut off or unreadable must not have that effect.
+fn last_step(summary: &Summary, is_complete: bool) -> Reconcile {
+    if !is_complete {
+        let cause =
+            summary.complaints.last().map_or("the last line is incomplete", |(_, error)| error.as_str());
+        Reconcile::Abort(format!("the listing is cut off after {} lines: {cause}", summary.lines))
+    } else if summary.bad > 0 && summary.records == 0 {
+        Reconcile::Abort(format!("the listing contains no valid request record: {}", first_error(summary)))
+    } else {
+        Reconcile::End
+    }
+}
+
+fn first_error(summary: &Summary) -> String {
+    let (line, error) = summary.complaints.first().map_or((0, ""), |(line, error)| (*line, error.as_str()));
+    format!("line {line}: {error}")
 }
 
 fn listed(record: Record) -> Listed {

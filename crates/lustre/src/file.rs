@@ -177,29 +177,28 @@ impl Mounts {
     /// # Errors
     /// Fails if none of the file's parent directories is readable.
     pub fn of(&mut self, path: &Path, file: &HsmFile) -> io::Result<usize> {
-        let directory = path.parent().unwrap_or(path);
-        if let Some(at) = self.by_directory.get(directory)
-            && self.mounts[*at].device == file.device
+        let parent = path.parent().unwrap_or(path);
+        if let Some(&index) = self.by_directory.get(parent)
+            && self.mounts[index].device == file.device
         {
-            return Ok(*at);
+            return Ok(index);
         }
-        let real = path.canonicalize()?;
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        // Any directory of the file system accepts requests (`ll_dir_ioctl`, llite/dir.c), so use the nearest
-        // readable one.
-        let opened = real.ancestors().skip(1).map(|above| rustix::fs::open(above, flags, Mode::empty()));
-        let opened = opened.into_iter().find(|opened| !matches!(opened, Err(Errno::ACCESS)));
-        let opened = opened.unwrap_or(Err(Errno::ACCESS))?;
-        let name = sys::metadata_device(opened.as_fd())?;
-        let at = self.mounts.iter().position(|mount| mount.name == name).unwrap_or(self.mounts.len());
-        if at == self.mounts.len() {
-            self.mounts.push(Mount { name, device: file.device, directory: opened });
-        }
+
+        let directory = open_nearest_directory(path)?;
+        let name = sys::metadata_device(directory.as_fd())?;
+        let index = match self.mounts.iter().position(|mount| mount.name == name) {
+            Some(index) => index,
+            None => {
+                self.mounts.push(Mount { name, device: file.device, directory });
+                self.mounts.len() - 1
+            }
+        };
+
         // Do not cache the result for a symbolic link, which may point to another file system.
         if !path.is_symlink() {
-            self.by_directory.insert(directory.to_owned(), at);
+            self.by_directory.insert(parent.to_owned(), index);
         }
-        Ok(at)
+        Ok(index)
     }
 
     /// Submits a request for files of one mount. The MDT stops at the first file that it rejects: earlier
@@ -211,6 +210,19 @@ impl Mounts {
         let directory = &self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?.directory;
         submit(directory.as_fd(), request)
     }
+}
+
+/// Opens the nearest readable directory above a file. Any directory of the file system accepts requests
+/// (`ll_dir_ioctl`, llite/dir.c).
+fn open_nearest_directory(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    for ancestor in path.canonicalize()?.ancestors().skip(1) {
+        match rustix::fs::open(ancestor, flags, Mode::empty()) {
+            Err(Errno::ACCESS) => {}
+            result => return Ok(result?),
+        }
+    }
+    Err(Errno::ACCESS.into())
 }
 
 /// Submits a request through any directory of the file system.

@@ -68,6 +68,8 @@ pub fn import(
         hui_mode: copy.mode(),
         hui_archive_id: archive_id,
     };
+
+    // The file has the mode of an unfinished one until the last step, so a repeated import can replace it.
     let file = create_unfinished(directory.as_fd(), name)?;
     let result = sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| import_into(&file, attributes));
     if result.is_err() {

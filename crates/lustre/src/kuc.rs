@@ -335,6 +335,7 @@ impl PipeReader {
     /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
+            // The next process cannot get the start of a frame that this one has read, so finish the frame first.
             let state = self.control.state();
             if state == HAND_OVER && pipe.is_between_frames() {
                 return Some(pipe.into_fd());
@@ -343,21 +344,15 @@ impl PipeReader {
                 pipe = self.renew(pipe)?;
                 continue;
             }
-            match pipe.read(&mut |list| self.list(list)) {
+
+            match pipe.read(&mut |list| self.forward_list(list)) {
                 ReadOutcome::Data => {}
+                // The registration had ended before this read, so the pipe stays empty.
                 ReadOutcome::Empty if state == DRAIN => return None,
                 ReadOutcome::Empty => self.control.wait(Some(pipe.as_fd()), None),
                 ReadOutcome::Closed(_) if state != RUN => return None,
-                ReadOutcome::Closed(why) => {
-                    self.control.registered.store(false, Ordering::Release);
-                    self.mount.health().note_unregistered(Some(why.clone()));
-                    let mount = self.mount.get();
-                    tracing::error!(
-                        "lost the copytool registration on {}: {why}; no new requests arrive from \
-                             Lustre; the daemon keeps serving movers and registers again when the file \
-                             system is back",
-                        mount.path().display()
-                    );
+                ReadOutcome::Closed(cause) => {
+                    self.report_lost_registration(&cause);
                     drop(pipe);
                     pipe = self.register_again(String::new())?;
                 }
@@ -365,7 +360,19 @@ impl PipeReader {
         }
     }
 
-    fn list(&self, list: Vec<u8>) {
+    fn report_lost_registration(&self, cause: &str) {
+        self.control.registered.store(false, Ordering::Release);
+        self.mount.health().note_unregistered(Some(cause.to_owned()));
+
+        let mount = self.mount.get();
+        tracing::error!(
+            "lost the copytool registration on {}: {cause}; no new requests arrive from Lustre; the daemon \
+             keeps serving movers and registers again when the file system is back",
+            mount.path().display()
+        );
+    }
+
+    fn forward_list(&self, list: Vec<u8>) {
         self.control.note_list();
         (self.notify)(FromLustre::List(list));
     }
@@ -375,7 +382,7 @@ impl PipeReader {
         let mount = self.mount.get();
         self.control.registered.store(false, Ordering::Release);
         let renewed = self.register(&mount, Some(&mut pipe));
-        while pipe.read(&mut |list| self.list(list)) == ReadOutcome::Data {}
+        while pipe.read(&mut |list| self.forward_list(list)) == ReadOutcome::Data {}
         drop(pipe);
         match renewed {
             Ok(pipe) => Some(pipe),
@@ -432,32 +439,40 @@ impl PipeReader {
     /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the two ioctls can
     /// follow each other directly: a list that arrives between them has no pipe to go to.
     fn register(&self, mount: &Mount, old: Option<&mut Pipe>) -> Result<Pipe, MountError> {
-        let failed = |source| {
+        self.try_register(mount, old).map_err(|source| {
             let error = MountError::Register { path: mount.path().to_owned(), source };
             self.mount.health().note_unregistered(Some(error.to_string()));
             error
-        };
-        let begun = Instant::now();
+        })
+    }
+
+    fn try_register(&self, mount: &Mount, old: Option<&mut Pipe>) -> io::Result<Pipe> {
+        let started_at = Instant::now();
         self.mount.health().note_unregistered(None);
-        let (read_end, write_end) = Mount::pipe().map_err(failed)?;
+
+        let (read_end, write_end) = Mount::pipe()?;
         let mut pipe = Pipe::new(read_end);
         let pipes = old.into_iter().chain([&mut pipe]).collect();
-        self.call_while_reading(pipes, || mount.register_pipe(write_end, &self.archive_ids))
-            .map_err(failed)?;
-        self.control.note_list();
-        self.control.registered.store(true, Ordering::Release);
-        {
-            let mut health = self.mount.health();
-            health.unregistered = None;
-            health.registered_at = Some(begun);
-            // A stopped coordinator would have rejected the registration.
-            health.stopped_mdts.clear();
-        }
+        self.call_while_reading(pipes, || mount.register_pipe(write_end, &self.archive_ids))?;
+        self.record_registration(started_at);
+
+        // If the shutdown began during the registration, `stop` found nothing to unregister. Do that here.
         if [UNREGISTER, DRAIN].contains(&self.control.state()) {
-            // Shutdown began during the registration, so `stop` did not see it. Undo it here.
-            self.call_while_reading(vec![&mut pipe], || unregister_after_last_list(mount)).map_err(failed)?;
+            self.call_while_reading(vec![&mut pipe], || unregister_after_last_list(mount))?;
         }
         Ok(pipe)
+    }
+
+    fn record_registration(&self, started_at: Instant) {
+        // The idle time counts from here.
+        self.control.note_list();
+        self.control.registered.store(true, Ordering::Release);
+
+        let mut health = self.mount.health();
+        health.unregistered = None;
+        health.registered_at = Some(started_at);
+        // A stopped coordinator would have rejected the registration.
+        health.stopped_mdts.clear();
     }
 
     /// Runs a blocking MDT call on another thread, and keeps reading `pipes` until it returns.
@@ -466,28 +481,35 @@ impl PipeReader {
         mut pipes: Vec<&mut Pipe>,
         call: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {
-        let done = AtomicBool::new(false);
+        let has_returned = AtomicBool::new(false);
         std::thread::scope(|scope| {
-            let call = || {
+            let thread = std::thread::Builder::new().spawn_scoped(scope, || {
                 let result = call();
-                done.store(true, Ordering::Release);
+                has_returned.store(true, Ordering::Release);
                 self.control.wake();
                 result
-            };
-            let thread = std::thread::Builder::new().spawn_scoped(scope, call)?;
-            while !done.load(Ordering::Acquire) && !thread.is_finished() {
-                let mut is_idle = true;
-                pipes.retain_mut(|pipe| {
-                    let got = pipe.read(&mut |list| self.list(list));
-                    is_idle &= got == ReadOutcome::Empty;
-                    !matches!(got, ReadOutcome::Closed(_))
-                });
-                if is_idle {
-                    self.control.wait(pipes.iter().map(|pipe| pipe.as_fd()), Some(MAX_BACKOFF));
-                }
+            })?;
+
+            // A thread that panics sets no flag and wakes nobody, so its end is checked too.
+            while !has_returned.load(Ordering::Acquire) && !thread.is_finished() {
+                self.read_or_wait(&mut pipes);
             }
             thread.join().map_err(|_| io::Error::other("the registration thread panicked"))?
         })
+    }
+
+    /// Reads each pipe once, and drops the closed ones. Waits if all were empty.
+    fn read_or_wait(&self, pipes: &mut Vec<&mut Pipe>) {
+        let mut are_all_empty = true;
+        pipes.retain_mut(|pipe| {
+            let outcome = pipe.read(&mut |list| self.forward_list(list));
+            are_all_empty &= outcome == ReadOutcome::Empty;
+            !matches!(outcome, ReadOutcome::Closed(_))
+        });
+
+        if are_all_empty {
+            self.control.wait(pipes.iter().map(|pipe| pipe.as_fd()), Some(MAX_BACKOFF));
+        }
     }
 }
 

@@ -33,7 +33,7 @@ mod mountinfo;
 pub mod path;
 mod pipe;
 mod registration_check;
-mod released;
+mod released_files;
 mod restore_layout;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;

@@ -1,44 +1,57 @@
 //! Converts action lists from the kernel pipe into requests.
 
+use std::ops::Range;
+
 use coordinatool_hsm_protocol::action::ActionItem;
 use lustreapi_sys::hal::{ActionList, HalError};
 
+/// The place of `hal_count` in `struct hsm_action_list`.
+const HAL_COUNT_BYTES: Range<usize> = 4..8;
+const MAX_LOGGED_BYTES: usize = 256;
+
 /// Returns the requests in a list. Invalid items are logged and skipped, and the valid ones are kept.
 pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
-    let mut cut;
-    let list = match ActionList::parse(bytes) {
-        Ok(list) => list,
-        Err(error) => {
-            tracing::error!(
-                "cannot parse an action list of {} bytes from the kernel: {error}; its first bytes \
-                     are {}",
-                bytes.len(),
-                hex(bytes)
-            );
-            let good = match error {
-                HalError::ShortItem { index, .. } | HalError::BadItemLength { index, .. } => index,
-                HalError::ShortHeader(_) | HalError::BadVersion(_) => return Vec::new(),
-            };
-            // The items after the invalid one cannot be located. Lower `hal_count` and parse again to keep
-            // the items before it.
-            cut = bytes.to_vec();
-            let Some(count) = cut.get_mut(4..8) else { return Vec::new() };
-            count.copy_from_slice(&good.to_ne_bytes());
-            match ActionList::parse(&cut) {
-                Ok(list) => list,
-                Err(_) => return Vec::new(),
-            }
-        }
+    let error = match ActionList::parse(bytes) {
+        Ok(list) => return requests_of(&list, fsname),
+        Err(error) => error,
     };
+    tracing::error!(
+        "cannot parse an action list of {} bytes from the kernel: {error}; its first bytes are {}",
+        bytes.len(),
+        hex(bytes)
+    );
+
+    // The items after an invalid one cannot be located, but those before it can be kept.
+    let Some(valid_start) = cut_before_invalid_item(bytes, &error) else { return Vec::new() };
+    match ActionList::parse(&valid_start) {
+        Ok(list) => requests_of(&list, fsname),
+        Err(_) => Vec::new(),
+    }
+}
+
+/// Returns a copy of the list whose `hal_count` ends before the invalid item, or `None` if the header is invalid.
+fn cut_before_invalid_item(bytes: &[u8], error: &HalError) -> Option<Vec<u8>> {
+    let valid_items = match *error {
+        HalError::ShortItem { index, .. } | HalError::BadItemLength { index, .. } => index,
+        HalError::ShortHeader(_) | HalError::BadVersion(_) => return None,
+    };
+
+    let mut list = bytes.to_vec();
+    list.get_mut(HAL_COUNT_BYTES)?.copy_from_slice(&valid_items.to_ne_bytes());
+    Some(list)
+}
+
+fn requests_of(list: &ActionList<'_>, fsname: &str) -> Vec<ActionItem> {
     if list.fsname != fsname.as_bytes() {
         tracing::error!(
             "Got unexpected fsname from lustre: expected {fsname} got {}. Accepting anyway.",
             list.fsname.escape_ascii()
         );
     }
+
     let mut items = Vec::with_capacity(list.items.len());
     for item in &list.items {
-        match ActionItem::from_list(&list, item) {
+        match ActionItem::from_list(list, item) {
             Some(item) => items.push(item),
             None => tracing::error!(
                 "skipping a request with unknown action {} for {} (cookie {:#x})",
@@ -51,10 +64,13 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
     items
 }
 
-/// Formats the first 256 bytes as hexadecimal for the log.
+/// Formats the start of `bytes` as hexadecimal for the log.
 fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().take(256).map(|byte| format!("{byte:02x}"));
-    digits.chain((bytes.len() > 256).then(|| "..".to_owned())).collect()
+    let mut text: String = bytes.iter().take(MAX_LOGGED_BYTES).map(|byte| format!("{byte:02x}")).collect();
+    if bytes.len() > MAX_LOGGED_BYTES {
+        text.push_str("..");
+    }
+    text
 }
 
 #[cfg(test)]

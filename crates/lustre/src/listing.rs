@@ -18,8 +18,7 @@ const MAX_REPORTED_ERRORS: usize = 5;
 pub struct Reader {
     fsname: String,
     lines: Lines,
-    /// The start of an incomplete line.
-    rest: Vec<u8>,
+    incomplete_line: Vec<u8>,
     /// The current line is too long and is being skipped.
     skipping: bool,
     summary: Summary,
@@ -69,7 +68,14 @@ impl Reader {
         let summary = Summary::default();
         let lines = Lines::default();
         let contents = Contents::default();
-        Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary, contents }
+        Self {
+            fsname: fsname.to_owned(),
+            lines,
+            incomplete_line: Vec::new(),
+            skipping: false,
+            summary,
+            contents,
+        }
     }
 
     /// Returns the contents of the lines that have been parsed so far.
@@ -80,29 +86,38 @@ impl Reader {
     /// Parses the next bytes and appends the requests of all completed lines to `records`.
     pub fn push(&mut self, bytes: &[u8], records: &mut Vec<Record>) {
         let mut rest = bytes;
-        while let Some(end) = memchr::memchr(b'\n', rest) {
-            let line = &rest[..end];
-            let tail = &rest[end + 1..];
-            rest = tail;
-            if self.skipping {
-                self.skipping = false;
-            } else if self.rest.is_empty() {
-                self.line(line, records);
-            } else {
-                let mut whole = std::mem::take(&mut self.rest);
-                whole.extend_from_slice(line);
-                self.line(&whole, records);
-                // Reuse the allocation.
-                whole.clear();
-                self.rest = whole;
-            }
+        while let Some(newline) = memchr::memchr(b'\n', rest) {
+            self.complete_line(&rest[..newline], records);
+            rest = &rest[newline + 1..];
         }
+        self.buffer_incomplete_line(rest);
+    }
+
+    /// `end` is the part of the line that is not buffered yet.
+    fn complete_line(&mut self, end: &[u8], records: &mut Vec<Record>) {
+        if self.skipping {
+            self.skipping = false;
+        } else if self.incomplete_line.is_empty() {
+            self.line(end, records);
+        } else {
+            let mut whole = std::mem::take(&mut self.incomplete_line);
+            whole.extend_from_slice(end);
+            self.line(&whole, records);
+
+            // Reuse the allocation.
+            whole.clear();
+            self.incomplete_line = whole;
+        }
+    }
+
+    fn buffer_incomplete_line(&mut self, part: &[u8]) {
         if self.skipping {
             return;
         }
-        self.rest.extend_from_slice(rest);
-        if self.rest.len() > MAX_LINE {
-            self.rest = Vec::new();
+
+        self.incomplete_line.extend_from_slice(part);
+        if self.incomplete_line.len() > MAX_LINE {
+            self.incomplete_line = Vec::new();
             self.skipping = true;
             self.summary.lines += 1;
             self.record_error(format!("the line is longer than {MAX_LINE} bytes"));
@@ -117,7 +132,7 @@ impl Reader {
 
     /// Like [`Self::finish`], but [`Self::contents`] stays available.
     pub(super) fn end(&mut self, records: &mut Vec<Record>) -> (Summary, bool) {
-        let last = std::mem::take(&mut self.rest);
+        let last = std::mem::take(&mut self.incomplete_line);
         let before = self.summary.bad;
         if !last.is_empty() {
             self.line(&last, records);

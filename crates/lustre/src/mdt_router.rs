@@ -127,12 +127,16 @@ impl State {
         cache_generation: u64,
         execute: &Execute,
     ) -> Vec<Call> {
-        if let Some(mdt) = mdt.filter(|_| cache_generation == self.cache_generation) {
+        // The result of a lookup from before a remount is not cached.
+        if cache_generation == self.cache_generation
+            && let Some(mdt) = mdt
+        {
             if self.mdt_by_sequence.len() >= MAX_CACHED_SEQUENCES {
                 self.mdt_by_sequence.clear();
             }
             self.mdt_by_sequence.insert(seq, mdt);
         }
+
         let calls = self.waiting.remove(&seq).unwrap_or_default();
         self.waiting_calls -= calls.len();
         calls.into_iter().filter_map(|call| self.send(mdt.unwrap_or(ANY_MDT), call, execute).err()).collect()

@@ -86,23 +86,20 @@ impl MountError {
 impl Mount {
     /// Opens a mount point. If `expected_name` is given, the file system must have that name.
     pub fn open(path: &Path, expected_name: Option<&str>) -> Result<Self, MountError> {
-        let open = |source: io::Error| MountError::Open { path: path.to_owned(), source };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let root = rustix::fs::open(path, flags, Mode::empty()).map_err(|errno| open(errno.into()))?;
+        let root = rustix::fs::open(path, flags, Mode::empty())
+            .map_err(|errno| MountError::Open { path: path.to_owned(), source: errno.into() })?;
+
+        // The kernel's mount table has the name and the options. Only a mount that it lacks needs an ioctl.
         let listed = mountinfo::client_mount_of(path);
-        let fs_type = || rustix::fs::fstatfs(&root).ok().map(|attributes| attributes.f_type);
-        let coherent_flock = is_flock_coherent(listed.as_ref(), fs_type);
+        let coherent_flock =
+            is_flock_coherent(listed.as_ref(), || Some(rustix::fs::fstatfs(&root).ok()?.f_type));
         let found = match listed {
             Some(mount) => mount.fsname,
-            None => {
-                let source = |source| MountError::NotLustre { path: path.to_owned(), source };
-                let device = sys::metadata_device(root.as_fd()).map_err(source)?;
-                name_of_device(&device).ok_or_else(|| {
-                    let text = format!("`{device}` is not the name of a metadata device");
-                    source(io::Error::new(io::ErrorKind::InvalidData, text))
-                })?
-            }
+            None => query_fsname(root.as_fd())
+                .map_err(|source| MountError::NotLustre { path: path.to_owned(), source })?,
         };
+
         if let Some(expected) = expected_name
             && expected != found
         {
@@ -164,11 +161,14 @@ impl Mount {
                     errno => errno.into(),
                 })?;
         let found = rustix::fs::openat(&by_fid, fid.file_name(), PATH_FLAGS, Mode::empty())?;
+
         // Request only the file type. The size would require a query to the OSTs, which may be unavailable.
         let attributes = rustix::fs::statx(&found, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
         if FileType::from_raw_mode(attributes.stx_mode.into()) != FileType::RegularFile {
             return Err(other(libc::EINVAL));
         }
+
+        // Opening through the descriptor ensures that this is the file whose type was checked.
         let again = format!("/proc/self/fd/{}", found.as_raw_fd());
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         rustix::fs::open(again, flags, Mode::empty()).map_err(|errno| match errno {
@@ -305,10 +305,18 @@ fn is_flock_coherent(listed: Option<&ClientMount>, fs_type: impl FnOnce() -> Opt
     }
 }
 
+fn query_fsname(root: BorrowedFd<'_>) -> io::Result<String> {
+    let device = sys::metadata_device(root)?;
+    name_of_device(&device).ok_or_else(|| {
+        let text = format!("`{device}` is not the name of a metadata device");
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    })
+}
+
 /// Extracts `testfs0` from `testfs0-clilmv-ffff8800deadbeef`. The file system name may itself contain dashes.
 fn name_of_device(device: &str) -> Option<String> {
     let (name, _) = device.split_once("-clilmv").or_else(|| device.split_once("-MDT"))?;
-    (!name.is_empty()).then(|| name.to_owned())
+    if name.is_empty() { None } else { Some(name.to_owned()) }
 }
 
 #[cfg(test)]

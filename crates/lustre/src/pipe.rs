@@ -74,34 +74,38 @@ impl Frames {
     /// unmount.
     fn push(&mut self, more: &[u8], list: &mut dyn FnMut(Vec<u8>)) -> bool {
         self.bytes.extend_from_slice(more);
-        let mut at = 0;
-        let mut shutdown = false;
+
+        let mut consumed = 0;
+        let mut is_unmounting = false;
         loop {
-            match next_frame(&self.bytes[at..]) {
-                Ok(Some((frame, len))) => {
-                    match frame {
-                        Frame::ActionList(payload) => list(payload.to_vec()),
-                        Frame::Shutdown => shutdown = true,
-                        Frame::Other { transport, msgtype } => {
-                            tracing::debug!(
-                                "skipping an unknown kernel message (type {msgtype}, transport \
-                                 {transport})"
-                            );
-                        }
-                    }
-                    at += len;
-                }
+            let rest = &self.bytes[consumed..];
+            let (frame, length) = match next_frame(rest) {
+                Ok(Some(frame_and_length)) => frame_and_length,
+                // The rest of this frame comes with a later read.
                 Ok(None) => break,
+                // Continue at the next place that looks like a header, so that the later lists are not lost.
                 Err(error) => {
-                    let rest = &self.bytes[at..];
                     let skip = (1..rest.len()).find(|skip| may_begin(&rest[*skip..])).unwrap_or(rest.len());
                     tracing::error!("{error}; skipping {skip} bytes of the copytool pipe");
-                    at += skip;
+                    consumed += skip;
+                    continue;
+                }
+            };
+
+            match frame {
+                Frame::ActionList(payload) => list(payload.to_vec()),
+                Frame::Shutdown => is_unmounting = true,
+                Frame::Other { transport, msgtype } => {
+                    tracing::debug!(
+                        "skipping an unknown kernel message (type {msgtype}, transport {transport})"
+                    );
                 }
             }
+            consumed += length;
         }
-        self.bytes.drain(..at);
-        shutdown
+
+        self.bytes.drain(..consumed);
+        is_unmounting
     }
 }
 

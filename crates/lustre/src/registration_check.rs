@@ -48,41 +48,75 @@ pub(super) struct RegistrationWatch(#[expect(dead_code, reason = "dropping it st
 impl RegistrationWatch {
     pub(super) fn start(mount: CurrentMount, control: Arc<Control>) -> io::Result<Self> {
         let (watch, dropped) = channel();
-        let run = move || {
-            let mut policy = RenewalPolicy::default();
-            let mut directories = Directories::default();
-            let start = Instant::now();
-            let first_mdts = active_mdts(&mount.get()).unwrap_or_default();
-            mount.health().mdts = first_mdts;
+        coordinatool_system::threads::spawn("mdt-watch", move || {
+            let mut prober = Prober::new(mount, control);
             while dropped.recv_timeout(PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let current = mount.get();
-                let mdts = match active_mdts(&current) {
-                    Ok(mdts) => mdts,
-                    Err(error) => {
-                        tracing::debug!("cannot probe the MDTs: {error}");
-                        continue;
-                    }
-                };
-                mount.health().mdts.clone_from(&mdts);
-                let stopped = directories.stopped_mdts(&current, &mdts);
-                let known = std::mem::replace(&mut mount.health().stopped_mdts, stopped.clone());
-                for mdt in stopped.iter().filter(|mdt| !known.contains(mdt)) {
-                    let advice = enable_advice(&format!("{}-MDT{mdt:04x}", current.fsname()));
-                    tracing::warn!("the HSM coordinator of MDT {mdt} is stopped: {advice}");
-                }
-                if !control.is_registered() {
-                    continue;
-                }
-                let probe =
-                    Probe { mdts, stopped, doubt: mount.take_renewal_request(), idle: control.idle_time() };
-                if let Some(reason) = policy.decide(start.elapsed(), probe) {
-                    reason.log();
-                    control.renew();
-                }
+                prober.probe();
+            }
+        })?;
+        Ok(Self(watch))
+    }
+}
+
+/// The state of the thread that probes the MDTs.
+struct Prober {
+    mount: CurrentMount,
+    control: Arc<Control>,
+    policy: RenewalPolicy,
+    directories: Directories,
+    started_at: Instant,
+}
+
+impl Prober {
+    /// Blocks while an MDT is down.
+    fn new(mount: CurrentMount, control: Arc<Control>) -> Self {
+        let started_at = Instant::now();
+        // The list is read before the lock is taken, because the call can block.
+        let mdts = active_mdts(&mount.get()).unwrap_or_default();
+        mount.health().mdts = mdts;
+        Self {
+            mount,
+            control,
+            policy: RenewalPolicy::default(),
+            directories: Directories::default(),
+            started_at,
+        }
+    }
+
+    /// Updates the state of the MDTs, and renews the registration if one of them may have dropped it.
+    fn probe(&mut self) {
+        let current = self.mount.get();
+        let mdts = match active_mdts(&current) {
+            Ok(mdts) => mdts,
+            Err(error) => {
+                tracing::debug!("cannot probe the MDTs: {error}");
+                return;
             }
         };
-        coordinatool_system::threads::spawn("mdt-watch", run)?;
-        Ok(Self(watch))
+        self.mount.health().mdts.clone_from(&mdts);
+
+        let stopped = self.directories.stopped_mdts(&current, &mdts);
+        self.report_stopped(&stopped, current.fsname());
+
+        // Without a registration, the thread that reads the pipe is already retrying, or the daemon is stopping.
+        if !self.control.is_registered() {
+            return;
+        }
+        let probe =
+            Probe { mdts, stopped, doubt: self.mount.take_renewal_request(), idle: self.control.idle_time() };
+        if let Some(reason) = self.policy.decide(self.started_at.elapsed(), probe) {
+            reason.log();
+            self.control.renew();
+        }
+    }
+
+    /// Logs each stopped coordinator once.
+    fn report_stopped(&self, stopped: &[u32], fsname: &str) {
+        let known = std::mem::replace(&mut self.mount.health().stopped_mdts, stopped.to_vec());
+        for mdt in stopped.iter().filter(|mdt| !known.contains(mdt)) {
+            let advice = enable_advice(&format!("{fsname}-MDT{mdt:04x}"));
+            tracing::warn!("the HSM coordinator of MDT {mdt} is stopped: {advice}");
+        }
     }
 }
 
@@ -145,6 +179,7 @@ impl RenewalPolicy {
             self.was_stopped = true;
             return None;
         }
+
         let age = now.saturating_sub(self.renewed_at.unwrap_or_default());
         let reason = if self.was_stopped {
             Reason::CoordinatorRestarted
@@ -159,6 +194,7 @@ impl RenewalPolicy {
         } else {
             return None;
         };
+
         *self = Self { mdts: Some(probe.mdts), renewed_at: Some(now), ..Self::default() };
         Some(reason)
     }
@@ -186,12 +222,13 @@ impl Directories {
         self.by_mdt.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt).collect()
     }
 
-    /// Searches breadth-first, since directories are usually spread over the MDTs near the root.
+    /// Looks for one directory on each MDT. Searches breadth-first, since directories are usually spread over the MDTs near the root.
     fn search(&mut self, mount: &Mount, mdt_count: usize) -> io::Result<()> {
-        let mut left = MAX_DIRECTORIES;
-        let mut next: VecDeque<PathBuf> = [PathBuf::from(".")].into();
+        let mut remaining_budget = MAX_DIRECTORIES;
+        let mut queue: VecDeque<PathBuf> = [PathBuf::from(".")].into();
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        while let Some(path) = next.pop_front() {
+
+        while let Some(path) = queue.pop_front() {
             // The directory may have been deleted since it was listed.
             let Ok(directory) = rustix::fs::openat(mount.root(), &path, flags, Mode::empty()) else {
                 continue;
@@ -204,15 +241,17 @@ impl Directories {
             if self.by_mdt.len() >= mdt_count {
                 break;
             }
+
+            // Some MDT still lacks a directory, so continue one level down. `.lustre` and other hidden names are skipped.
             for entry in Dir::read_from(&directory)? {
-                if left == 0 {
+                if remaining_budget == 0 {
                     break;
                 }
                 let entry = entry?;
                 let name = entry.file_name();
                 if entry.file_type() == FileType::Directory && !name.to_bytes().starts_with(b".") {
-                    left -= 1;
-                    next.push_back(path.join(OsStr::from_bytes(name.to_bytes())));
+                    remaining_budget -= 1;
+                    queue.push_back(path.join(OsStr::from_bytes(name.to_bytes())));
                 }
             }
         }

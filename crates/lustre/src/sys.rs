@@ -107,7 +107,10 @@ pub(super) fn unlock_byte(file: BorrowedFd<'_>, offset: u64) -> io::Result<()> {
 pub(super) fn find_lock_from(file: BorrowedFd<'_>, offset: u64) -> io::Result<Option<u64>> {
     // A length of 0 extends the range to the highest offset.
     let found = range_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK, offset, 0)?;
-    Ok(u64::try_from(found.l_start).ok().filter(|_| i32::from(found.l_type) != libc::F_UNLCK))
+    if i32::from(found.l_type) == libc::F_UNLCK {
+        return Ok(None);
+    }
+    Ok(u64::try_from(found.l_start).ok())
 }
 
 fn range_lock(

@@ -104,9 +104,12 @@ impl Volatile {
         layout: Option<&[u8]>,
     ) -> io::Result<Self> {
         let original = attributes::cached_stat(released)?;
+
         // The file inherits its project id and default layout from the directory. A deleted file has none.
         let directory = open_parent(mount, released_path).or_else(|_| mount.clone_root())?;
-        // Both files must be on one MDT. `fd` passes on the encryption context (`volatile_ref_file`).
+
+        // The name makes Lustre create a volatile file on the MDT of the released one, as the layout swap requires.
+        // `fd` passes on the encryption context (`volatile_ref_file`).
         let name = format!(
             "{LUSTRE_VOLATILE_HDR}:{:04X}:{:04X}:fd={:02}",
             mount.mdt_of(released_fid)?,
@@ -115,10 +118,12 @@ impl Volatile {
         );
         let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
         let file = create_new(&directory, Path::new(&name), flags, Mode::RUSR | Mode::WUSR)?;
+
+        // Remove the name even if the FID cannot be read, as liblustreapi does. It exists only on the embedded Lustre.
         let fid = sys::fid_of(file.as_fd());
-        // As in liblustreapi. The name exists only on the embedded Lustre.
         let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
         let fid = fid?;
+
         // A layout swap requires equal owners (`mdd_layout_swap_allowed`).
         std::os::unix::fs::fchown(&file, Some(original.stx_uid), Some(original.stx_gid))?;
         if let Some(layout) = layout {
@@ -150,6 +155,7 @@ fn open_parent(mount: &Mount, path: Option<&Path>) -> io::Result<OwnedFd> {
     Ok(directory)
 }
 
+/// Creates and opens a file. Fails if the name exists, even as a symbolic link.
 pub(crate) fn create_new(directory: impl AsFd, path: &Path, flags: OFlags, mode: Mode) -> io::Result<File> {
     let flags = flags | OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     Ok(openat(directory, path, flags, mode)?.into())

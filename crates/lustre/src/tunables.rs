@@ -52,6 +52,48 @@ pub enum Control {
     Stopped,
 }
 
+impl Control {
+    /// Returns the value of `hsm_control`.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Enabled => "enabled",
+            Self::Disabled => "disabled",
+            Self::Stopping => "stopping",
+            Self::Stopped => "stopped",
+        }
+    }
+
+    /// Returns `None` for the other transitional states.
+    fn from_name(name: &str) -> Option<Self> {
+        [Self::Enabled, Self::Disabled, Self::Stopping, Self::Stopped]
+            .into_iter()
+            .find(|state| state.name() == name)
+    }
+}
+
+impl MdtSettings {
+    /// Returns `None` for an unknown parameter or an invalid value.
+    fn with_parameter(mut self, name: &str, value: &str) -> Option<Self> {
+        match name {
+            "hsm/active_request_timeout" => {
+                self.active_request_timeout = Some(Duration::from_secs(value.parse().ok()?))
+            }
+            "hsm/max_requests" => self.max_requests = Some(value.parse().ok()?),
+            "hsm_control" => self.control = Some(Control::from_name(value)?),
+            "hsm/agents" => {
+                self.agents = Some(value.lines().filter(|line| is_agent_line(line)).count() as u32)
+            }
+            _ => return None,
+        }
+        Some(self)
+    }
+}
+
+/// `hsm/agents` lists one copytool per line (mdt_hsm_cdt_agent.c).
+fn is_agent_line(line: &str) -> bool {
+    line.starts_with("uuid=")
+}
+
 /// The settings of all MDTs, by MDT name (`testfs0-MDT0000`).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tunables {
@@ -87,43 +129,33 @@ pub fn enable_advice(mdt: &str) -> String {
 impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotEnabled(mdt, control) => {
-                let state = match control {
-                    Control::Enabled => "enabled",
-                    Control::Disabled => "disabled",
-                    Control::Stopping => "stopping",
-                    Control::Stopped => "stopped",
-                };
-                write!(
-                    f,
-                    "the HSM coordinator of {mdt} is {state} and dispatches no requests: {}",
-                    enable_advice(mdt)
-                )
-            }
-            Self::FewRequests(mdt, max) => {
-                write!(f, "{mdt} dispatches only {max} requests at a time, too few to schedule; ")?;
-                write!(f, "raise mdt.{mdt}.hsm.max_requests")
-            }
-            Self::AllGiven(mdt, max) => {
-                write!(
-                    f,
-                    "{mdt} has reached its limit of {max} active requests and sends more only as \
-                         these complete "
-                )?;
-                write!(f, "(mdt.{mdt}.hsm.max_requests)")
-            }
-            Self::NoAgent(mdt) => {
-                write!(
-                    f,
-                    "no copytool is registered with {mdt}, not even this daemon, so it dispatches \
-                         no requests "
-                )?;
-                write!(f, "(mdt.{mdt}.hsm.agents)")
-            }
-            Self::LongTimeout(mdt, timeout) => {
-                write!(f, "mdt.{mdt}.hsm.active_request_timeout is {} s; ", timeout.as_secs())?;
-                write!(f, "one hour is enough, because the daemon sends keepalives for queued requests")
-            }
+            Self::NotEnabled(mdt, control) => write!(
+                f,
+                "the HSM coordinator of {mdt} is {} and dispatches no requests: {}",
+                control.name(),
+                enable_advice(mdt)
+            ),
+            Self::FewRequests(mdt, max) => write!(
+                f,
+                "{mdt} dispatches only {max} requests at a time, too few to schedule; raise \
+                 mdt.{mdt}.hsm.max_requests"
+            ),
+            Self::AllGiven(mdt, max) => write!(
+                f,
+                "{mdt} has reached its limit of {max} active requests and sends more only as these complete \
+                 (mdt.{mdt}.hsm.max_requests)"
+            ),
+            Self::NoAgent(mdt) => write!(
+                f,
+                "no copytool is registered with {mdt}, not even this daemon, so it dispatches no requests \
+                 (mdt.{mdt}.hsm.agents)"
+            ),
+            Self::LongTimeout(mdt, timeout) => write!(
+                f,
+                "mdt.{mdt}.hsm.active_request_timeout is {} s; one hour is enough, because the daemon sends \
+                 keepalives for queued requests",
+                timeout.as_secs()
+            ),
         }
     }
 }
@@ -168,16 +200,7 @@ impl Tunables {
     /// whether it was a known setting of this file system.
     pub fn line(&mut self, line: &str, fsname: &str) -> bool {
         let Line { parameter, text, .. } = Line::split(line);
-        let Some(Parameter { mdt, name }) = parameter else {
-            // `hsm/agents` lists one copytool per line below the parameter's name (mdt_hsm_cdt_agent.c).
-            let agents = self.agents_of.as_ref().filter(|_| text.starts_with("uuid="));
-            let settings = agents.and_then(|mdt| self.mdts.get_mut(mdt));
-            if let Some(agents) = settings.and_then(|settings| settings.agents.as_mut()) {
-                *agents = agents.saturating_add(1);
-                return true;
-            }
-            return false;
-        };
+        let Some(Parameter { mdt, name }) = parameter else { return self.count_agent(text) };
         self.agents_of = None;
 
         // `lctl list_param` prints only names. That reveals the empty lists, which `lctl get_param` omits up to Lustre
@@ -189,37 +212,32 @@ impl Tunables {
         is_mdt_of(mdt, fsname) && self.set(mdt, &name.replace('.', "/"), text)
     }
 
+    /// Returns whether `line` continues the list of `hsm/agents`.
+    fn count_agent(&mut self, line: &str) -> bool {
+        if is_agent_line(line)
+            && let Some(mdt) = &self.agents_of
+            && let Some(MdtSettings { agents: Some(agents), .. }) = self.mdts.get_mut(mdt)
+        {
+            *agents = agents.saturating_add(1);
+            return true;
+        }
+        false
+    }
+
+    /// Returns whether the value was stored.
     fn set(&mut self, mdt: &str, name: &str, value: &str) -> bool {
         if self.mdts.len() >= MAX_MDTS && !self.mdts.contains_key(mdt) {
             return false;
         }
-        let mut settings = self.mdts.get(mdt).cloned().unwrap_or_default();
-        match name {
-            "hsm/active_request_timeout" => {
-                let Ok(seconds) = value.parse() else { return false };
-                settings.active_request_timeout = Some(Duration::from_secs(seconds));
-            }
-            "hsm/max_requests" => {
-                let Ok(max) = value.parse() else { return false };
-                settings.max_requests = Some(max);
-            }
-            "hsm_control" => {
-                settings.control = Some(match value {
-                    "enabled" => Control::Enabled,
-                    "disabled" => Control::Disabled,
-                    "stopping" => Control::Stopping,
-                    "stopped" => Control::Stopped,
-                    // Ignore other transitional states.
-                    _ => return false,
-                });
-            }
-            "hsm/agents" => {
-                settings.agents = Some(value.lines().filter(|line| line.starts_with("uuid=")).count() as u32);
-                self.agents_of = Some(mdt.to_owned());
-            }
-            _ => return false,
-        }
+
+        let previous = self.mdts.get(mdt).cloned().unwrap_or_default();
+        let Some(settings) = previous.with_parameter(name, value) else { return false };
         self.mdts.insert(mdt.to_owned(), settings);
+
+        // In the output of `lctl`, the further copytools follow on lines without the parameter's name.
+        if name == "hsm/agents" {
+            self.agents_of = Some(mdt.to_owned());
+        }
         true
     }
 

@@ -6,7 +6,7 @@
 //! the MDT has evicted a dead peer that caches a lock on it.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use coordinatool_hsm_protocol::failover::Epoch;
 use rustix::fs::{Mode, OFlags};
@@ -34,12 +34,10 @@ pub struct Witness {
 impl Witness {
     /// Returns `None` if locks on this mount are not visible to other clients.
     pub fn new(mount: CurrentMount, group: &str) -> Option<Self> {
-        mount.get().has_coherent_flock().then(|| Self {
-            mount,
-            group: group.to_owned(),
-            file: None,
-            own: None,
-        })
+        if !mount.get().has_coherent_flock() {
+            return None;
+        }
+        Some(Self { mount, group: group.to_owned(), file: None, own: None })
     }
 
     /// Locks `epoch` if there is one, and returns the highest epoch that another daemon has locked.
@@ -48,27 +46,24 @@ impl Witness {
     /// Fails if the file cannot be opened or locked. The next call opens it again.
     pub fn check(&mut self, epoch: Option<Epoch>) -> io::Result<Option<Epoch>> {
         // A purge tool may have deleted the file, and the peers may have created a new one.
-        let is_linked = |file: &OwnedFd| rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0);
         let file = match self.file.take().filter(is_linked) {
             Some(file) => file,
             None => self.open()?,
         };
-        let replaced = epoch.and_then(|epoch| self.own.replace(epoch)).filter(|old| Some(*old) != epoch);
+
+        let previous = self.own;
+        self.own = epoch.or(previous);
         // Request the lock at every check, because an eviction silently drops a client's locks.
         if let Some(own) = self.own {
             sys::lock_byte(file.as_fd(), own.0)?;
         }
-        if let Some(old) = replaced {
-            sys::unlock_byte(file.as_fd(), old.0)?;
+        if let Some(previous) = previous
+            && self.own != Some(previous)
+        {
+            sys::unlock_byte(file.as_fd(), previous.0)?;
         }
-        let mut highest = None;
-        for _ in 0..MAX_LOCKS {
-            let from = highest.map_or(0, |epoch: Epoch| epoch.0 + 1);
-            match sys::find_lock_from(file.as_fd(), from)?.and_then(Epoch::checked) {
-                Some(found) if found.0 >= from => highest = Some(found),
-                Some(_) | None => break,
-            }
-        }
+
+        let highest = highest_foreign_epoch(file.as_fd())?;
         self.file = Some(file);
         Ok(highest)
     }
@@ -86,6 +81,23 @@ impl Witness {
             result => Ok(result?),
         }
     }
+}
+
+fn is_linked(file: &OwnedFd) -> bool {
+    rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0)
+}
+
+/// A query returns any one lock in a range, so it is repeated above each lock that it finds.
+fn highest_foreign_epoch(file: BorrowedFd<'_>) -> io::Result<Option<Epoch>> {
+    let mut highest: Option<Epoch> = None;
+    for _ in 0..MAX_LOCKS {
+        let from = highest.map_or(0, |epoch| epoch.0 + 1);
+        match sys::find_lock_from(file, from)?.and_then(Epoch::checked) {
+            Some(found) if found.0 >= from => highest = Some(found),
+            Some(_) | None => break,
+        }
+    }
+    Ok(highest)
 }
 
 #[cfg(test)]

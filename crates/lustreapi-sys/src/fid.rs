@@ -83,30 +83,33 @@ impl FromStr for Fid {
     type Err = ParseFidError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let error = || ParseFidError(text.chars().take(64).collect());
-        let bare = match text.strip_prefix('[') {
-            Some(rest) => rest.strip_suffix(']').ok_or_else(error)?,
-            None => text,
-        };
-        let mut parts = bare.split(':').map(|part| {
-            let digits = part.strip_prefix("0x").or_else(|| part.strip_prefix("0X"));
-            match digits {
-                Some(hex) if !hex.starts_with('+') => u64::from_str_radix(hex, 16).ok(),
-                // glibc's `%#x` prints zero as `0`.
-                None if part == "0" => Some(0),
-                _ => None,
-            }
-        });
-        let mut next = || parts.next().flatten();
-        let (seq, oid, ver) = match (next(), next(), next()) {
-            (Some(seq), Some(oid), Some(ver)) => (seq, oid, ver),
-            _ => return Err(error()),
-        };
-        if parts.next().is_some() {
-            return Err(error());
-        }
-        let small = |v: u64| u32::try_from(v).map_err(|_| error());
-        Ok(Self { seq, oid: small(oid)?, ver: small(ver)? })
+        parse_fid(text).ok_or_else(|| ParseFidError(text.chars().take(64).collect()))
+    }
+}
+
+/// Parses `SEQ:OID:VER`, with or without square brackets.
+fn parse_fid(text: &str) -> Option<Fid> {
+    let bare = match text.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']')?,
+        None => text,
+    };
+
+    let mut parts = bare.split(':');
+    let seq = parse_part(parts.next()?)?;
+    let oid = parse_part(parts.next()?)?.try_into().ok()?;
+    let ver = parse_part(parts.next()?)?.try_into().ok()?;
+    if parts.next().is_some() {
+        return None;
+    }
+    Some(Fid { seq, oid, ver })
+}
+
+fn parse_part(part: &str) -> Option<u64> {
+    match part.strip_prefix("0x").or_else(|| part.strip_prefix("0X")) {
+        Some(digits) if !digits.starts_with('+') => u64::from_str_radix(digits, 16).ok(),
+        // glibc's `%#x` prints zero as `0`.
+        None if part == "0" => Some(0),
+        _ => None,
     }
 }
 

@@ -3,6 +3,8 @@
 //! A page has 1024 rows, so that it still is in the processor's cache when the caller examines it. The number is
 //! a literal in the queries, because SQLite compiles a statement again when the parameter of a `LIMIT` is bound.
 
+use std::ops::Range;
+
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::Row;
@@ -54,6 +56,21 @@ pub fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Result<Vec<
     collect(connection, sql, &[Bytes(&after.encode())], decode_deleted)
 }
 
+/// Returns the values of the column `path` for `path` itself and for its descendants. There are two ranges, because
+/// names such as `a.txt` sort between `a` and `a/b`.
+fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {
+    let mut ranges = Vec::new();
+    let mut top = Vec::new();
+    if !path.is_empty() {
+        top = path_column(Some(path));
+        ranges.push(top.clone()..[&top[..], b"\0"].concat());
+    }
+
+    // In ASCII, `0` follows `/`.
+    ranges.push([&top[..], b"/"].concat()..[&top[..], b"0"].concat());
+    ranges
+}
+
 pub fn deleted_below(
     connection: &mut dyn Connection,
     path: &[u8],
@@ -66,13 +83,10 @@ pub fn deleted_below(
             AND substr(path, 1, 2000) BETWEEN substr($1, 1, 2000) AND substr($3, 1, 2000)
             ORDER BY substr(path, 1, 2000), path, fid LIMIT 1024",
     });
-    let top = if path.is_empty() { Vec::new() } else { path_column(Some(path)) };
-    let with = |suffix: &[u8]| [&top, suffix].concat();
-    // Names such as `a.txt` sort between `a` and `a/b`, so there are two ranges. In ASCII, `0` follows `/`.
-    let itself = (!path.is_empty()).then(|| with(b"")..with(b"\0"));
-    let descendants = with(b"/")..with(b"0");
+
+    // The page comes from the first range that has records after `after`.
     let after = after.map(|file| (path_column(file.path.as_deref()), file.fid)).unwrap_or_default();
-    for range in itself.into_iter().chain([descendants]) {
+    for range in path_ranges(path) {
         let (after_path, after_fid) = after.clone().max((range.start, Fid::default()));
         let after_fid = after_fid.encode();
         let parameters = [Bytes(&after_path), Bytes(&after_fid), Bytes(&range.end)];

@@ -43,31 +43,21 @@ impl Lustre {
         Self::probe(mount, threads).or_cannot(|| format!("access files by FID in {}", mount_point.display()))
     }
 
+    /// Checks that `mount` is the root of the file system, and finds out which features the client has.
     fn probe(mount: Mount, threads: usize) -> io::Result<Self> {
-        let not_the_root = || {
-            io::Error::other(
-                "this must be the mount point of the whole file system, not a subdirectory; to keep the rules within \
-             a subdirectory, add `not path under \"SUBDIRECTORY\"` to `exclude`",
-            )
-        };
-        let explain = |error: io::Error| match Errno::from_io_error(&error) {
-            Some(Errno::NOENT | Errno::NOTDIR) => not_the_root(),
-            Some(Errno::ACCESS | Errno::PERM) => io::Error::other(
-                "permission denied; run as root, on a client that is exempt from root squash",
-            ),
-            Some(Errno::NOTTY) => io::Error::other("the Lustre client is too old; use 2.12.9 or later"),
-            _ => error,
-        };
         let root = attributes::fid(mount.root())?;
         let fid_directory = openat(mount.root(), ".lustre/fid", DIRECTORY_FLAGS, Mode::empty())
-            .map_err(|errno| explain(errno.into()))?;
+            .map_err(|errno| explain_probe_error(errno.into()))?;
+
+        // In a subdirectory, any user could have created `.lustre/fid`. The real one leads from the FID of this
+        // directory back to it, and only the root has an empty path.
         let place = Place::new(fid_directory.as_fd(), root.file_name())?;
-        // In a subdirectory, any user could have created `.lustre/fid`.
-        if place.info().map_err(explain)?.fid != root
-            || mount.path_of(root).map_err(explain)?.file_name().is_some()
+        if place.info().map_err(explain_probe_error)?.fid != root
+            || mount.path_of(root).map_err(explain_probe_error)?.file_name().is_some()
         {
             return Err(not_the_root());
         }
+
         let has_project_xattr = place.xattr(PROJECT_XATTR)?.is_some();
         let caches_xattrs = mount.may_cache_xattrs();
         Ok(Self {
@@ -131,6 +121,25 @@ impl Lustre {
     ) -> io::Result<T> {
         let (directory, name) = paths::split(path);
         work(&Place::new(self.directory_at(directory)?.as_fd(), name)?)
+    }
+}
+
+fn not_the_root() -> io::Error {
+    io::Error::other(
+        "this must be the mount point of the whole file system, not a subdirectory; to keep the rules within \
+         a subdirectory, add `not path under \"SUBDIRECTORY\"` to `exclude`",
+    )
+}
+
+/// Replaces an error of the first access by FID with its likely cause and the fix.
+fn explain_probe_error(error: io::Error) -> io::Error {
+    match Errno::from_io_error(&error) {
+        Some(Errno::NOENT | Errno::NOTDIR) => not_the_root(),
+        Some(Errno::ACCESS | Errno::PERM) => {
+            io::Error::other("permission denied; run as root, on a client that is exempt from root squash")
+        }
+        Some(Errno::NOTTY) => io::Error::other("the Lustre client is too old; use 2.12.9 or later"),
+        _ => error,
     }
 }
 

@@ -46,29 +46,38 @@ impl<'a> Names<'a> {
         if file.fid == self.lustre.root {
             return Ok(Some(Link::default()));
         }
-        if file.fid.seq == FID_SEQ_DOT_LUSTRE
-            || (file.attributes.file_type == FileType::Directory && self.master(file.fid)? != file.fid)
-        {
+        if file.fid.seq == FID_SEQ_DOT_LUSTRE || self.is_stripe(file)? {
             return Ok(None);
         }
+
+        // An unlink does not invalidate the cached `trusted.link` (`mdt_reint_unlink`), so it can list old names. A
+        // single name must be the current one.
         let links = self.links(file.fid)?;
-        // An unlink does not invalidate the cached `trusted.link` (`mdt_reint_unlink`), so it can list old names.
         let may_be_stale = links.len() > 1;
         for link in links {
-            let Some(parent) = self.visible_directory(link.parent).none_on(Errno::NOENT)? else { continue };
-            let Some(parent) =
-                parent.filter(|parent| *parent != self.lustre.root || !is_internal(&link.name))
-            else {
-                return Ok(None);
+            let parent = match self.visible_directory(link.parent) {
+                Ok(Some(parent)) if parent == self.lustre.root && is_internal(&link.name) => return Ok(None),
+                Ok(Some(parent)) => parent,
+                Ok(None) => return Ok(None),
+                // The directory of an old name can have been deleted.
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::NOENT) => continue,
+                Err(error) => return Err(error),
             };
+
             let link = Link { parent, ..link };
             if !may_be_stale || self.leads_to(&link, file.fid)? {
                 return Ok(Some(link));
             }
         }
+
         Err(io::Error::other(
-            "trusted.link has none of the file's names; if this persists, run `lctl lfsck_start -A -t namespace` on the MDS",
+            "trusted.link has none of the file's names; if this persists, run \
+             `lctl lfsck_start -A -t namespace` on the MDS",
         ))
+    }
+
+    fn is_stripe(&self, file: &FileInfo) -> io::Result<bool> {
+        Ok(file.attributes.file_type == FileType::Directory && self.master(file.fid)? != file.fid)
     }
 
     /// `fid` is a parent from a changelog record, and can be that of a stripe.
@@ -125,6 +134,7 @@ impl<'a> Names<'a> {
         {
             return Ok(directory);
         }
+
         // The path of a stripe is that of its directory (`mdt_path_current`).
         let path = self
             .lustre

@@ -27,6 +27,7 @@ struct Pool<'a> {
 }
 
 impl Lustre {
+    /// Changes the mirrors or the pool of one file.
     pub(crate) fn relocate(&self, fid: Fid, operation: &Operation) -> io::Result<Outcome> {
         let pool = match operation {
             Operation::AddMirror { pool: Some(name) } | Operation::Migrate { pool: name } => {
@@ -34,20 +35,28 @@ impl Lustre {
             }
             _ => None,
         };
+
+        // The arguments come from the present layout, which can differ from the one that the rule has seen.
         let place = self.by_fid(fid)?;
         let before = self.make_exact(place.info()?)?;
         let Some(arguments) = arguments(operation, &before, pool.as_ref()) else { return Ok(Outcome::InUse) };
+
+        // A dirty file cannot be released, and is archived again. This comes first, so that a crash cannot skip it.
         if makes_copy_unrestorable(operation, &before) {
             let file = self.mount.open_file(fid)?;
             if attributes::state(&file)?.states & HS_EXISTS != 0 {
                 attributes::mark_dirty(&file)?;
             }
         }
+
         let outcome = self.run_lfs(&arguments, fid)?;
-        if outcome == Outcome::Done
-            && let Some(times) =
-                times_to_restore(&before.attributes, &self.make_exact(place.info()?)?.attributes)
-        {
+        if outcome != Outcome::Done {
+            return Ok(outcome);
+        }
+
+        // `lfs` can change the file's times, on which the rules depend.
+        let after = self.make_exact(place.info()?)?;
+        if let Some(times) = times_to_restore(&before.attributes, &after.attributes) {
             utimensat(place.directory, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW)?;
         }
         Ok(outcome)

@@ -46,26 +46,29 @@ pub fn list(
         batch: Mutex::default(),
         sink_failed: AtomicBool::new(false),
     };
+
     std::thread::scope(|scope| {
+        // Only the threads have senders, so the batches end with the last thread.
         let (sender, batches) = sync_channel(1);
         for sender in std::iter::repeat_n(sender, threads.max(1)) {
             let walk = &walk;
             scope.spawn(move || walk.work(&sender));
         }
-        batches
-            .into_iter()
-            .try_for_each(&mut *sink)
-            .inspect_err(|_| walk.sink_failed.store(true, Ordering::Relaxed))
+
+        let result = batches.into_iter().try_for_each(&mut *sink);
+        if result.is_err() {
+            walk.sink_failed.store(true, Ordering::Relaxed);
+        }
+        result
     })?;
+
+    // The threads send only full batches.
     let last_batch = walk.batch.into_inner();
     if !last_batch.is_empty() {
         sink(last_batch)?;
     }
-    Ok(walk
-        .listings
-        .into_iter()
-        .map(|listing| listing.first_error.into_inner().map_or(Ok(()), Err))
-        .collect())
+
+    Ok(walk.listings.into_iter().map(Listing::into_result).collect())
 }
 
 struct Walk<'a, T> {
@@ -113,22 +116,21 @@ impl Listing {
     /// Returns `None` at the end of the directory. An unreadable entry does not hide the others.
     fn read_chunk(&self, tree: &impl Tree) -> Option<Vec<Entry>> {
         let fid = self.fid;
-        let (directory, names) =
-            self.note_error(self.take_names(tree).or_cannot(|| format!("list the directory {fid}")))?;
-        let read = |name: &CStr| {
-            let entry = tree.read_entry(directory.as_fd(), fid, name);
-            self.note_error(
-                entry.or_cannot(|| format!("read {} in the directory {fid}", quoted(name.to_bytes()))),
-            )
-        };
-        Some(
-            names
-                .iter()
-                .map(DirEntry::file_name)
-                .filter(|name| ![c".", c".."].contains(name))
-                .filter_map(read)
-                .collect(),
-        )
+        let chunk = self.take_names(tree).or_cannot(|| format!("list the directory {fid}"));
+        let (directory, names) = self.note_error(chunk)?;
+
+        let mut entries = Vec::new();
+        for name in names.iter().map(DirEntry::file_name).filter(|name| ![c".", c".."].contains(name)) {
+            let entry = tree
+                .read_entry(directory.as_fd(), fid, name)
+                .or_cannot(|| format!("read {} in the directory {fid}", quoted(name.to_bytes())));
+            entries.extend(self.note_error(entry));
+        }
+        Some(entries)
+    }
+
+    fn into_result(self) -> Result<()> {
+        self.first_error.into_inner().map_or(Ok(()), Err)
     }
 
     fn take_names(&self, tree: &impl Tree) -> io::Result<Option<(Arc<OwnedFd>, Vec<DirEntry>)>> {

@@ -95,6 +95,7 @@ impl Claims {
             // A remount has changed the name. The old claim would look like a rival.
             unlink(&directory, &old_name)?;
         }
+
         let file =
             rustix::fs::openat(&directory, self.own.file_name(), OPEN_CLAIM | OFlags::CREATE, Mode::RUSR)?;
         if self.own.locked {
@@ -123,6 +124,7 @@ impl Claims {
         let own_name = self.own.file_name();
         let mut snapshot = Snapshot { has_own_claim: false, rivals: Vec::new() };
         self.renew_lock();
+
         for entry in Dir::read_from(&directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
@@ -130,12 +132,15 @@ impl Claims {
                 snapshot.has_own_claim = self.is_own_file(&directory, name)?;
                 continue;
             }
+
+            // A daemon for other archive ids does not conflict with this one.
             let Some(claim) = Claim::parse(name).filter(|claim| claim.overlaps(&self.own)) else { continue };
             match self.liveness(&directory, name, &claim)? {
                 Liveness::Dead => {
                     unlink(&directory, name)?;
                     self.note_predecessor(&claim);
                 }
+                // Among failover peers, the election decides which one serves.
                 _ if claim.is_peer_of(&self.own) => {}
                 liveness => {
                     let holds_lock = liveness == Liveness::Locked;
@@ -150,7 +155,8 @@ impl Claims {
     /// error other than contention, the file is closed, so the claim counts as missing and is published
     /// again.
     fn renew_lock(&mut self) {
-        if let Some(file) = self.file.as_ref().filter(|_| self.own.locked)
+        if self.own.locked
+            && let Some(file) = &self.file
             && let Err(errno) = rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
             && errno != Errno::WOULDBLOCK
         {
@@ -182,6 +188,8 @@ impl Claims {
                 Err(errno) => Err(errno.into()),
             };
         }
+
+        // Without locks, only the end of a process on this machine proves that its daemon is dead.
         let is_gone = |pid| rustix::process::test_kill_process(pid) == Err(Errno::SRCH);
         let is_local = !claim.machine.is_empty() && claim.machine == self.own.machine;
         let is_dead = is_local && Pid::from_raw(claim.pid.max(0)).is_some_and(is_gone);

@@ -23,6 +23,7 @@ mod directory;
 mod predecessors;
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -176,45 +177,64 @@ impl ClaimHolder {
 
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
     fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
+        // The claim comes before the listing, so that two daemons that start together cannot both miss each other.
         self.claims.publish()?;
-        let mut published = Instant::now();
+        let mut published_at = Instant::now();
+
         loop {
             let snapshot = self.claims.snapshot()?;
             let mut pause = POLL_INTERVAL;
             match (snapshot.rivals.first(), snapshot.has_own_claim) {
                 (None, true) => return Ok(Some(Verdict::Granted)),
+                // The serving daemon rejects a new one by deleting its claim.
                 (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
                 (None, false) => self.claims.publish()?,
-                (Some(_), true) if published.elapsed() < RESPONSE_TIMEOUT => {}
+                // Give the other daemon time to reject our claim.
+                (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match snapshot.rivals.iter().find(|rival| rival.holds_lock) {
+                    // A daemon that holds its lock may still serve, so it is never replaced.
                     Some(holder) => {
                         report(Verdict::Waiting(holder.claim.clone()));
-                        // The other daemon may also be starting and waiting for this one. Withdrawing for a
-                        // random time lets one of them go first.
-                        self.claims.withdraw()?;
-                        if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
+                        if self.back_off()?.is_break() {
                             return Ok(None);
                         }
-                        self.claims.publish()?;
-                        published = Instant::now();
+                        published_at = Instant::now();
                     }
                     None => {
-                        for rival in &snapshot.rivals {
-                            tracing::warn!(
-                                "{} left a claim file but holds no lock on it and is not \
-                                     responding; taking over the file system",
-                                rival.claim
-                            );
-                            self.claims.remove(rival)?;
-                        }
+                        self.take_over_from(&snapshot.rivals)?;
                         pause = Duration::ZERO;
                     }
                 },
             }
+
             if !self.sleep(pause) {
                 return Ok(None);
             }
         }
+    }
+
+    /// Withdraws the claim for a random time. The other daemon may also be starting and waiting for this one, and
+    /// one of them must go first. Breaks if this daemon is stopping.
+    fn back_off(&mut self) -> io::Result<ControlFlow<()>> {
+        self.claims.withdraw()?;
+        if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.claims.publish()?;
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Deletes the claims of daemons that have neither a visible lock nor rejected our claim in time.
+    fn take_over_from(&self, rivals: &[Rival]) -> io::Result<()> {
+        for rival in rivals {
+            tracing::warn!(
+                "{} left a claim file but holds no lock on it and is not responding; taking over the file \
+                 system",
+                rival.claim
+            );
+            self.claims.remove(rival)?;
+        }
+        Ok(())
     }
 
     /// Decides whether to start if this daemon cannot write its own claim. It still respects any claims that

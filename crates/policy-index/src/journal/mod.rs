@@ -83,28 +83,33 @@ impl Drop for Journal {
     }
 }
 
+/// Writes the journal until `stop` is disconnected, or until another engine has taken over.
 fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) {
     loop {
         let result = writer.step();
-        let previous = health.lock().error.clone();
+        let previous_error = health.lock().error.clone();
         let (error, pause) = match result {
-            // The start of a rewrite does not show that the whole journal fits.
-            Ok(Step::Busy) if writer.is_rewriting() => (previous.clone(), Duration::ZERO),
+            // The start of a rewrite does not show that the whole journal fits, so an earlier error stays.
+            Ok(Step::Busy) if writer.is_rewriting() => (previous_error.clone(), Duration::ZERO),
             Ok(Step::Busy) => (None, Duration::ZERO),
             Ok(Step::Idle) => (None, IDLE_INTERVAL),
             Err(Error::Index(ports::Error::Superseded)) => return,
             Err(error) => (Some(describe("write", &writer.path(), &error)), RETRY_INTERVAL),
         };
-        match &error {
-            _ if error == previous => {}
-            Some(error) => tracing::warn!("{error}"),
-            None => tracing::info!("the journal of deleted files is being written again"),
+
+        if error != previous_error {
+            match &error {
+                Some(error) => tracing::warn!("{error}"),
+                None => tracing::info!("the journal of deleted files is being written again"),
+            }
         }
         *health.lock() = Health { last_step: Instant::now(), error };
+
         if stop.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
             break;
         }
     }
+
     // Write the last changes, since the administrator may be about to replace the index.
     let deadline = Instant::now() + STOP_TIMEOUT / 2;
     while matches!(writer.step(), Ok(Step::Busy)) && Instant::now() < deadline {}

@@ -207,7 +207,7 @@ impl Writer {
         }
     }
 
-    /// Returns the new extent, or `None` if the file no longer has the `expected` one.
+    /// Appends the queued records. Returns the new extent, or `None` if the file no longer has the `expected` one.
     fn append(&mut self, expected: Extent) -> Result<Option<(Extent, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
@@ -215,8 +215,11 @@ impl Writer {
             self.idle_steps += 1;
             return Ok(Some((expected, Step::Idle)));
         }
+
         self.idle_steps = 0;
         let Some((file, _)) = self.open()?.filter(|(_, found)| *found == expected) else { return Ok(None) };
+
+        // The queue has only FIDs, so the journal gets each record as it is now.
         let fids: Vec<_> =
             batches.iter().flat_map(|batch| &batch.changes).map(|change| change.fid()).collect();
         let mut bytes = Vec::new();
@@ -224,6 +227,9 @@ impl Writer {
             format::write_record(*fid, deleted.as_ref(), &mut bytes);
         }
         let extent = Extent { bytes: expected.bytes + bytes.len() as u64, ..expected };
+
+        // The index stores the new extent first, so that it never seems older than the journal. The FIDs leave the
+        // queue last, so that a crash loses none.
         if !batches.is_empty() {
             self.store_extents(vec![extent])?;
             file.write_all_at(&bytes, expected.bytes)?;
@@ -231,6 +237,7 @@ impl Writer {
             let pop = batches.iter().map(|batch| batch.id).collect();
             self.database.commit(&Transaction { pop, ..Transaction::default() })?;
         }
+
         Ok(Some((extent, if fids.len() < PAGE_ROWS { Step::Idle } else { Step::Busy })))
     }
 

@@ -14,7 +14,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::connection::PostgresConnection;
-pub use self::url::Url;
+pub use self::url::{InvalidUrl, Url};
 use crate::backend::{Backend, Connection, Error, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +43,8 @@ impl Server {
     pub fn from_file(url_file: &Path) -> std::result::Result<Self, FileError> {
         let Url { mut config, root_certificates } =
             Url::parse(&files::read_secret(url_file)?).map_err(|error| FileError::new(url_file, error))?;
+
+        // A server that has failed must be noticed soon, and among several hosts only the writable one is of use.
         let connect_timeout = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
         config
             .application_name("coordinatool-policy")
@@ -52,6 +54,8 @@ impl Server {
             .keepalives_idle(KEEPALIVE_INTERVAL)
             .keepalives_interval(KEEPALIVE_INTERVAL)
             .tcp_user_timeout(PEER_TIMEOUT);
+
+        // Every TLS connection verifies the server's certificate, even with `sslmode=require`.
         let mut roots = RootCertStore::empty();
         if config.get_ssl_mode() != SslMode::Disable {
             roots.add_parsable_certificates(match root_certificates {

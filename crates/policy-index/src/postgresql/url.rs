@@ -15,48 +15,81 @@ pub struct Url {
     pub root_certificates: Option<PathBuf>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidUrl {
+    #[error("expected one URL of the form postgresql://USER:PASSWORD@HOST/DATABASE")]
+    Syntax,
+    #[error("write `@` in a name or password as %40, and `?` as %3F")]
+    UnescapedCharacter,
+    #[error("`sslmode` is given twice")]
+    RepeatedSslMode,
+    #[error("`sslmode` must be `verify-full` or `disable`")]
+    UnsupportedSslMode,
+    #[error("the URL has no host; for a local socket, add `?host=/run/postgresql`")]
+    NoHost,
+    #[error("{}", super::explain(.0))]
+    Rejected(#[from] postgres::Error),
+}
+
 impl Url {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let has_scheme = text.starts_with("postgresql://") || text.starts_with("postgres://");
         if !has_scheme || text.contains(char::is_whitespace) {
-            return Err("expected one URL of the form postgresql://USER:PASSWORD@HOST/DATABASE".to_owned());
+            return Err(InvalidUrl::Syntax);
         }
+
+        // With a second `@`, a part of the password would be taken for a host or an option, and appear in the log.
         let (address, query) = text.split_once('?').unwrap_or((text, ""));
-        // Otherwise a part of the password would be taken for a host or an option, and appear in the log.
         if address.matches('@').count() > 1 || query.contains('@') {
-            return Err("write `@` in a name or password as %40, and `?` as %3F".to_owned());
+            return Err(InvalidUrl::UnescapedCharacter);
         }
-        // The client library knows neither `sslrootcert` nor the modes that verify a certificate.
-        let mut mode = None;
-        let mut roots = None;
-        let mut others = Vec::new();
+
+        let Options { ssl_mode, root_certificates, others } = Options::parse(query)?;
+        let mut config: Config = format!("{address}?{}", others.join("&")).parse()?;
+        if config.get_hosts().is_empty() {
+            return Err(InvalidUrl::NoHost);
+        }
+
+        // Without `sslmode`, only a connection within this host is unencrypted.
+        let needs_tls = root_certificates.is_some() || !is_local(&config);
+        config.ssl_mode(ssl_mode.unwrap_or(if needs_tls { SslMode::Require } else { SslMode::Disable }));
+        let root_certificates = root_certificates.filter(|path| path != "system").map(PathBuf::from);
+        Ok(Self { config, root_certificates })
+    }
+}
+
+/// The options of a URL. The client library knows neither `sslrootcert` nor the modes that verify a certificate, so it
+/// gets only the others.
+#[derive(Default)]
+struct Options<'a> {
+    ssl_mode: Option<SslMode>,
+    root_certificates: Option<String>,
+    others: Vec<&'a str>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(query: &'a str) -> Result<Self, InvalidUrl> {
+        let mut options = Self::default();
         for option in query.split('&') {
             let (key, value) = option.split_once('=').unwrap_or((option, ""));
             let value = percent_decode_str(value).decode_utf8_lossy();
             match &*percent_decode_str(key).decode_utf8_lossy() {
-                "sslmode" if mode.is_some() => return Err("`sslmode` is given twice".to_owned()),
-                "sslmode" => mode = Some(parse_mode(&value)?),
-                "sslrootcert" => roots = Some(value.into_owned()),
-                _ => others.push(option),
+                "sslmode" if options.ssl_mode.is_some() => return Err(InvalidUrl::RepeatedSslMode),
+                "sslmode" => options.ssl_mode = Some(parse_mode(&value)?),
+                "sslrootcert" => options.root_certificates = Some(value.into_owned()),
+                _ => options.others.push(option),
             }
         }
-        let mut config: Config =
-            format!("{address}?{}", others.join("&")).parse().map_err(|error| super::explain(&error))?;
-        if config.get_hosts().is_empty() {
-            return Err("the URL has no host; for a local socket, add `?host=/run/postgresql`".to_owned());
-        }
-        let needs_tls = roots.is_some() || !is_local(&config);
-        config.ssl_mode(mode.unwrap_or(if needs_tls { SslMode::Require } else { SslMode::Disable }));
-        Ok(Self { config, root_certificates: roots.filter(|path| path != "system").map(PathBuf::from) })
+        Ok(options)
     }
 }
 
-fn parse_mode(text: &str) -> Result<SslMode, String> {
+fn parse_mode(text: &str) -> Result<SslMode, InvalidUrl> {
     match text {
         "disable" => Ok(SslMode::Disable),
         "require" | "verify-ca" | "verify-full" => Ok(SslMode::Require),
-        _ => Err("`sslmode` must be `verify-full` or `disable`".to_owned()),
+        _ => Err(InvalidUrl::UnsupportedSslMode),
     }
 }
 
@@ -99,7 +132,7 @@ mod tests {
             ("postgresql://me:secret@db/index?sslmod=require", "sslmod"),
             ("postgresql://me:secret@/index", "no host"),
         ] {
-            let error = Url::parse(url).unwrap_err();
+            let error = Url::parse(url).unwrap_err().to_string();
             assert!(error.contains(cause) && !error.contains("secret"), "{url}: {error}");
         }
     }

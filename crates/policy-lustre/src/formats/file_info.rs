@@ -1,11 +1,20 @@
 //! `struct lov_user_mds_data_v2`: the attributes and the layout of a file, as its MDT has them.
 
+use std::ops::Range;
+
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::layout::{self, Component};
 use super::{fid_at, u16_at, u32_at, u64_at};
+
+// The offsets of the fields.
+const LMD_FID: usize = 0;
+const LMD_STX: Range<usize> = 16..272;
+const LMD_FLAGS: usize = 272;
+const LMD_LMMSIZE: usize = 280;
+const LMD_LMM: usize = 288;
 
 const OBD_MD_FLSIZE: u64 = 1 << 4;
 /// `mdt_getattr_internal` sets this flag exactly if the file has `trusted.hsm`.
@@ -26,40 +35,29 @@ pub struct FileInfo {
 }
 
 impl FileInfo {
+    /// Returns `None` if `bytes` is too short.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
-        let statx = bytes.get(16..272)?;
-        let valid = u64_at(bytes, 272)?;
-        let layout_bytes = bytes.get(288..)?.get(..u32_at(bytes, 280)? as usize)?;
-        let mode = u16_at(statx, 28)?;
-        let file_type = match rustix::fs::FileType::from_raw_mode(mode.into()) {
-            rustix::fs::FileType::RegularFile => FileType::File,
-            rustix::fs::FileType::Directory => FileType::Directory,
-            rustix::fs::FileType::Symlink => FileType::Symlink,
-            _ => FileType::Special,
-        };
+        let statx = bytes.get(LMD_STX)?;
+        let valid = u64_at(bytes, LMD_FLAGS)?;
+        let layout_bytes = bytes.get(LMD_LMM..)?.get(..u32_at(bytes, LMD_LMMSIZE)? as usize)?;
+
+        let mut attributes = parse_statx(statx)?;
+        if valid & (OBD_MD_FLSIZE | OBD_MD_FLLAZYSIZE) == 0 {
+            attributes.size = 0;
+        }
+
         // The layout of a directory is only a default for new files.
-        let components = layout::parse(if file_type == FileType::File { layout_bytes } else { &[] });
-        let size = if valid & (OBD_MD_FLSIZE | OBD_MD_FLLAZYSIZE) == 0 { 0 } else { u64_at(statx, 40)? };
-        let time_at = |offset| u64_at(statx, offset).map(|seconds| Timestamp(seconds.cast_signed()));
-        let attributes = Attributes {
-            file_type,
-            permissions: mode & 0o7777,
-            links: u32_at(statx, 16)?,
-            uid: u32_at(statx, 20)?,
-            gid: u32_at(statx, 24)?,
-            size,
-            atime: time_at(64)?,
-            ctime: time_at(96)?,
-            mtime: time_at(112)?,
-            layout: components.as_ref().map(|components| layout::summarize(components, size)),
-            ..Attributes::default()
-        };
+        let is_file = attributes.file_type == FileType::File;
+        let components = layout::parse(if is_file { layout_bytes } else { &[] });
+        attributes.layout =
+            components.as_ref().map(|components| layout::summarize(components, attributes.size));
+
         Some(Self {
-            fid: fid_at(bytes, 0)?,
+            fid: fid_at(bytes, LMD_FID)?,
             attributes,
-            is_exact: file_type != FileType::File || valid & OBD_MD_FLSIZE != 0,
+            is_exact: !is_file || valid & OBD_MD_FLSIZE != 0,
             allocated_bytes: None,
-            has_hsm_state: file_type == FileType::File && valid & OBD_MD_TSTATE != 0,
+            has_hsm_state: is_file && valid & OBD_MD_TSTATE != 0,
             components: components.unwrap_or_default(),
         })
     }
@@ -75,4 +73,32 @@ impl FileInfo {
             *summary = layout::summarize(&self.components, size);
         }
     }
+}
+
+/// The numbers are the offsets in Linux's `struct statx`.
+fn parse_statx(statx: &[u8]) -> Option<Attributes> {
+    let mode = u16_at(statx, 28)?;
+    let file_type = match rustix::fs::FileType::from_raw_mode(mode.into()) {
+        rustix::fs::FileType::RegularFile => FileType::File,
+        rustix::fs::FileType::Directory => FileType::Directory,
+        rustix::fs::FileType::Symlink => FileType::Symlink,
+        _ => FileType::Special,
+    };
+
+    Some(Attributes {
+        file_type,
+        permissions: mode & 0o7777,
+        links: u32_at(statx, 16)?,
+        uid: u32_at(statx, 20)?,
+        gid: u32_at(statx, 24)?,
+        size: u64_at(statx, 40)?,
+        atime: time_at(statx, 64)?,
+        ctime: time_at(statx, 96)?,
+        mtime: time_at(statx, 112)?,
+        ..Attributes::default()
+    })
+}
+
+fn time_at(statx: &[u8], offset: usize) -> Option<Timestamp> {
+    Some(Timestamp(u64_at(statx, offset)?.cast_signed()))
 }

@@ -75,6 +75,8 @@ fn parse_component(entry: &[u8], layout: &[u8]) -> Option<Component> {
     })
 }
 
+/// Parses a `lov_user_md`: a header, in version 3 a pool name, and one entry per object. `flags` are those of its
+/// component.
 fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
     let pool_bytes = match u32_at(bytes, 0)? {
         LOV_MAGIC_V1 => 0,
@@ -83,11 +85,16 @@ fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
     };
     let (pool, objects) = bytes.get(HEADER_BYTES..)?.split_at_checked(pool_bytes)?;
     let pattern = u32_at(bytes, 4)?;
-    let count = u16_at(bytes, 28)?;
+    let stripe_bytes = u32_at(bytes, 24)?;
+    let stripe_count = u16_at(bytes, 28)?;
+
+    // The stripe count is the number of objects only if the component has been written and is not released.
     let is_released = pattern & LOV_PATTERN_F_RELEASED != 0;
     let is_striped = pattern & LOV_PATTERN_MDT == 0 && flags & LCME_FL_EXTENSION == 0;
     let has_objects = is_striped && !is_released && flags & LCME_FL_INIT != 0;
-    let objects = if has_objects { objects.get(..usize::from(count) * OBJECT_BYTES)? } else { &[] };
+    let osts = if has_objects { parse_osts(objects, stripe_count)? } else { Vec::new() };
+    let striping = Striping { count: stripe_count.cast_signed(), bytes: stripe_bytes };
+
     Some(Component {
         id: 0,
         mirror: MirrorId::default(),
@@ -96,13 +103,16 @@ fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
         is_nosync: flags & LCME_FL_NOSYNC != 0,
         is_preferred: flags & LCME_FL_PREF_RD != 0,
         is_released,
-        striping: is_striped.then_some(Striping { count: count.cast_signed(), bytes: u32_at(bytes, 24)? }),
+        striping: if is_striped { Some(striping) } else { None },
         pool: Some(text(pool)?).filter(|name| !name.is_empty()).map(str::to_owned),
-        osts: objects
-            .chunks(OBJECT_BYTES)
-            .map(|object| u32_at(object, 20).map(OstIndex))
-            .collect::<Option<_>>()?,
+        osts,
     })
+}
+
+/// Returns `l_ost_idx` of each `struct lov_user_ost_data_v1`.
+fn parse_osts(objects: &[u8], count: u16) -> Option<Vec<OstIndex>> {
+    let objects = objects.get(..usize::from(count) * OBJECT_BYTES)?;
+    objects.chunks(OBJECT_BYTES).map(|object| u32_at(object, 20).map(OstIndex)).collect()
 }
 
 /// Groups the components of a file of `size` bytes into mirrors.
