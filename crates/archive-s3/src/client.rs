@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 
 use crate::credentials::CredentialsError;
 use crate::evidence::{Digester, Digests, Receipt};
-use crate::failure::{Attempt, Failure, if_found};
+use crate::failure::{AttemptResult, Failure, if_found};
 use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
 use crate::settings::{OldVersions, Settings, SettingsError};
@@ -99,7 +99,7 @@ impl Client {
         retry: Retry<'_>,
         verb: &str,
         key: &str,
-        mut work: impl AsyncFnMut(&Session) -> Attempt<T>,
+        mut work: impl AsyncFnMut(&Session) -> AttemptResult<T>,
     ) -> Result<T> {
         // The time limit of a transfer starts at its first failure, because the transfer itself can take longer.
         let (control, mut deadline) = match retry {
@@ -135,12 +135,12 @@ impl Client {
     pub fn attempt<T>(
         &self,
         control: Option<&Control>,
-        work: impl AsyncFnOnce(&Session) -> Attempt<T>,
-    ) -> Attempt<T> {
+        work: impl AsyncFnOnce(&Session) -> AttemptResult<T>,
+    ) -> AttemptResult<T> {
         self.with_session(|session| session.run(control, work(session)))
     }
 
-    fn with_session<T>(&self, work: impl FnOnce(&Session) -> Attempt<T>) -> Attempt<T> {
+    fn with_session<T>(&self, work: impl FnOnce(&Session) -> AttemptResult<T>) -> AttemptResult<T> {
         let idle = self.idle_sessions.lock().pop();
         let session = idle.map_or_else(|| Session::new(&self.settings, &self.tls, &self.credentials), Ok)?;
         let result = work(&session);
@@ -269,7 +269,7 @@ impl Client {
         })
     }
 
-    async fn read_back(&self, session: &Session, key: &str) -> Attempt<Digests> {
+    async fn read_back(&self, session: &Session, key: &str) -> AttemptResult<Digests> {
         let mut body = session.store.get(&self.settings.path(key)).await?.into_stream();
         let mut digester = Digester::new();
         while let Some(chunk) = body.try_next().await? {

@@ -10,7 +10,7 @@ use hyper::body::Bytes;
 use object_store::{Attributes as Headers, GetOptions, GetResult, ObjectStore};
 
 use crate::client::{Client, Retry};
-use crate::failure::{Attempt, Failure};
+use crate::failure::{AttemptResult, Failure};
 use crate::keys::Key;
 use crate::metadata::{self, Form};
 use crate::parts::{self, CHUNK_BYTES, MIN_PART_BYTES};
@@ -87,7 +87,7 @@ impl<'a> Download<'a> {
         Ok(self.hasher.finish())
     }
 
-    /// A retry continues after the last complete chunk.
+    /// Downloads a range of the object and writes it in chunks. A retry continues after the last complete chunk.
     fn read_range(&self, client: &Client, key: &str, mut remaining: Range<u64>) -> Result<()> {
         let expected_length = self.packing.object_length();
         client.call(Retry::Transfer(self.control), "read", key, async |session| {
@@ -96,6 +96,7 @@ impl<'a> Download<'a> {
                 return Err(wrong_length(client, key, expected_length).into());
             };
 
+            // The pieces from the network have any length. Collect them into chunks, so that each write is large.
             let mut body = response.into_stream();
             let mut received = Bytes::new();
             let mut chunk = Vec::new();
@@ -173,7 +174,7 @@ async fn get_range(
     session: &Session,
     key: &str,
     range: Range<u64>,
-) -> Attempt<Option<GetResult>> {
+) -> AttemptResult<Option<GetResult>> {
     let options = GetOptions { range: Some(range.into()), ..Default::default() };
     match session.store.get_opts(&client.settings.path(key), options).await.map_err(Failure::from) {
         Err(failure) if failure.is_beyond_the_end() => Ok(None),

@@ -90,7 +90,7 @@ impl Receipt {
     pub fn expected_for_copy(source_etag: &str, parts: &[Self]) -> Option<Self> {
         let md5s = parts.iter().map(Self::md5).collect::<Option<Vec<_>>>()?;
         let expected = Self { etag: multipart_etag(md5s.into_iter()), sha256: None };
-        is_same_etag(&expected.etag, source_etag).then_some(expected)
+        if is_same_etag(&expected.etag, source_etag) { Some(expected) } else { None }
     }
 
     /// `false` does not mean that the data is damaged, because a server may choose any ETag.

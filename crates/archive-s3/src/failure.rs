@@ -20,7 +20,7 @@ const TRANSIENT_CODES: [&str; 9] = [
 ];
 
 /// The result of one attempt.
-pub type Attempt<T> = Result<T, Failure>;
+pub type AttemptResult<T> = Result<T, Failure>;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Failure {
@@ -172,7 +172,7 @@ fn configuration_fault(status: u16, code: &str) -> Option<&'static str> {
 }
 
 /// Turns "not found" into `None`.
-pub fn if_found<T>(result: Result<T, impl Into<Failure>>) -> Attempt<Option<T>> {
+pub fn if_found<T>(result: Result<T, impl Into<Failure>>) -> AttemptResult<Option<T>> {
     match result.map_err(Into::into) {
         Err(failure) if failure.is_not_found() => Ok(None),
         result => result.map(Some),

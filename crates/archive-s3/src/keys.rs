@@ -50,7 +50,7 @@ impl Key {
             checksum: Checksum(u64::from_str_radix(fields.next()?, 16).ok()?),
             nonce: u32::from_str_radix(fields.next()?, 16).ok()?,
         };
-        (key.to_string() == text).then_some(key)
+        if key.to_string() == text { Some(key) } else { None }
     }
 
     /// Returns the key of the side object that holds a metadata field which is too long for a header.

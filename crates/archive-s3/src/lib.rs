@@ -9,6 +9,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 mod bucket_test;
 mod client;
 pub mod credentials;

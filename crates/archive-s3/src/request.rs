@@ -10,7 +10,7 @@ use object_store::client::{HttpRequest, HttpRequestBody, HttpResponse};
 use object_store::{Attribute, Attributes as Headers};
 
 use crate::evidence::{Digests, Receipt, SHA256_HEADER};
-use crate::failure::{Attempt, Failure};
+use crate::failure::{AttemptResult, Failure};
 use crate::session::Session;
 use crate::settings::{Encryption, Settings};
 
@@ -83,7 +83,7 @@ impl<'a> S3Request<'a> {
     }
 
     /// Returns the signed request with an empty body, which the caller replaces.
-    pub async fn sign(&self, session: &Session) -> Attempt<HttpRequest> {
+    pub async fn sign(&self, session: &Session) -> AttemptResult<HttpRequest> {
         let mut builder = Request::builder().method(&self.method).uri(&self.url);
         if !self.method.is_safe() {
             builder = builder.header("content-length", self.body_length);
@@ -99,13 +99,17 @@ impl<'a> S3Request<'a> {
         Ok(request)
     }
 
-    pub async fn send(&self, session: &Session, body: impl Into<HttpRequestBody>) -> Attempt<HttpResponse> {
+    pub async fn send(
+        &self,
+        session: &Session,
+        body: impl Into<HttpRequestBody>,
+    ) -> AttemptResult<HttpResponse> {
         let request = self.sign(session).await?;
         session.transport.send(request.map(|_| body.into())).await
     }
 
     /// Sends the request, and returns the body of the response.
-    pub async fn fetch(&self, session: &Session, body: Bytes) -> Attempt<Bytes> {
+    pub async fn fetch(&self, session: &Session, body: Bytes) -> AttemptResult<Bytes> {
         let response = self.send(session, body).await?;
         let body = Limited::new(response.into_body(), MAX_DOCUMENT_BYTES).collect().await;
         Ok(body.map_err(Failure::transport)?.to_bytes())
@@ -113,14 +117,14 @@ impl<'a> S3Request<'a> {
 
     /// Sends a request whose receipt is in the body of the response. The server sends the status 200 before
     /// it does the work, so the body can also be an error.
-    pub async fn fetch_receipt(&self, session: &Session, body: Bytes) -> Attempt<Receipt> {
+    pub async fn fetch_receipt(&self, session: &Session, body: Bytes) -> AttemptResult<Receipt> {
         let document = self.fetch(session, body).await?;
         Receipt::from_document(&document).ok_or_else(|| Failure::unexpected_document(&document))
     }
 }
 
 /// Returns the receipt for the data of an object or a part.
-pub fn receipt_of(response: &HttpResponse) -> Attempt<Receipt> {
+pub fn receipt_of(response: &HttpResponse) -> AttemptResult<Receipt> {
     Receipt::from_headers(response.headers())
         .ok_or_else(|| Failure::transport("the response has no ETag; check the endpoint"))
 }

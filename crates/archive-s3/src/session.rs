@@ -14,7 +14,7 @@ use object_store::{GetOptions, GetResult, ObjectStore, ObjectStoreExt, RetryConf
 use rustls::ClientConfig;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::failure::{Attempt, Failure};
+use crate::failure::{AttemptResult, Failure};
 use crate::settings::{Addressing, Settings};
 use crate::transport::Transport;
 
@@ -40,7 +40,11 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(settings: &Settings, tls: &Arc<ClientConfig>, keys: &AwsCredentialProvider) -> Attempt<Self> {
+    pub fn new(
+        settings: &Settings,
+        tls: &Arc<ClientConfig>,
+        keys: &AwsCredentialProvider,
+    ) -> AttemptResult<Self> {
         let transport = Transport::to_s3(settings, tls);
         let store = store_builder(settings, transport.clone()).with_credentials(Arc::clone(keys)).build()?;
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Failure::transport)?;
@@ -48,7 +52,11 @@ impl Session {
     }
 
     /// Runs `work` until it finishes, the request is cancelled, or no data has moved for the timeout.
-    pub fn run<T>(&self, control: Option<&Control>, work: impl Future<Output = Attempt<T>>) -> Attempt<T> {
+    pub fn run<T>(
+        &self,
+        control: Option<&Control>,
+        work: impl Future<Output = AttemptResult<T>>,
+    ) -> AttemptResult<T> {
         let activity = &self.transport.activity;
         activity.record();
         let watchdog = async {
@@ -68,7 +76,7 @@ impl Session {
     }
 
     /// Returns the properties of an object.
-    pub async fn head(&self, path: &Path) -> Attempt<GetResult> {
+    pub async fn head(&self, path: &Path) -> AttemptResult<GetResult> {
         let options = GetOptions { head: true, ..Default::default() };
         match self.store.get_opts(path, options).await.map_err(Failure::from) {
             // The response to HEAD has no error document. Only that of a GET tells a missing object from a

@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::evidence::Receipt;
-use crate::failure::{Attempt, Failure};
+use crate::failure::{AttemptResult, Failure};
 use crate::settings::Settings;
 
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -103,7 +103,7 @@ impl Transport {
     }
 
     /// Fails unless the response has a status of 2xx.
-    pub async fn send<B>(&self, mut request: Request<B>) -> Attempt<HttpResponse>
+    pub async fn send<B>(&self, mut request: Request<B>) -> AttemptResult<HttpResponse>
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
     {
@@ -136,7 +136,7 @@ impl Transport {
     }
 
     /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host there.
-    fn request_target(&self, url: &Uri) -> Attempt<Uri> {
+    fn request_target(&self, url: &Uri) -> AttemptResult<Uri> {
         let origin = if self.proxy.is_some() && !uses_tls(&self.origin) { &self.origin } else { "" };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         format!("{origin}{}{query}", url.path()).parse().map_err(Failure::transport)
@@ -231,7 +231,7 @@ fn describes_object(headers: &HeaderMap) -> bool {
 }
 
 /// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost data.
-async fn check_listing(response: HttpResponse) -> Attempt<HttpResponse> {
+async fn check_listing(response: HttpResponse) -> AttemptResult<HttpResponse> {
     let (head, body) = response.into_parts();
     let body = Limited::new(body, MAX_LISTING_BYTES).collect().await.map_err(Failure::transport)?.to_bytes();
     if !String::from_utf8_lossy(&body).contains("<ListBucket") {

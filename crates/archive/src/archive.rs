@@ -129,6 +129,7 @@ impl Archive {
         check_reachable(&previous)?;
         let generation = Generation::of_archive(Generation::newest(&previous, metadata), self.now());
 
+        // Each destination calls `approve` before it publishes its copy. All must have got the same bytes as the first.
         let checksum = OnceLock::new();
         let approve = |written| {
             control.check()?;

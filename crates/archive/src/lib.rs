@@ -5,6 +5,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 mod archive;
 mod checksum;
 mod control;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::CopyInfo;
 use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
 
 /// How many copies are compared with their files before a destination counts as foreign. Most copies of an old
@@ -102,24 +103,31 @@ fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSyst
         after = Some(*last);
 
         for fid in fids {
-            let Some(LivingFile { copy_state, expected }) = files.inspect(fid)? else { continue };
+            // The copy of a deleted file is no evidence, and neither is a damaged one.
+            let Some(file) = files.inspect(fid)? else { continue };
             let copy = match destination.stat(fid) {
                 Ok(Some(copy)) => copy,
                 Ok(None) | Err(Error::Damaged(_)) => continue,
                 Err(error) => return Err(error),
             };
 
-            let has_right_size = copy.attributes.size == expected.size.unwrap_or(0);
-            let belongs_to_file = match (copy_state, expected.reference, copy.version) {
-                (CopyState::None, ..) => false,
-                (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
-                (CopyState::Outdated, None, _) => true,
-                _ => has_right_size,
-            };
-            if belongs_to_file {
+            if belongs_to(&copy, &file) {
                 return Ok(false);
             }
         }
     }
-    Ok(after.is_some())
+
+    let has_copies = after.is_some();
+    Ok(has_copies)
+}
+
+/// Returns whether `copy` is from `file`, and not from a file of another file system with the same FID.
+fn belongs_to(copy: &CopyInfo, file: &LivingFile) -> bool {
+    match (file.copy_state, file.expected.reference, copy.version) {
+        (CopyState::None, ..) => false,
+        (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
+        // The size of a changed file says nothing about its copy.
+        (CopyState::Outdated, None, _) => true,
+        _ => copy.attributes.size == file.expected.size.unwrap_or(0),
+    }
 }

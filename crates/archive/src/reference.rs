@@ -191,7 +191,7 @@ fn numbers_in(names: &[OsString]) -> Vec<u64> {
 
 fn number_of(name: &str) -> Option<u64> {
     let number = name.strip_prefix(XATTR_PREFIX)?.parse().ok()?;
-    (xattr_name(number) == name).then_some(number)
+    if xattr_name(number) == name { Some(number) } else { None }
 }
 
 /// The value is the file's FID, and the checksum record of its copy.

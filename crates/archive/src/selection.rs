@@ -54,7 +54,7 @@ pub fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Res
     let is_outdated = copies.iter().flatten().any(|copy| is_newer_than_reference(copy, expected));
     let reference = if is_outdated { None } else { expected.standing_reference() };
     let rules = Rules { expected, reference };
-    (0..copies.len()).map(|index| rules.judge(&copies, index)).collect()
+    (0..copies.len()).map(|index| rules.check_copy(&copies, index)).collect()
 }
 
 /// Returns whether the trash could hold a better copy than the current one.
@@ -189,7 +189,7 @@ struct Rules<'a> {
 }
 
 impl Rules<'_> {
-    fn judge(&self, copies: &[Result<CopyInfo>], index: usize) -> Result<Candidate> {
+    fn check_copy(&self, copies: &[Result<CopyInfo>], index: usize) -> Result<Candidate> {
         let copy = copies[index].clone()?;
         self.check_alone(&copy)?;
 

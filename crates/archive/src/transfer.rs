@@ -190,6 +190,7 @@ impl Source<'_> {
     /// Passes the data to `consume`, in any order and from several threads. Each thread reads, hashes and
     /// consumes a chunk while it is in the processor's cache.
     fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
+        // One chunk takes at most a quarter of the memory budget, and is aligned for direct I/O.
         let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
         let chunk_bytes = max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64);
         let page_bytes = if self.size >= MIN_DIRECT_WRITE_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
@@ -197,6 +198,8 @@ impl Source<'_> {
 
         let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
         let chunks = Mutex::new(chunks);
+
+        // Several threads on one descriptor defeat Lustre's read-ahead, so a file of several chunks uses direct I/O.
         let reader = if self.size > chunk_bytes && sys::is_on_lustre(self.file) {
             Reader::direct(self.file)
         } else {

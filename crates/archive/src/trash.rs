@@ -130,6 +130,7 @@ impl Trash<'_> {
         trashed: &[Trashed],
         mut expired: Vec<&Trashed>,
     ) -> Result<()> {
+        // Find the copy that a restore would use. If there is no clear one, delete nothing.
         let expected = &file.expected;
         let current = self.destination.find(fid, expected.standing_reference(), Purpose::Inspect)?;
         let listed_again;
@@ -154,12 +155,10 @@ impl Trash<'_> {
 
         // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives way only
         // to a copy that is outside the trash and not older.
-        let is_duplicate = |one: &Trashed| match needed.version {
-            Some(version) => selection::may_hold(&one.copy, version),
-            None => one.copy.attributes.size == needed.copy.attributes.size,
-        };
-        let has_duplicates = expired.iter().any(|one| is_duplicate(one));
-        expired.retain(|one| !is_duplicate(one) || (is_in_place && !is_later(&one.copy, &needed.copy)));
+        let has_duplicates = expired.iter().any(|one| is_duplicate(&one.copy, &needed));
+        expired.retain(|one| {
+            !is_duplicate(&one.copy, &needed) || (is_in_place && !is_later(&one.copy, &needed.copy))
+        });
 
         // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference names.
         let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
@@ -193,6 +192,14 @@ impl Trash<'_> {
             self.emptied.deleted += 1;
         }
         Ok(())
+    }
+}
+
+/// Returns whether `copy` may have the same content as `needed`.
+fn is_duplicate(copy: &CopyInfo, needed: &selection::Candidate) -> bool {
+    match needed.version {
+        Some(version) => selection::may_hold(copy, version),
+        None => copy.attributes.size == needed.copy.attributes.size,
     }
 }
 

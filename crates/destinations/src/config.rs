@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::config::parse_int;
+use coordinatool_base::config::{NumberError, parse_number};
 use coordinatool_mover_link::Setting;
 
 use crate::locations::{ArchiveLocation, InvalidLocations, is_url};
@@ -27,7 +27,7 @@ pub enum InvalidLine {
     #[error("expected an archive id, and an absolute path or an s3:// URL without quotes")]
     Syntax,
     #[error(transparent)]
-    ArchiveId(coordinatool_base::error::Error),
+    ArchiveId(#[from] NumberError),
     #[error(transparent)]
     Locations(#[from] InvalidLocations),
 }
@@ -62,8 +62,7 @@ fn add_line(archives: &mut BTreeMap<u32, ArchiveLocation>, value: &str) -> Resul
     if !location.starts_with('/') && !is_url(location) {
         return Err(InvalidLine::Syntax);
     }
-    let id =
-        parse_int(id, 1, MAX_ARCHIVE_ID.into()).map_err(|error| InvalidLine::ArchiveId(error.into()))? as u32;
+    let id = parse_number(id, 1, MAX_ARCHIVE_ID.into())? as u32;
 
     let earlier = archives.get(&id).into_iter().flat_map(ArchiveLocation::all);
     let locations: Vec<String> = earlier.chain([location]).map(str::to_owned).collect();

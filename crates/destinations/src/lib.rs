@@ -6,6 +6,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod config;
 pub mod file_properties;

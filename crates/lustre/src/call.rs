@@ -22,16 +22,16 @@ const USER_FLAGS: u64 = HSM_FORCE_ACTION | HSM_GHOST_COPY;
 #[derive(Debug)]
 pub(super) enum Call {
     /// Completes a request with a positive errno.
-    End(Box<ActionItem>, i32),
+    Complete(Box<ActionItem>, i32),
     /// Any other call.
-    Ask(LustreCall),
+    Other(LustreCall),
 }
 
 /// The scheduling class of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Completions are rare, and they free request slots on the MDT.
-    End,
+    Complete,
     /// Keepalives come in thousands and tolerate some delay.
     KeepAlive,
     /// State queries and new requests open files and take locks on the MDT.
@@ -41,32 +41,32 @@ pub(super) enum Kind {
 impl Call {
     pub(super) fn kind(&self) -> Kind {
         match self {
-            Self::End(..) => Kind::End,
-            Self::Ask(LustreCall::KeepAlive { .. }) => Kind::KeepAlive,
-            Self::Ask(_) => Kind::Query,
+            Self::Complete(..) => Kind::Complete,
+            Self::Other(LustreCall::KeepAlive { .. }) => Kind::KeepAlive,
+            Self::Other(_) => Kind::Query,
         }
     }
 
     /// Returns the file's own FID, which determines the MDT that receives the call.
     pub(super) fn fid(&self) -> Fid {
         match self {
-            Self::End(item, _) => item.fid,
-            Self::Ask(call) => call.fid(),
+            Self::Complete(item, _) => item.fid,
+            Self::Other(call) => call.fid(),
         }
     }
 
     /// Returns the result to report if the call could not be made at all.
     pub(super) fn failed(&self, errno: i32) -> FromLustre {
         match self {
-            Self::End(item, _) => FromLustre::Ended { key: item.key(), errno },
-            Self::Ask(call) => FromLustre::Answered(call.answer(errno)),
+            Self::Complete(item, _) => FromLustre::Ended { key: item.key(), errno },
+            Self::Other(call) => FromLustre::Answered(call.answer(errno)),
         }
     }
 
     /// Executes the call and returns its result. Blocks while the MDT is unavailable.
     pub(super) fn execute(&self, mount: &Mount) -> FromLustre {
         match self {
-            Self::End(item, status) => {
+            Self::Complete(item, status) => {
                 let key = item.key();
                 tracing::debug!(%key, errno = status, "reporting the request's completion to the MDT");
                 let errno = errno_of(sys::copy_end(mount.root(), &mut end_of(item, *status)));
@@ -76,7 +76,7 @@ impl Call {
                 }
                 FromLustre::Ended { key, errno }
             }
-            Self::Ask(call) => FromLustre::Answered(query(call, mount)),
+            Self::Other(call) => FromLustre::Answered(query(call, mount)),
         }
     }
 }

@@ -52,13 +52,13 @@ impl Calls {
     /// Completes a request with a positive errno. The result arrives as [`super::link::FromLustre::Ended`],
     /// with EAGAIN if that MDT's queue is full.
     pub fn end(&self, item: ActionItem, errno: i32) {
-        self.route(Call::End(Box::new(item), errno));
+        self.route(Call::Complete(Box::new(item), errno));
     }
 
     /// Submits a call. The result arrives as [`super::link::FromLustre::Answered`], with EAGAIN if that MDT's
     /// queue is full.
     pub fn ask(&self, call: LustreCall) {
-        self.route(Call::Ask(call));
+        self.route(Call::Other(call));
     }
 
     fn route(&self, call: Call) {

@@ -98,7 +98,7 @@ fn parse_entry(entry: &str) -> Option<(&str, u64)> {
         // `current` is negative if requests of an earlier registration have completed.
         sent = sent.wrapping_add(count.split_once(':')?.1.parse().ok()?);
     }
-    (1..=MAX_UUID_BYTES).contains(&uuid.len()).then_some((uuid, sent.unsigned_abs()))
+    if (1..=MAX_UUID_BYTES).contains(&uuid.len()) { Some((uuid, sent.unsigned_abs())) } else { None }
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
         length => length,
     };
     // `hca_state` is HPS_WAITING even if there is no request.
-    Ok((action.hca_action != HUA_NONE).then_some(moved))
+    Ok(if action.hca_action != HUA_NONE { Some(moved) } else { None })
 }
 
 /// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.

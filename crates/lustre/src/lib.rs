@@ -7,6 +7,7 @@
 //! exports the stable names.
 
 #![deny(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod active_requests;
 pub mod attributes;

@@ -70,7 +70,8 @@ impl MdtQueue {
     /// Creates the queues and starts their threads.
     pub(super) fn start(execute: &Execute) -> io::Result<Self> {
         let mdt_queue = Self(Arc::default());
-        for (name, count, kind) in [("mdt", END_THREADS, Kind::End), ("mdt-ask", QUERY_THREADS, Kind::Query)]
+        for (name, count, kind) in
+            [("mdt", END_THREADS, Kind::Complete), ("mdt-ask", QUERY_THREADS, Kind::Query)]
         {
             for _ in 0..count {
                 let shared = Arc::clone(&mdt_queue.0);
@@ -85,11 +86,11 @@ impl MdtQueue {
     /// Queues a call, or returns it if its queue is full.
     pub(super) fn push(&self, call: Call) -> Result<(), Call> {
         let mut queues = self.0.queues.lock();
-        if let Call::Ask(LustreCall::State { key, .. }) = &call {
+        if let Call::Other(LustreCall::State { key, .. }) = &call {
             queues.prefer_keepalive(*key);
         }
         let (queue, limit, wake) = match call.kind() {
-            Kind::End => (&mut queues.ends, MAX_QUEUED_ENDS, &self.0.ends_ready),
+            Kind::Complete => (&mut queues.ends, MAX_QUEUED_ENDS, &self.0.ends_ready),
             Kind::KeepAlive => (&mut queues.keepalives, MAX_QUEUED_KEEPALIVES, &self.0.ends_ready),
             Kind::Query => (&mut queues.queries, MAX_QUEUED_QUERIES, &self.0.queries_ready),
         };
@@ -117,7 +118,7 @@ impl Queues {
     /// At the same time, every recovered request gets a periodic keepalive. Behind those, the check's reply could
     /// be too old each time, and no request would be dispatched until all of them were sent.
     fn prefer_keepalive(&mut self, request: RequestKey) {
-        let is_of_check = matches!(self.keepalives.back(), Some(Call::Ask(LustreCall::KeepAlive { key, .. })) if *key == request);
+        let is_of_check = matches!(self.keepalives.back(), Some(Call::Other(LustreCall::KeepAlive { key, .. })) if *key == request);
         if is_of_check
             && self.preferred_keepalives < self.keepalives.len()
             && let Some(call) = self.keepalives.pop_back()
@@ -157,7 +158,7 @@ impl Shared {
                 Kind::Query => {
                     (queues.queries.pop_front().map_or(Next::Wait, Next::Execute), &self.queries_ready)
                 }
-                Kind::End | Kind::KeepAlive => (queues.next(Instant::now()), &self.ends_ready),
+                Kind::Complete | Kind::KeepAlive => (queues.next(Instant::now()), &self.ends_ready),
             };
             match next {
                 Next::Execute(call) => MutexGuard::unlocked(&mut queues, || execute(&call)),
@@ -182,17 +183,17 @@ mod tests {
     }
 
     fn keepalive(cookie: u64) -> Call {
-        Call::Ask(LustreCall::KeepAlive { key: key(cookie), number: 0 })
+        Call::Other(LustreCall::KeepAlive { key: key(cookie), number: 0 })
     }
 
     fn state(cookie: u64) -> Call {
-        Call::Ask(LustreCall::State { key: key(cookie), number: 0 })
+        Call::Other(LustreCall::State { key: key(cookie), number: 0 })
     }
 
     fn end(cookie: u64) -> Call {
         let fid = key(cookie).fid;
         let item = ActionItem::new(Action::Archive, fid, cookie, 1);
-        Call::End(Box::new(item), libc::ECANCELED)
+        Call::Complete(Box::new(item), libc::ECANCELED)
     }
 
     /// Returns a test call's cookie, which equals its file's object id.

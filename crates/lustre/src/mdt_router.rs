@@ -179,7 +179,7 @@ mod tests {
     use crate::link::FromLustre;
 
     fn state_of(seq: u64, cookie: u64) -> Call {
-        Call::Ask(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })
+        Call::Other(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })
     }
 
     /// Returns a router whose executed calls all report ESTALE.

@@ -71,7 +71,11 @@ fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
     let source = String::from_utf8_lossy(source);
     let (_, path) = source.rsplit_once(":/")?;
     let (fsname, subdirectory) = path.split_once('/').unwrap_or((path, ""));
-    (!fsname.is_empty()).then(|| ClientMount {
+    if fsname.is_empty() {
+        return None;
+    }
+
+    Some(ClientMount {
         fsname: fsname.to_owned(),
         is_subdirectory: !subdirectory.is_empty(),
         coherent_flock: options.split(|byte| *byte == b',').any(|option| option == b"flock"),

@@ -128,9 +128,16 @@ mod tests {
         std::fs::write(&file, "").unwrap();
         let link = dir.path().join("link");
         std::os::unix::fs::symlink(&file, &link).unwrap();
-        let text = |path: &Path| fid_of(path).unwrap_err().to_string();
-        assert!(text(&file).contains("is not in a Lustre file system"), "{}", text(&file));
-        assert!(text(&dir.path().join("none")).contains("No such file"));
-        assert!(text(&link).contains("symbolic link"));
+        assert!(matches!(fid_of(&file), Err(PathError::NotLustre { .. })));
+        for (path, errno) in [(dir.path().join("none"), libc::ENOENT), (link, libc::ELOOP)] {
+            let Err(PathError::Open { source, .. }) = fid_of(&path) else { panic!("{}", path.display()) };
+            assert_eq!(source.raw_os_error(), Some(errno));
+        }
+    }
+
+    #[test]
+    fn the_message_for_a_symbolic_link_says_what_it_is() {
+        let error = PathError::Open { path: "link".into(), source: Errno::LOOP.into() };
+        assert!(error.to_string().contains("it is a symbolic link"), "{error}");
     }
 }

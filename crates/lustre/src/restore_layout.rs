@@ -15,7 +15,7 @@ pub(super) fn bytes_on_mdt(layout: &[u8]) -> Option<u64> {
     }
     let pattern = word(word(FIRST_LAYOUT)? as usize + size_of::<u32>())?;
     let end = u64::from_ne_bytes(*layout.get(FIRST_END..)?.first_chunk()?);
-    (pattern & LOV_PATTERN_MDT != 0).then_some(end)
+    if pattern & LOV_PATTERN_MDT != 0 { Some(end) } else { None }
 }
 
 /// Returns a `struct lov_user_md_v1` that leaves the stripe size, the stripe count and the OSTs to Lustre.

@@ -10,6 +10,7 @@
 //! - [`Fid`] is the Rust representation of a Lustre file identifier.
 
 #![warn(missing_docs)]
+#![warn(unreachable_pub)]
 
 pub mod abi;
 pub mod fid;

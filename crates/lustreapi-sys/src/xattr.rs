@@ -9,7 +9,7 @@ const SOM_STRICT: u16 = 1;
 pub fn strict_size(som: &[u8]) -> Option<u64> {
     let flags = u16::from_le_bytes(*som.first_chunk()?);
     let size = u64::from_le_bytes(*som.get(8..)?.first_chunk()?);
-    (flags == SOM_STRICT).then_some(size)
+    if flags == SOM_STRICT { Some(size) } else { None }
 }
 
 #[cfg(test)]

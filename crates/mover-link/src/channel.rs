@@ -8,7 +8,7 @@ use rustls::pki_types::ServerName;
 
 /// TLS parameters for one connection.
 #[derive(Debug, Clone)]
-pub struct TlsSettings {
+pub(crate) struct TlsSettings {
     /// The client's credentials and trust settings.
     pub config: Arc<ClientConfig>,
     /// The name expected in the server's certificate.
@@ -17,7 +17,7 @@ pub struct TlsSettings {
 
 /// Converts between protocol bytes and socket bytes for one connection.
 #[derive(Debug)]
-pub struct Channel {
+pub(crate) struct Channel {
     tls: Option<Tls>,
     /// Bytes waiting to be written to the socket.
     pub out: Vec<u8>,
@@ -32,7 +32,7 @@ struct Tls {
 
 /// The result of processing bytes from a TLS connection.
 #[derive(Debug, Default)]
-pub struct Decrypted {
+pub(crate) struct Decrypted {
     /// These bytes completed the TLS handshake, so the mover protocol can start.
     pub established: bool,
     /// Decrypted protocol bytes.
@@ -43,7 +43,7 @@ pub struct Decrypted {
 
 impl Channel {
     /// Creates the channel for an established TCP connection. Without TLS it is ready immediately.
-    pub fn new(tls_settings: Option<TlsSettings>) -> Result<Self, rustls::Error> {
+    pub(crate) fn new(tls_settings: Option<TlsSettings>) -> Result<Self, rustls::Error> {
         let Some(TlsSettings { config, name }) = tls_settings else {
             return Ok(Self { tls: None, out: Vec::new() });
         };
@@ -54,23 +54,23 @@ impl Channel {
     }
 
     /// Returns whether the mover protocol can start.
-    pub fn established(&self) -> bool {
+    pub(crate) fn established(&self) -> bool {
         self.tls.as_ref().is_none_or(|tls| !tls.session.is_handshaking())
     }
 
     /// Returns whether the TLS session was inherited through a fork. Two processes must never encrypt with
     /// the same keys and counters.
-    pub fn is_inherited(&self) -> bool {
+    pub(crate) fn is_inherited(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.pid != std::process::id())
     }
 
     /// Returns whether the connection is unencrypted.
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         self.tls.is_none()
     }
 
     /// Decrypts bytes read from the socket. Does nothing without TLS.
-    pub fn received(&mut self, bytes: &[u8]) -> Decrypted {
+    pub(crate) fn received(&mut self, bytes: &[u8]) -> Decrypted {
         let mut decrypted = Decrypted::default();
         let Some(tls) = &mut self.tls else { return decrypted };
         let handshaking = tls.session.is_handshaking();
@@ -81,7 +81,7 @@ impl Channel {
     }
 
     /// Queues protocol bytes for sending.
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         match &mut self.tls {
             None => self.out.extend_from_slice(bytes),
             Some(tls) => {
@@ -93,7 +93,7 @@ impl Channel {
     }
 
     /// Queues the TLS close notification, if TLS is in use.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         if let Some(tls) = &mut self.tls {
             tls.session.close();
         }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use coordinatool_base::config::{
     CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
-    keys, lines, parse_int, parse_limit, parse_port, parse_size, unknown_key,
+    keys, lines, parse_limit, parse_millis, parse_port, parse_seconds, parse_size, unknown_key,
 };
+use coordinatool_base::duration::age_warning;
 use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
 use coordinatool_tls::mover::{Asking, ClientSettings, Credentials, server_name};
@@ -142,7 +143,8 @@ impl Config {
                         self.set_from_file(known.name, value, format!("{path}:{}", line.number)).map_err(
                             |error| Problem::at_line(path, line.number, format!("{key}: {error}")),
                         )?;
-                        continue;
+                        let Some(warning) = trash_period_warning(known.name, value) else { continue };
+                        format!("{key}: {warning}")
                     }
                 },
             };
@@ -173,10 +175,10 @@ impl Config {
             "hal_size" => self.hal_size = parse_hal_size(text)?,
             "hai_len" => self.item_length = parse_item_length(text)?,
             "begin_timeout_ms" => {
-                self.begin_timeout = Duration::from_millis(parse_int(text, 0, u32::MAX.into())?)
+                self.begin_timeout = Duration::from_millis(parse_millis(text, 0, u32::MAX.into())?)
             }
             "archive_trash_sec" => {
-                self.trash_period = Duration::from_secs(parse_int(text, 0, u32::MAX.into())?)
+                self.trash_period = Duration::from_secs(parse_seconds(text, 0, u32::MAX.into())?)
             }
             "verbose" => self.verbosity = text.parse()?,
             // The remaining keys configure TLS, or are not for movers.
@@ -220,6 +222,11 @@ enum InvalidValue {
     HalSize(String),
     #[error("invalid value `{0}`; expected `exact`, `padded` or `auto`")]
     ItemLength(String),
+}
+
+/// A trash period of `6m` is more likely meant as months than as minutes.
+fn trash_period_warning(key: &str, text: &str) -> Option<String> {
+    if key == "archive_trash_sec" { age_warning(text) } else { None }
 }
 
 fn is_server_key(key: &str) -> bool {

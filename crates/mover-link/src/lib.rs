@@ -4,6 +4,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
 #![deny(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod channel;
 pub mod completion;

@@ -302,7 +302,8 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let server = Server { host: "coordinatool".into(), port: port.to_string() };
         let address = resolve_fallback(&server, config::THIS_HOST).unwrap()[0];
-        assert_eq!((address.fallback_port, check_listener(port)), (Some(port), Ok(())));
+        assert_eq!(address.fallback_port, Some(port));
+        check_listener(port).unwrap();
         drop(listener);
         assert!(matches!(check_listener(port), Err(ListenerError::Gone { .. })));
     }

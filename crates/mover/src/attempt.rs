@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// Why an attempt must stop. A later variant overrides an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stop {
+pub enum StopReason {
     /// The MDT no longer has the request.
     Forgotten,
     /// A user or an operator has cancelled the request.
@@ -41,7 +41,7 @@ pub struct Attempt {
     /// The progress that the MDT has, or `None` once the attempt is completing. The lock is held during a
     /// progress report, so that none can follow the completion.
     pub reported_bytes: Mutex<Option<u64>>,
-    stop: Mutex<Option<Stop>>,
+    stop: Mutex<Option<StopReason>>,
 }
 
 impl Attempt {
@@ -56,13 +56,13 @@ impl Attempt {
         }
     }
 
-    pub fn stop(&self, reason: Stop) {
+    pub fn stop(&self, reason: StopReason) {
         let mut stop = self.stop.lock();
         *stop = stop.max(Some(reason));
         self.control.cancel();
     }
 
-    pub fn stop_reason(&self) -> Option<Stop> {
+    pub fn stop_reason(&self) -> Option<StopReason> {
         *self.stop.lock()
     }
 

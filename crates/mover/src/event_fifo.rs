@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::attempt::Attempt;
 
 #[derive(Debug, Clone, Copy)]
-pub enum Step {
+pub enum RequestStep {
     Start,
     Running,
     /// Holds 0 or a positive errno.
@@ -53,7 +53,7 @@ impl EventFifo {
         });
     }
 
-    pub fn request(&self, attempt: &Attempt, step: Step) {
+    pub fn request(&self, attempt: &Attempt, step: RequestStep) {
         self.write(|| request_event(attempt, step));
     }
 
@@ -65,7 +65,7 @@ impl EventFifo {
     }
 }
 
-fn request_event(attempt: &Attempt, step: Step) -> Value {
+fn request_event(attempt: &Attempt, step: RequestStep) -> Value {
     let item = &attempt.item;
     let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
 
@@ -77,11 +77,11 @@ fn request_event(attempt: &Attempt, step: Step) -> Value {
     }
 
     let step_name = match step {
-        Step::Start => "START",
-        Step::Running => "RUNNING",
-        Step::End(0) => "FINISH",
-        Step::End(libc::ECANCELED) => "CANCEL",
-        Step::End(errno) => {
+        RequestStep::Start => "START",
+        RequestStep::Running => "RUNNING",
+        RequestStep::End(0) => "FINISH",
+        RequestStep::End(libc::ECANCELED) => "CANCEL",
+        RequestStep::End(errno) => {
             event["errno"] = errno.into();
             event["error"] = coordinatool_lustre::file::text(&io::Error::from_raw_os_error(errno)).into();
             "ERROR"

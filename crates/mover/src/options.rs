@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use clap::{ArgAction, Parser};
 use coordinatool_archive::{Limits, posix};
+use coordinatool_base::duration;
+use coordinatool_base::size::parse_copytool_option;
 
 use crate::destinations::DestinationOptions;
 
@@ -28,14 +30,14 @@ const USAGE: &str = "coordinatool-mover [OPTIONS] MOUNT
 pub struct Options {
     #[command(flatten)]
     pub destinations: DestinationOptions,
-    /// Limit the total throughput per second, in MiB or with a suffix K, M, G or T; 0 means no limit
-    #[arg(short, long, value_name = "SIZE", value_parser = parse_size, default_value = "0")]
+    /// Limit the total throughput per second, in MiB or with a unit such as K or GiB; 0 means no limit
+    #[arg(short, long, value_name = "SIZE", value_parser = parse_copytool_option, default_value = "0")]
     bandwidth: u64,
     /// Limit the memory that the mover uses
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "256M")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_copytool_option, default_value = "256M")]
     memory: u64,
     /// The size of one read or write in an archive directory
-    #[arg(short, long, alias = "chunk_size", value_name = "SIZE", value_parser = parse_size)]
+    #[arg(short, long, alias = "chunk_size", value_name = "SIZE", value_parser = parse_copytool_option)]
     chunk_size: Option<u64>,
     /// The number of parallel streams for one large file in an archive directory
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..))]
@@ -51,6 +53,7 @@ pub struct Options {
     no_shadow: bool,
     /// The time between two progress reports to the MDT
     #[arg(short, long, alias = "update_interval", value_name = "SECONDS", default_value = "5")]
+    #[arg(value_parser = parse_seconds)]
     pub update_interval: u32,
     /// Write a line of JSON to this FIFO for each step of a request
     #[arg(short = 'f', long, alias = "event_fifo", value_name = "PATH")]
@@ -158,23 +161,17 @@ impl Options {
     }
 }
 
-/// Parses a size like Lustre's `llapi_parse_size`. The default unit is MiB, and `b` means 512 bytes.
-pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let invalid = || "expected a number of MiB, or a number with the suffix K, M, G or T".to_owned();
-    let (number, suffix) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let unit_bits = match suffix.to_ascii_lowercase().trim_end_matches("ib") {
-        "c" => 0,
-        "b" => 9,
-        "k" | "kb" => 10,
-        "" | "m" | "mb" => 20,
-        "g" | "gb" => 30,
-        "t" | "tb" => 40,
-        _ => return Err(invalid()),
-    };
-    // Round up, so that a tiny limit does not become "no limit".
-    let bytes = (number.parse::<f64>().map_err(|_| invalid())? * 2f64.powi(unit_bits)).ceil();
-    if bytes < i64::MAX as f64 { Ok(bytes as u64) } else { Err("the size is too large".to_owned()) }
+/// Parses whole seconds, with or without a unit.
+fn parse_seconds(text: &str) -> coordinatool_base::error::Result<u32> {
+    if let Ok(seconds) = text.parse() {
+        return Ok(seconds);
+    }
+
+    let time = duration::try_parse(text)?;
+    if time.subsec_nanos() != 0 {
+        return Err(format!("`{text}` is not a whole number of seconds").into());
+    }
+    Ok(time.as_secs().try_into()?)
 }
 
 #[cfg(test)]
@@ -200,12 +197,20 @@ mod tests {
     }
 
     #[test]
+    fn the_update_interval_can_have_a_unit() {
+        for (text, seconds) in [("010", 10), ("2min", 120)] {
+            assert_eq!(parse(&format!("-u {text} /mnt")).update_interval, seconds);
+        }
+        assert!(parse_seconds("500ms").is_err());
+    }
+
+    #[test]
     fn sizes_default_to_mebibytes() {
         for (text, bytes) in [("0", 0), ("2", 2 << 20), ("1.5k", 1536), ("8GiB", 8 << 30), ("0.1c", 1)] {
-            assert_eq!(parse_size(text), Ok(bytes));
+            assert_eq!(parse_copytool_option(text), Ok(bytes));
         }
         for text in ["", "-1", "1e3", "M", "1..2", "99999999T"] {
-            assert!(parse_size(text).is_err(), "{text}");
+            assert!(parse_copytool_option(text).is_err(), "{text}");
         }
     }
 }

@@ -197,12 +197,15 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
         _ if file.hsm.has(HS_RELEASED) => Some(Reason::Released),
         _ if file.size == 0 => Some(Reason::Empty),
         Action::Archive { .. } if is_archived => Some(Reason::HasCopy),
-        Action::Archive { .. } => file.hsm.has(HS_NOARCHIVE).then_some(Reason::NoArchive),
+        Action::Archive { .. } if file.hsm.has(HS_NOARCHIVE) => Some(Reason::NoArchive),
+        Action::Archive { .. } => None,
         Action::Release { .. } if !is_archived => Some(Reason::LacksCopy),
-        Action::Release { .. } => file.hsm.has(HS_NORELEASE).then_some(Reason::NoRelease),
+        Action::Release { .. } if file.hsm.has(HS_NORELEASE) => Some(Reason::NoRelease),
+        Action::Release { .. } => None,
         Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => match &file.layout {
             None => Some(Reason::UnknownLayout),
-            Some(layout) => placement::next_operation(action, layout).is_none().then_some(Reason::Placed),
+            Some(layout) if placement::next_operation(action, layout).is_none() => Some(Reason::Placed),
+            Some(_) => None,
         },
     }
 }
@@ -210,7 +213,7 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
 impl<'a> FileView<'a> {
     /// The index stores one name per file, so the name of a file with hard links counts as unknown.
     pub fn indexed(entry: &'a Entry) -> Self {
-        let name = (!entry.attributes.has_several_names()).then_some(entry.name.as_slice());
+        let name = if entry.attributes.has_several_names() { None } else { Some(entry.name.as_slice()) };
         Self { attributes: &entry.attributes, accuracy: Accuracy::Current, name, path: None, xattrs: None }
     }
 

@@ -11,7 +11,7 @@ pub(crate) struct Keywords<T: 'static> {
 }
 
 impl<T: Copy + PartialEq> Keywords<T> {
-    pub fn parse(&self, word: &str) -> Result<T, UnknownWord> {
+    pub(crate) fn parse(&self, word: &str) -> Result<T, UnknownWord> {
         if let Some((_, value)) = self.words.iter().find(|(known, _)| *known == word) {
             return Ok(*value);
         }
@@ -21,7 +21,7 @@ impl<T: Copy + PartialEq> Keywords<T> {
     }
 
     /// Returns the first word for a value.
-    pub fn word(&self, value: T) -> &'static str {
+    pub(crate) fn word(&self, value: T) -> &'static str {
         self.words.iter().find(|(_, known)| *known == value).map_or("?", |(word, _)| word)
     }
 }

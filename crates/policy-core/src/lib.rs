@@ -10,6 +10,7 @@
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod alerts;
 pub mod condition;

@@ -16,26 +16,26 @@ pub(crate) struct MdtClock {
 }
 
 impl MdtClock {
-    pub fn start_pass(&mut self, now: Mono) {
+    pub(crate) fn start_pass(&mut self, now: Mono) {
         self.pass_started = now;
     }
 
-    pub fn reach_end(&mut self) {
+    pub(crate) fn reach_end(&mut self) {
         self.read_until = Some(self.pass_started);
     }
 
     /// After a gap, the log can repeat old records.
-    pub fn forget_position(&mut self) {
+    pub(crate) fn forget_position(&mut self) {
         self.read_until = None;
     }
 
-    pub fn note_record(&mut self, time: Timestamp) {
+    pub(crate) fn note_record(&mut self, time: Timestamp) {
         if let Some(earlier) = self.read_until {
             self.upper_bound = Some((earlier, time));
         }
     }
 
-    pub fn is_engine_ahead(&self, now: Now) -> bool {
+    pub(crate) fn is_engine_ahead(&self, now: Now) -> bool {
         let Some((moment, time)) = self.upper_bound else { return false };
         let latest_possible = time.plus(now.mono.since(moment));
         Timestamp::from(now).since(latest_possible) > MAX_CLOCK_STEP

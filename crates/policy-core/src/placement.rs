@@ -54,6 +54,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::layout::Mirror;
     use crate::layout::OstIndex;
 
     /// Builds a layout from words such as `flash` and `disk,stale`. The Nth mirror has the id N and is on OST N.

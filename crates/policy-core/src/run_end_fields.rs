@@ -22,7 +22,7 @@ enum Detail {
     Unknown,
 }
 
-pub fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S::Ok, S::Error> {
     let (end, end_detail) = match *end {
         Some(RunEnd::AboveWatermark) => (Some(RunEnd::Completed), Some(Detail::AboveWatermark)),
         Some(RunEnd::SpaceNotFreed) => (Some(RunEnd::OutOfCandidates), Some(Detail::SpaceNotFreed)),
@@ -31,7 +31,7 @@ pub fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S
     Fields { end, end_detail }.serialize(serializer)
 }
 
-pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RunEnd>, D::Error> {
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RunEnd>, D::Error> {
     let Fields { end, end_detail } = Fields::deserialize(deserializer)?;
     Ok(match end_detail {
         Some(Detail::AboveWatermark) => Some(RunEnd::AboveWatermark),

@@ -3,7 +3,7 @@
 use crate::encoding::Damaged;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error("{0}")]
     Database(String),
     #[error(transparent)]
@@ -32,37 +32,37 @@ impl From<Damaged> for Error {
     }
 }
 
-pub type Result<T = ()> = std::result::Result<T, Error>;
+pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
 
 #[derive(Debug, Clone, Copy)]
-pub enum Value<'a> {
+pub(crate) enum Value<'a> {
     Integer(i64),
     Bytes(&'a [u8]),
     Text(&'a str),
 }
 
 /// One result of a query.
-pub trait Columns {
+pub(crate) trait Columns {
     fn integer(&self, column: usize) -> Result<i64>;
     fn bytes(&self, column: usize) -> Result<&[u8]>;
     fn text(&self, column: usize) -> Result<&str>;
 }
 
-pub type Sink<'a> = &'a mut dyn FnMut(&dyn Columns) -> Result;
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&dyn Columns) -> Result;
 
 /// SQL that differs between the databases.
 #[derive(Debug, Clone, Copy)]
-pub struct Dialects {
+pub(crate) struct Dialects {
     pub sqlite: &'static str,
     #[cfg_attr(not(feature = "postgresql"), expect(dead_code))]
     pub postgresql: &'static str,
 }
 
 /// The columns `fid`, `parent` and `data` of the table `entries`.
-pub type EncodedRow = [Vec<u8>; 3];
+pub(crate) type EncodedRow = [Vec<u8>; 3];
 
 /// Parameters must first occur in the order `$1`, `$2`, ..., because SQLite numbers them by occurrence.
-pub trait Connection: Send {
+pub(crate) trait Connection: Send {
     fn choose(&self, sql: Dialects) -> &'static str;
 
     /// Runs several statements without parameters.
@@ -95,7 +95,7 @@ pub trait Connection: Send {
 }
 
 /// Displays the location of the index, without a password.
-pub trait Backend: Send + Sync + std::fmt::Display {
+pub(crate) trait Backend: Send + Sync + std::fmt::Display {
     fn connect(&self) -> Result<Box<dyn Connection>>;
 
     /// Returns a connection that holds the engine's lock, or [`Error::Locked`].

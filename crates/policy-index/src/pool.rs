@@ -8,7 +8,7 @@ use crate::backend::{Backend, Connection, Result};
 const MAX_READERS: usize = 16;
 
 #[derive(Default)]
-pub struct Pool {
+pub(crate) struct Pool {
     /// Held while waiting, so that threads get their connections in the order of arrival.
     turn: FairMutex<()>,
     state: Mutex<State>,
@@ -22,7 +22,7 @@ struct State {
 }
 
 impl Pool {
-    pub fn with<T>(
+    pub(crate) fn with<T>(
         &self,
         backend: &dyn Backend,
         read: impl FnOnce(&mut dyn Connection) -> Result<T>,

@@ -16,7 +16,7 @@ use crate::backend::{Columns, Connection, Dialects, Result};
 use crate::encoding::{self, Stored, path_column};
 use crate::schema::QueueNumber;
 
-pub fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Row>>> {
+pub(crate) fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Row>>> {
     let sql = Dialects {
         sqlite: "SELECT fid, parent, data FROM entries WHERE fid = $1",
         postgresql: "SELECT fid, parent, data FROM entries WHERE fid = ANY($1)",
@@ -28,12 +28,12 @@ pub fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<
     })
 }
 
-pub fn rows_after(connection: &mut dyn Connection, after: Fid, page: &mut Vec<Row>) -> Result {
+pub(crate) fn rows_after(connection: &mut dyn Connection, after: Fid, page: &mut Vec<Row>) -> Result {
     let sql = "SELECT fid, parent, data FROM entries WHERE fid > $1 ORDER BY fid LIMIT 1024";
     fill_page(connection, sql, &[Bytes(&after.encode())], page)
 }
 
-pub fn children_after(
+pub(crate) fn children_after(
     connection: &mut dyn Connection,
     parent: Fid,
     after: Fid,
@@ -43,7 +43,7 @@ pub fn children_after(
     fill_page(connection, sql, &[Bytes(&parent.encode()), Bytes(&after.encode())], page)
 }
 
-pub fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Deleted>>> {
+pub(crate) fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Deleted>>> {
     let sql = Dialects {
         sqlite: "SELECT fid, path, state, data FROM deleted WHERE fid = $1",
         postgresql: "SELECT fid, path, state, data FROM deleted WHERE fid = ANY($1)",
@@ -51,7 +51,7 @@ pub fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Opti
     look_up(connection, sql, fids, decode_deleted)
 }
 
-pub fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Result<Vec<Deleted>> {
+pub(crate) fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Result<Vec<Deleted>> {
     let sql = "SELECT fid, path, state, data FROM deleted WHERE fid > $1 ORDER BY fid LIMIT 1024";
     collect(connection, sql, &[Bytes(&after.encode())], decode_deleted)
 }
@@ -71,7 +71,7 @@ fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {
     ranges
 }
 
-pub fn deleted_below(
+pub(crate) fn deleted_below(
     connection: &mut dyn Connection,
     path: &[u8],
     after: Option<&Deleted>,
@@ -98,7 +98,7 @@ pub fn deleted_below(
     Ok(Vec::new())
 }
 
-pub fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<FormerName>> {
+pub(crate) fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<FormerName>> {
     let sql = Dialects {
         sqlite: "SELECT fid, until, data FROM former_names WHERE fid = $1",
         postgresql: "SELECT fid, until, data FROM former_names WHERE fid = ANY($1)",
@@ -113,7 +113,11 @@ pub fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec
     Ok(names)
 }
 
-pub fn peek(connection: &mut dyn Connection, queue: QueueNumber, min_changes: usize) -> Result<Vec<Batch>> {
+pub(crate) fn peek(
+    connection: &mut dyn Connection,
+    queue: QueueNumber,
+    min_changes: usize,
+) -> Result<Vec<Batch>> {
     let mut last_id = 0;
     let mut changes = 0;
     while changes < min_changes {
@@ -136,12 +140,12 @@ pub fn peek(connection: &mut dyn Connection, queue: QueueNumber, min_changes: us
     })
 }
 
-pub fn queue_size(connection: &mut dyn Connection, queue: QueueNumber) -> Result<QueueSize> {
+pub(crate) fn queue_size(connection: &mut dyn Connection, queue: QueueNumber) -> Result<QueueSize> {
     let sql = "SELECT CAST(coalesce(sum(changes), 0) AS bigint) FROM batches WHERE queue = $1";
     Ok(QueueSize { changes: connection.integer(sql, &[Integer(queue.0)])?.unsigned_abs() })
 }
 
-pub fn deferrals(
+pub(crate) fn deferrals(
     connection: &mut dyn Connection,
     rule: &str,
     after: Fid,
@@ -159,12 +163,12 @@ pub fn deferrals(
     })
 }
 
-pub fn document(connection: &mut dyn Connection, key: &str) -> Result<Option<String>> {
+pub(crate) fn document(connection: &mut dyn Connection, key: &str) -> Result<Option<String>> {
     let sql = "SELECT body FROM documents WHERE name = $1";
     Ok(collect(connection, sql, &[Text(key)], |columns| Ok(columns.text(0)?.to_owned()))?.pop())
 }
 
-pub fn size_bytes(connection: &mut dyn Connection) -> Result<u64> {
+pub(crate) fn size_bytes(connection: &mut dyn Connection) -> Result<u64> {
     let sql = connection.choose(Dialects {
         sqlite: "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size",
         postgresql: "SELECT sum(pg_total_relation_size(quote_ident(tablename)))::bigint FROM pg_tables

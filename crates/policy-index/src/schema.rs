@@ -53,11 +53,11 @@ const LIST_TABLES: Dialects = Dialects {
 
 /// A value of the column `batches.queue`.
 #[derive(Debug, Clone, Copy)]
-pub struct QueueNumber(pub i64);
+pub(crate) struct QueueNumber(pub i64);
 
 impl QueueNumber {
     /// The deleted files whose latest change is not yet in the journal.
-    pub const JOURNAL: Self = Self(0);
+    pub(crate) const JOURNAL: Self = Self(0);
 }
 
 impl From<Queue> for QueueNumber {
@@ -73,7 +73,7 @@ impl From<Queue> for QueueNumber {
 }
 
 /// Fails unless this program can read the index.
-pub fn check(connection: &mut dyn Connection) -> Result {
+pub(crate) fn check(connection: &mut dyn Connection) -> Result {
     let mut tables = Vec::new();
     connection.query(connection.choose(LIST_TABLES), &[], &mut |columns| {
         tables.push(columns.text(0)?.to_owned());
@@ -89,7 +89,7 @@ pub fn check(connection: &mut dyn Connection) -> Result {
 }
 
 /// Fails while an older engine uses the index, because it could not read what a command writes.
-pub fn check_upgraded(connection: &mut dyn Connection) -> Result {
+pub(crate) fn check_upgraded(connection: &mut dyn Connection) -> Result {
     if version(connection)? < VERSION { Err(Error::NotUpgraded) } else { Ok(()) }
 }
 
@@ -98,7 +98,7 @@ fn version(connection: &mut dyn Connection) -> Result<i64> {
 }
 
 /// Must run in a transaction.
-pub fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
+pub(crate) fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
     match check(connection) {
         Err(Error::Missing) => {
             connection.script(connection.choose(CREATE))?;
@@ -116,17 +116,17 @@ pub fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
 /// Identifies one activation of an engine. It is random, because a counter would repeat after a failover to a
 /// replica that lags behind.
 #[derive(Debug, Clone, Copy)]
-pub struct Epoch(i64);
+pub(crate) struct Epoch(i64);
 
 impl Epoch {
-    pub fn start(connection: &mut dyn Connection) -> Result<Self> {
+    pub(crate) fn start(connection: &mut dyn Connection) -> Result<Self> {
         let epoch = coordinatool_system::random()?.cast_signed();
         connection.execute("UPDATE policy_index SET epoch = $1", &[Value::Integer(epoch)])?;
         Ok(Self(epoch))
     }
 
     /// In a transaction, this also keeps the next epoch from starting until the transaction ends.
-    pub fn check(self, connection: &mut dyn Connection) -> Result {
+    pub(crate) fn check(self, connection: &mut dyn Connection) -> Result {
         let sql = connection.choose(Dialects {
             sqlite: "SELECT epoch FROM policy_index",
             postgresql: "SELECT epoch FROM policy_index FOR SHARE",

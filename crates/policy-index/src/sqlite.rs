@@ -28,13 +28,13 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// `LL_SUPER_MAGIC` and `NFS_SUPER_MAGIC`. A WAL needs memory that all users of the database share.
 const NETWORK_FILE_SYSTEMS: [rustix::fs::FsWord; 2] = [0x0bd0_0bd0, rustix::fs::NFS_SUPER_MAGIC];
 
-pub struct Sqlite {
+pub(crate) struct Sqlite {
     path: PathBuf,
     engine_lock: OnceLock<File>,
 }
 
 impl Sqlite {
-    pub fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, engine_lock: OnceLock::new() }
     }
 
@@ -154,7 +154,7 @@ impl Connection for SqliteConnection {
     fn bulk(&mut self, sql: Dialects, parameters: &[Vec<u8>], sink: Sink<'_>) -> Result {
         // Outside a transaction, each execution would take and release the file locks.
         let needs_transaction = parameters.len() > 1 && self.inner.is_autocommit();
-        let transaction = needs_transaction.then(|| self.inner.unchecked_transaction()).transpose()?;
+        let transaction = if needs_transaction { Some(self.inner.unchecked_transaction()?) } else { None };
         let mut statement = self.inner.prepare_cached(sql.sqlite)?;
         for set in parameters.chunks(statement.parameter_count()) {
             drain(statement.query(params_from_iter(set))?, sink)?;

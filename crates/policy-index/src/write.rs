@@ -10,7 +10,7 @@ use crate::backend::{Connection, Dialects, Result};
 use crate::encoding::{self, Stored};
 use crate::schema::QueueNumber;
 
-pub fn apply(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
+pub(crate) fn apply(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     change_rows(connection, transaction)?;
     change_deleted(connection, transaction)?;
     change_former_names(connection, transaction)?;
@@ -29,7 +29,7 @@ pub fn apply(connection: &mut dyn Connection, transaction: &Transaction) -> Resu
     Ok(())
 }
 
-pub fn swap_copy_state(
+pub(crate) fn swap_copy_state(
     connection: &mut dyn Connection,
     fid: Fid,
     expected: CopyState,
@@ -51,13 +51,13 @@ pub fn swap_copy_state(
     Ok(changed > 0)
 }
 
-pub fn add_undeleted(connection: &mut dyn Connection, row: &Row) -> Result {
+pub(crate) fn add_undeleted(connection: &mut dyn Connection, row: &Row) -> Result {
     connection.put_rows(&[[row.entry.fid.encode(), row.entry.parent.encode(), row.encode()]])?;
     push(connection, Queue::Changes.into(), &[Change::Touched(row.entry.fid)])
 }
 
 /// Replaces or deletes records with those from the journal, without queueing them for the journal again.
-pub fn recover_deleted(connection: &mut dyn Connection, records: &[(Fid, Option<Deleted>)]) -> Result {
+pub(crate) fn recover_deleted(connection: &mut dyn Connection, records: &[(Fid, Option<Deleted>)]) -> Result {
     let sql = Dialects {
         sqlite: "DELETE FROM deleted WHERE fid = $1",
         postgresql: "DELETE FROM deleted WHERE fid = ANY($1)",
@@ -82,6 +82,7 @@ fn change_rows(connection: &mut dyn Connection, transaction: &Transaction) -> Re
 fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     add_deleted(connection, transaction.add_deleted.iter())?;
 
+    // An update leaves the state alone, because an undelete or a remove rule may have swapped it meanwhile.
     let sql = Dialects {
         sqlite: "UPDATE deleted SET path = $1, data = $2 WHERE fid = $3",
         postgresql: "UPDATE deleted SET path = changed.path, data = changed.data
@@ -92,6 +93,7 @@ fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) ->
     let columns = updated.map(encoding::encode_deleted).map(|[fid, path, _state, data]| [path, data, fid]);
     execute_all(connection, sql, columns)?;
 
+    // Only the record of a file without a copy may expire.
     let sql = Dialects {
         sqlite: "DELETE FROM deleted WHERE fid = $1 AND state = $2",
         postgresql: "DELETE FROM deleted WHERE fid = ANY($1) AND state = ANY($2)",
@@ -99,6 +101,7 @@ fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) ->
     let expired = transaction.expire_deleted.iter().copied();
     execute_all(connection, sql, expired.clone().map(|fid| [fid.encode(), CopyState::Absent.encode()]))?;
 
+    // The same transaction queues the changed records for the journal, so that a crash cannot skip one.
     let written = transaction.add_deleted.iter().chain(&transaction.update_deleted).map(|file| file.fid);
     let changes: Vec<_> = written.chain(expired).map(Change::Touched).collect();
     changes

@@ -193,11 +193,13 @@ fn outcome(arguments: &[String], output: &Output) -> io::Result<Outcome> {
 /// reads without `O_NOATIME`. An mtime after the previous ctime may be from a user's write, and must stay.
 fn times_to_restore(before: &Attributes, after: &Attributes) -> Option<Timestamps> {
     let mut times = timestamps(before);
-    if after.mtime == before.mtime {
+    let must_restore = if after.mtime == before.mtime {
         times.last_modification.tv_nsec = UTIME_OMIT;
-        return (after.atime > before.atime).then_some(times);
-    }
-    (after.mtime <= before.ctime && after.size == before.size).then_some(times)
+        after.atime > before.atime
+    } else {
+        after.mtime <= before.ctime && after.size == before.size
+    };
+    if must_restore { Some(times) } else { None }
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use coordinatool_policy_core::config::{DEFAULT_PATH, PATH_ENV};
 
 /// Archive, release, mirror and migrate the files of a Lustre file system by rules
 #[derive(Debug, Parser)]
-#[command(name = crate::PROGRAM, version, after_help = "Use `ctool policy` to check a policy file and to control the engine.")]
+#[command(name = crate::PROGRAM, version = coordinatool_base::VERSION)]
+#[command(after_help = "Use `ctool policy` to check a policy file and to control the engine.")]
 pub struct Options {
     /// The policy file
     #[arg(long, value_name = "FILE", env = PATH_ENV, default_value = DEFAULT_PATH)]

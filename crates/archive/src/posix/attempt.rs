@@ -39,6 +39,8 @@ impl<'a> Attempt<'a> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
+
+        // If the staging directory is missing, the probe first checks that the archive is mounted.
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
@@ -50,6 +52,7 @@ impl<'a> Attempt<'a> {
         };
         abort_attempts(posix, fid, Some(&attempt.stem)).map_err(failed)?;
 
+        // Nothing is visible until the copy is complete and approved.
         let size = new.metadata.attributes.size;
         let checksum = posix.source(new.file, size, &lustre_read_error).copy_to(&data, &failed, control)?;
         let version =
@@ -69,6 +72,7 @@ impl<'a> Attempt<'a> {
         }
         posix.sync_parents(&path).map_err(failed)?;
 
+        // An earlier copy in the other directory format is obsolete, now that the new one is durable.
         attempt.set_aside(&other_format, version, new.metadata, Posix::move_to).map(drop).map_err(failed)
     }
 
@@ -112,31 +116,43 @@ impl<'a> Attempt<'a> {
 
     /// A restore does not need these attributes, so a failure does not fail the archive.
     fn copy_attributes(&self, data: &File, metadata: &Metadata, mtime_nanos: i64) {
-        let report = |operation, result| self.posix.warn_on_error(operation, self.fid, result);
+        if self.posix.options.xattrs {
+            self.copy_xattrs(data, metadata);
+        }
+        if !self.posix.options.attributes {
+            return;
+        }
+
+        let attributes = metadata.attributes;
+        let times = Timestamps {
+            last_access: Timespec { tv_sec: attributes.atime, tv_nsec: 0 },
+            last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
+        };
+        self.warn_on_error("copy the times", futimens(data, &times).map_err(io::Error::from));
+
+        // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it does,
+        // as with root squash, the mover stays the owner and needs the owner's permission to read the copy.
+        let mode = (attributes.mode & 0o1777) | OWNER_READ;
+        self.warn_on_error("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
+        self.warn_on_error("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
+    }
+
+    fn copy_xattrs(&self, data: &File, metadata: &Metadata) {
         for (name, value) in &metadata.xattrs {
             let is_ours =
                 name == record::XATTR || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
-            if self.posix.options.xattrs && !is_ours {
-                match fsetxattr(data, name, value, XattrFlags::empty()) {
-                    Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
-                    Err(errno) => report("copy an extended attribute", Err(errno.into())),
-                }
+            if is_ours {
+                continue;
+            }
+            match fsetxattr(data, name, value, XattrFlags::empty()) {
+                Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
+                Err(errno) => self.warn_on_error("copy an extended attribute", Err(errno.into())),
             }
         }
-        if self.posix.options.attributes {
-            let attributes = metadata.attributes;
-            let times = Timestamps {
-                last_access: Timespec { tv_sec: attributes.atime, tv_nsec: 0 },
-                last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
-            };
-            report("copy the times", futimens(data, &times).map_err(io::Error::from));
+    }
 
-            // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it does,
-            // as with root squash, the mover stays the owner and needs the owner's permission to read the copy.
-            let mode = (attributes.mode & 0o1777) | OWNER_READ;
-            report("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
-            report("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
-        }
+    fn warn_on_error(&self, operation: &'static str, result: io::Result<()>) {
+        self.posix.warn_on_error(operation, self.fid, result);
     }
 
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {

@@ -41,6 +41,7 @@ pub fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<O
         }
     };
 
+    // A record that describes another data file is ignored.
     let version = record
         .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
         .map(|record| record.version);

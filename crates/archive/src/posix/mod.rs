@@ -169,7 +169,7 @@ impl Posix {
 
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
-        // The new file gets the length of the copy, which would then seem right.
+        // The new file gets the length of the copy, which would hide that the copy is truncated.
         if let Some(CopyInfo { version: Some(version), retimed: false, attributes, location, .. }) =
             inspect(fid, source, DamagedRecord::Ignore)?
             && version.size != attributes.size
@@ -180,20 +180,22 @@ impl Posix {
             )));
         }
 
-        let path = self.path(fid);
-        let link = || {
-            self.shared.syncer.sync_files(&[File::open(source)?])?;
-            self.create_parents(&path)?;
-            fs::hard_link(source.canonicalize()?, &path)?;
-            // The copy of a deleted file keeps its layout and checksum.
-            if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
-                for part in [LAYOUT, RECORD] {
-                    if_exists(fs::hard_link(with_suffix(source, part), with_suffix(&path, part)))?;
-                }
+        self.link_durably(source, &self.path(fid))
+            .map_err(self.failure(&format!("import {} as", source.display()), fid))
+    }
+
+    fn link_durably(&self, source: &Path, path: &Path) -> io::Result<()> {
+        self.shared.syncer.sync_files(&[File::open(source)?])?;
+        self.create_parents(path)?;
+        fs::hard_link(source.canonicalize()?, path)?;
+
+        // The copy of a deleted file keeps its layout and checksum.
+        if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
+            for part in [LAYOUT, RECORD] {
+                if_exists(fs::hard_link(with_suffix(source, part), with_suffix(path, part)))?;
             }
-            self.sync_parents(&path)
-        };
-        link().map_err(self.failure(&format!("import {} as", source.display()), fid))
+        }
+        self.sync_parents(path)
     }
 
     /// Moves all copies to the configured format, and returns the number moved. No mover may be running.
@@ -204,19 +206,8 @@ impl Posix {
             // List ahead, because moving `last` changes its position.
             let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
             for fid in std::mem::replace(&mut fids, next) {
-                let [new, old] = self.paths(fid);
-                // A damaged record moves with its copy, which the file's reference can still verify.
-                if self
-                    .current_copy(fid, DamagedRecord::Ignore)?
-                    .is_some_and(|copy| self.path_of(&copy) == old)
-                {
-                    self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
+                if self.move_to_configured_format(fid)? {
                     moved += 1;
-                    for directory in tree::parents(&self.root, &old) {
-                        if directory == self.root || fs::remove_dir(directory).is_err() {
-                            break;
-                        }
-                    }
                 }
             }
         }
@@ -225,6 +216,25 @@ impl Posix {
         if_exists(self.record_format(self.format()))
             .map_err(|error| Error::destination(format_args!("record the format of {}", self.name), error))?;
         Ok(moved)
+    }
+
+    /// Returns whether the copy was in the other format.
+    fn move_to_configured_format(&self, fid: Fid) -> Result<bool> {
+        let [new, old] = self.paths(fid);
+        // A damaged record moves with its copy, which the file's reference can still verify.
+        let copy = self.current_copy(fid, DamagedRecord::Ignore)?;
+        if copy.is_none_or(|copy| self.path_of(&copy) != old) {
+            return Ok(false);
+        }
+        self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
+
+        // Remove the directories that are now empty. The first one that is not ends the loop.
+        for directory in tree::parents(&self.root, &old) {
+            if directory == self.root || fs::remove_dir(directory).is_err() {
+                break;
+            }
+        }
+        Ok(true)
     }
 
     /// Fails if the root belongs to a file system of another name.
@@ -323,12 +333,14 @@ impl Posix {
             ..Metadata::default()
         };
 
+        // A damaged copy must not get a new record that matches its damaged data.
         let approve = |checksum| match copy.version {
             Some(version) if version.checksum != checksum => {
                 Err(Error::Damaged(format!("the copy {} is damaged: its checksum is wrong", copy.location)))
             }
             _ => Ok(()),
         };
+
         let generation = copy.version.map_or_else(Generation::now, |version| version.generation);
         let new = NewCopy {
             fid: new,

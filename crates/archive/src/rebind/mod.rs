@@ -57,6 +57,7 @@ impl Archive {
         rebind?.run(control)
     }
 
+    /// Plans to bind the copies that the reference of the deleted file names.
     fn plan_by_reference(
         &self,
         old: Fid,
@@ -64,6 +65,7 @@ impl Archive {
         last_state: &Expected,
         control: &Control,
     ) -> Result<Rebind<'_>> {
+        // An unreachable destination could have a later copy, so all must respond.
         let copies = self.find_all(old, last_state, Purpose::Inspect);
         check_reachable(&copies)?;
 
@@ -75,6 +77,7 @@ impl Archive {
                     let copy = CopyInfo { version: candidate.version, ..candidate.copy.clone() };
                     sources.push(FoundCopy::current(index, copy));
                 }
+                // A restore would accept this copy although it is another version, so the reference does not decide.
                 Ok(candidate) => {
                     let message =
                         format!("the copy {} may be later than the reference", candidate.copy.location);

@@ -26,7 +26,7 @@ impl StoredPredecessor {
     pub fn new(uuid: &str, host: &str, archive_ids: &[u32]) -> Option<Self> {
         let mut claim = Claim::new(host, 0, archive_ids, String::new());
         claim.set_client(Some(uuid.to_owned()));
-        claim.client().is_some().then_some(Self(claim))
+        if claim.client().is_some() { Some(Self(claim)) } else { None }
     }
 
     /// Returns the UUID under which the MDTs list the daemon's mount.
@@ -61,7 +61,7 @@ impl StoredPredecessor {
     fn parse(file_name: &str, archive_ids: &[u32]) -> Option<Self> {
         let claim = Claim::parse(file_name)?;
         let reader = Claim::new("", 0, archive_ids, String::new());
-        (claim.client().is_some() && claim.overlaps(&reader)).then_some(Self(claim))
+        if claim.client().is_some() && claim.overlaps(&reader) { Some(Self(claim)) } else { None }
     }
 
     fn file_name(&self) -> String {

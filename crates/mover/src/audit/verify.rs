@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_archive::{Control, Depth, Limits};
 use coordinatool_base::error::{Context, Result};
+use coordinatool_base::size::parse_copytool_option;
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::copy::VerifyOptions;
 use coordinatool_cli_common::progress::Bar;
@@ -21,7 +22,6 @@ use super::checker::{Checker, mount_of};
 use super::checkpoint::{Checkpoint, Scope};
 use super::report::{CopyState, FileReport, json_line};
 use super::walk::{self, Found, Walk};
-use crate::options::parse_size;
 
 const EXIT_USAGE: u8 = 2;
 const EXIT_NOTHING_MATCHED: u8 = 3;
@@ -34,7 +34,7 @@ const MAX_PENDING_FILES: usize = 4096;
 type PendingFile = (PathBuf, Receiver<FileReport>);
 
 pub fn run(options: &VerifyOptions) -> Result<ExitCode> {
-    let bandwidth = match options.bandwidth.as_deref().map(parse_size).transpose() {
+    let bandwidth = match options.bandwidth.as_deref().map(parse_copytool_option).transpose() {
         Ok(bytes) => bytes.and_then(NonZeroU64::new),
         Err(error) => {
             print_error(&format!("--bandwidth: {error}"));

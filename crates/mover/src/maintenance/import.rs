@@ -12,14 +12,14 @@ use coordinatool_system::files::entries;
 use coordinatool_system::service::Failure;
 
 use super::target::create_directories;
-use super::{Tally, only_archive};
+use super::{ResultCounter, only_archive};
 use crate::options::Options;
 use crate::{system_failure, user_failure};
 
 struct Importer<'a> {
     directory: Posix,
     archive_id: u32,
-    tally: Tally<'a>,
+    counter: ResultCounter<'a>,
 }
 
 /// Creates released files in `target` for the data at `source` in the archive. No data is copied.
@@ -53,9 +53,9 @@ pub fn import(
     // As with `lhsmtool_posix`, a directory keeps its path below the target.
     let target = if metadata.is_dir() { target.join(source) } else { target.to_owned() };
 
-    let mut importer = Importer { directory, archive_id, tally: Tally::new(options) };
+    let mut importer = Importer { directory, archive_id, counter: ResultCounter::new(options) };
     importer.import_tree(&path, &target)?;
-    importer.tally.finish("imported")
+    importer.counter.finish("imported")
 }
 
 /// Resolves the operand SOURCE, which is a FID or a path relative to the archive's root.
@@ -113,7 +113,7 @@ impl Importer<'_> {
                 Err(error) => Err(error),
             }
         };
-        self.tally.add(
+        self.counter.add(
             result.with_context(|| format!("cannot import {} as {}", source.display(), target.display())),
         )
     }
@@ -130,7 +130,7 @@ impl Importer<'_> {
         if !metadata.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        if self.tally.options.dry_run {
+        if self.counter.options.dry_run {
             println!("would import {} as {}", source.display(), target.display());
             return Ok(());
         }

@@ -80,13 +80,13 @@ fn only_archive(locations: &Locations) -> Result<&ArchiveLocation, Failure> {
 }
 
 /// Counts the results of a mode that continues after errors.
-struct Tally<'a> {
+struct ResultCounter<'a> {
     options: &'a Options,
     succeeded: u64,
     failed: u64,
 }
 
-impl<'a> Tally<'a> {
+impl<'a> ResultCounter<'a> {
     fn new(options: &'a Options) -> Self {
         Self { options, succeeded: 0, failed: 0 }
     }

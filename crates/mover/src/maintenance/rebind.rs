@@ -11,7 +11,7 @@ use coordinatool_system::files::read_whole;
 use coordinatool_system::service::Failure;
 use lustreapi_sys::ParseFidError;
 
-use super::{Tally, only_archive};
+use super::{ResultCounter, only_archive};
 use crate::options::Options;
 use crate::{system_failure, user_failure};
 
@@ -65,7 +65,7 @@ pub fn rebind(
 
     let files = LustreFiles::open(mount).map_err(user_failure)?;
     let control = Control::new(&options.limits());
-    let mut tally = Tally::new(options);
+    let mut counter = ResultCounter::new(options);
     for (old, new) in pairs {
         let result = plan(&archive, &files, old, new, &control).and_then(|rebind| {
             if options.dry_run {
@@ -74,9 +74,9 @@ pub fn rebind(
             }
             rebind.run(&control)
         });
-        tally.add(result.with_context(|| format!("cannot rebind {old} to {new}")))?;
+        counter.add(result.with_context(|| format!("cannot rebind {old} to {new}")))?;
     }
-    tally.finish("rebound")
+    counter.finish("rebound")
 }
 
 /// The operands are one old and one new FID, or the name of a list.

@@ -13,7 +13,7 @@ use coordinatool_system::logging::NOTICE;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-pub struct Link {
+pub struct CoordinatorLink {
     pub shim: Shim,
     /// Demotes warnings, because the mover reconnects on purpose when it stops.
     pub is_stopping: bool,
@@ -26,7 +26,7 @@ pub struct Link {
     reported: Option<(u64, MoverReport)>,
 }
 
-impl Link {
+impl CoordinatorLink {
     pub fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
         let buffer = vec![0; READ_BUFFER_BYTES];
         Self {
@@ -136,7 +136,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for CoordinatorLink {
     fn drop(&mut self) {
         if let Some(conn) = self.shim.conn() {
             self.close(conn);

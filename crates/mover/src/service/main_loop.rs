@@ -17,13 +17,13 @@ use coordinatool_system::logging::NOTICE;
 use coordinatool_system::service::{self, Failure};
 use coordinatool_system::supervisor;
 
-use super::link::Link;
+use super::link::CoordinatorLink;
 use super::mailbox::{Mailbox, Message};
 use super::offer::Offer;
 use super::requests::Requests;
 use super::spawn;
 use super::statistics::Throughput;
-use crate::attempt::{Attempt, Stop};
+use crate::attempt::{Attempt, StopReason};
 use crate::options::Options;
 use crate::worker::{Shared, Worker};
 
@@ -38,7 +38,7 @@ pub struct MainLoop<'a> {
     limits: Arc<Limits>,
     mailbox: Arc<Mailbox>,
     progress: SyncSender<Vec<Arc<Attempt>>>,
-    link: Link,
+    link: CoordinatorLink,
     offer: Offer,
     requests: Requests,
     throughput: Throughput,
@@ -55,7 +55,7 @@ struct Shutdown {
 }
 
 impl<'a> MainLoop<'a> {
-    pub fn new(options: &'a Options, shared: &Arc<Shared>, link: Link) -> io::Result<Self> {
+    pub fn new(options: &'a Options, shared: &Arc<Shared>, link: CoordinatorLink) -> io::Result<Self> {
         let mailbox = Arc::new(Mailbox::new()?);
         forward_signal(Arc::clone(&mailbox))?;
         Ok(Self {
@@ -112,7 +112,7 @@ impl<'a> MainLoop<'a> {
         // A REMOVE does not wait for a renewal, because a coordinator that has lost its assignments in a
         // failover would accept the claim even if another mover has run the request.
         let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;
-        self.requests.stop(Stop::Returned, |item| is_overdue || item.action == Action::Remove);
+        self.requests.stop(StopReason::Returned, |item| is_overdue || item.action == Action::Remove);
     }
 
     /// Returns the requests that make no progress in an unavailable destination. Their threads stay behind.
@@ -165,7 +165,7 @@ impl<'a> MainLoop<'a> {
         self.link.shim.serve(now, archive_ids);
 
         for key in self.link.exchange() {
-            self.requests.stop(Stop::Revoked, |item| item.key() == key);
+            self.requests.stop(StopReason::Revoked, |item| item.key() == key);
         }
         // Only now, so that no worker sees the new lease without the revocations that came with it.
         self.shared.lease.publish(self.link.shim.lease_until());
@@ -184,7 +184,7 @@ impl<'a> MainLoop<'a> {
         let key = item.key();
         if item.action == Action::Cancel {
             // The completion of the request also completes its cancel.
-            self.requests.stop(Stop::Cancelled, |item| item.key() == key);
+            self.requests.stop(StopReason::Cancelled, |item| item.key() == key);
         } else if self.shutdown.is_some() {
             self.link.feed(Event::Abandoned { key });
         } else {
@@ -235,7 +235,7 @@ impl<'a> MainLoop<'a> {
     fn begin_shutdown(&mut self, now: Mono, result: Result<(), Failure>) {
         supervisor::stopping();
         self.link.is_stopping = true;
-        self.requests.stop(Stop::Returned, |_| true);
+        self.requests.stop(StopReason::Returned, |_| true);
         let shim = &self.link.shim;
         let awaits_coordinator = shim.is_ready() || shim.in_flight() + shim.unacknowledged() > 0;
         self.shutdown.get_or_insert(Shutdown {

@@ -24,7 +24,7 @@ use coordinatool_system::file_limit::raise_file_limit;
 use coordinatool_system::logging::NOTICE;
 use coordinatool_system::service::Failure;
 use coordinatool_system::threads::spawn_detached;
-use link::Link;
+use link::CoordinatorLink;
 use main_loop::MainLoop;
 
 use crate::availability::ServedArchive;
@@ -78,7 +78,7 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
         repaired_copies: 0.into(),
     });
 
-    let link = Link::new(Shim::new(shim), servers, shared.lease.clock);
+    let link = CoordinatorLink::new(Shim::new(shim), servers, shared.lease.clock);
     let main_loop = trash::start_threads(&shared)
         .and_then(|()| MainLoop::new(options, &shared, link))
         .map_err(|error| Failure::System(format!("cannot start the mover's threads: {error}")))?;

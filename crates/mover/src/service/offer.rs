@@ -104,7 +104,7 @@ impl Offer {
         }
         self.unavailable = unavailable;
         let mut usable = self.shared.archives.iter().filter(|served| served.is_usable()).peekable();
-        self.archive_ids = usable.peek().is_some().then(|| ids_of(usable));
+        self.archive_ids = if usable.peek().is_some() { Some(ids_of(usable)) } else { None };
     }
 }
 

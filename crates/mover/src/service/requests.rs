@@ -12,7 +12,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 
 use super::statistics::CopiedBytes;
-use crate::attempt::{Attempt, Stop};
+use crate::attempt::{Attempt, StopReason};
 use crate::availability::{HANG_TIMEOUT, SLOW_CALL};
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Requests {
 
         self.running.remove(&fid);
         self.finished_bytes.add(attempt.item.action, attempt.done_bytes());
-        attempt.stop_reason() != Some(Stop::Revoked)
+        attempt.stop_reason() != Some(StopReason::Revoked)
     }
 
     pub fn sample_progress(&mut self, now: Mono) {
@@ -104,14 +104,14 @@ impl Requests {
             if self.finish(&attempt) {
                 to_return.push(attempt.item.key());
             }
-            attempt.stop(Stop::Revoked);
+            attempt.stop(StopReason::Revoked);
             // Otherwise stuck threads could hold all memory, and block the other destinations too.
             attempt.control.write_off_memory();
         }
         to_return
     }
 
-    pub fn stop(&self, reason: Stop, selected: impl Fn(&ActionItem) -> bool) {
+    pub fn stop(&self, reason: StopReason, selected: impl Fn(&ActionItem) -> bool) {
         let all = self.running.values().map(|running| &*running.attempt).chain(&self.waiting);
         all.filter(|attempt| selected(&attempt.item)).for_each(|attempt| attempt.stop(reason));
     }
@@ -150,8 +150,8 @@ mod tests {
         let mut requests = Requests::default();
         requests.add(attempt());
         let first = requests.start_next(Mono(0)).unwrap();
-        requests.stop(Stop::Revoked, |_| true);
-        requests.stop(Stop::Cancelled, |_| true);
+        requests.stop(StopReason::Revoked, |_| true);
+        requests.stop(StopReason::Cancelled, |_| true);
         requests.add(attempt());
         assert!(first.control.check().is_err() && requests.start_next(Mono(0)).is_none());
         assert!(!requests.finish(&first));
@@ -179,7 +179,7 @@ mod tests {
         let now = advanced_at + HANG_TIMEOUT;
         assert_eq!(requests.abandon_stalled(now, &[]), []);
         assert_eq!(requests.abandon_stalled(now, &[thread]), [item.key()]);
-        assert_eq!(first.stop_reason(), Some(Stop::Revoked));
+        assert_eq!(first.stop_reason(), Some(StopReason::Revoked));
 
         requests.add(Attempt::new(item, Control::new(&limits)));
         let second = requests.start_next(now).unwrap();

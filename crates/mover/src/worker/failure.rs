@@ -4,11 +4,11 @@ use coordinatool_archive::Error;
 use coordinatool_hsm_protocol::action::Action;
 use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOSPC, ENOSYS};
 
-use crate::attempt::Stop;
+use crate::attempt::StopReason;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FailureContext {
-    pub stop: Option<Stop>,
+    pub stop: Option<StopReason>,
     pub lease_expired: bool,
     /// The errno of an empty progress report: 0 if the request is active, ECANCELED after a user's cancel.
     pub mdt_reply: i32,
@@ -24,30 +24,27 @@ pub enum FailureReport {
     /// Report nothing to the MDT, because that would abort the attempt of the next mover.
     Return,
     /// Report only to the coordinator. It tries other movers, and then raises the lost-data alert.
-    Withhold {
-        status: i32,
-    },
+    Withhold { status: i32 },
     /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with the
     /// same cookie at any moment, and a completion would then fail that delivery.
     Forgotten,
-    Report {
-        mdt_errno: i32,
-        status: i32,
-    },
+    /// Report the failure to the MDT, and then to the coordinator.
+    ToMdt { mdt_errno: i32, status: i32 },
 }
 
 pub fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport {
     let FailureContext { stop, lease_expired, mdt_reply, coordinator_completes, .. } = context;
 
     // Another mover may have the request by now.
-    if lease_expired || stop >= Some(Stop::Returned) {
+    if lease_expired || stop >= Some(StopReason::Returned) {
         return FailureReport::Return;
     }
 
     // A failure that reaches the MDT fails the user's read, so a restore avoids that where the coordinator allows it.
     let status = coordinator_status(error, context);
     if action == Action::Restore && coordinator_completes {
-        let is_forgotten = status != ECANCELED && (stop == Some(Stop::Forgotten) || mdt_reply == ENOENT);
+        let is_forgotten =
+            status != ECANCELED && (stop == Some(StopReason::Forgotten) || mdt_reply == ENOENT);
         if is_forgotten {
             return FailureReport::Forgotten;
         }
@@ -66,7 +63,7 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
     }
 
     match *error {
-        Error::Cancelled if context.stop == Some(Stop::Forgotten) => ENOENT,
+        Error::Cancelled if context.stop == Some(StopReason::Forgotten) => ENOENT,
         Error::Cancelled => ECANCELED,
         Error::Missing(_) => ENOENT,
         Error::Damaged(_) => EBADMSG,
@@ -116,16 +113,16 @@ mod tests {
             (Remove, &Error::Missing(String::new()), normal, report(ENOENT, ENOENT)),
             (Archive, full, normal, report(ENOSPC, ENOSPC)),
             (Archive, full, FailureContext { has_current_copy: true, ..normal }, report(EALREADY, ENOSPC)),
-            (Archive, full, stopped(Stop::Revoked), FailureReport::Return),
-            (Archive, cancelled, stopped(Stop::Returned), FailureReport::Return),
-            (Archive, cancelled, stopped(Stop::Forgotten), report(ENOENT, ENOENT)),
-            (Restore, cancelled, stopped(Stop::Forgotten), FailureReport::Forgotten),
+            (Archive, full, stopped(StopReason::Revoked), FailureReport::Return),
+            (Archive, cancelled, stopped(StopReason::Returned), FailureReport::Return),
+            (Archive, cancelled, stopped(StopReason::Forgotten), report(ENOENT, ENOENT)),
+            (Restore, cancelled, stopped(StopReason::Forgotten), FailureReport::Forgotten),
             // The MDT has delivered the restore again since it denied knowing it.
-            (Restore, not_found, stopped(Stop::Forgotten), FailureReport::Forgotten),
+            (Restore, not_found, stopped(StopReason::Forgotten), FailureReport::Forgotten),
             (Restore, not_found, FailureContext { mdt_reply: ENOENT, ..normal }, FailureReport::Forgotten),
             // The file was deleted, and the MDT is waiting for the completion.
             (Restore, not_found, normal, report(ENOENT, ENOENT)),
-            (Restore, cancelled, stopped(Stop::Cancelled), report(ENOSYS, ECANCELED)),
+            (Restore, cancelled, stopped(StopReason::Cancelled), report(ENOSYS, ECANCELED)),
             (
                 Restore,
                 cancelled,

@@ -24,9 +24,9 @@ use failure::{FailureContext, FailureReport};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use retry::{Available, NextStep};
 
-use crate::attempt::{Attempt, Stop, Transfer};
+use crate::attempt::{Attempt, StopReason, Transfer};
 use crate::availability::ServedArchive;
-use crate::event_fifo::{EventFifo, Step};
+use crate::event_fifo::{EventFifo, RequestStep};
 use crate::lease::Lease;
 
 /// The state that all threads of the mover share.
@@ -106,7 +106,7 @@ impl<'a> Worker<'a> {
                     self.attempt.control.sleep(delay)?;
                 }
                 NextStep::Return => {
-                    self.attempt.stop(Stop::Returned);
+                    self.attempt.stop(StopReason::Returned);
                     return Err(error);
                 }
                 NextStep::Fail => return Err(error),
@@ -144,11 +144,11 @@ impl<'a> Worker<'a> {
         let done_bytes = self.attempt.done_bytes();
         match errno_of(transfer::progress(self.mount, self.item.key(), *reported_bytes..done_bytes)) {
             0 => *reported_bytes = done_bytes,
-            libc::ECANCELED => self.attempt.stop(Stop::Cancelled),
-            libc::ENOENT => self.attempt.stop(Stop::Forgotten),
+            libc::ECANCELED => self.attempt.stop(StopReason::Cancelled),
+            libc::ENOENT => self.attempt.stop(StopReason::Forgotten),
             errno => tracing::warn!(errno, "cannot report the progress of {} to the MDT", self.item.fid),
         }
-        self.shared.events.request(self.attempt, Step::Running);
+        self.shared.events.request(self.attempt, RequestStep::Running);
     }
 
     /// Returns the request's archive, or all archives for id 0, which the MDT uses for deleted files.
@@ -172,13 +172,13 @@ impl<'a> Worker<'a> {
     /// Fails if the attempt was stopped, or if another mover may have the request by now.
     fn check_assigned(&self) -> Result<()> {
         if !self.shared.lease.wait(LEASE_WAIT_TIMEOUT) {
-            self.attempt.stop(Stop::Returned);
+            self.attempt.stop(StopReason::Returned);
         }
         self.attempt.control.check()
     }
 
     fn is_revoked(&self) -> bool {
-        self.attempt.stop_reason() == Some(Stop::Revoked)
+        self.attempt.stop_reason() == Some(StopReason::Revoked)
     }
 
     fn query_mdt(&self) -> io::Result<()> {
@@ -191,7 +191,7 @@ impl<'a> Worker<'a> {
 
         let reply = self.query_mdt();
         if reply.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::ENOENT)) {
-            self.attempt.stop(Stop::Forgotten);
+            self.attempt.stop(StopReason::Forgotten);
         }
         reply.or_cannot("confirm the request with the MDT")?;
 
@@ -203,9 +203,9 @@ impl<'a> Worker<'a> {
             Transfer { path: metadata.path.clone(), size: metadata.attributes.size, passes: passes as u64 };
         let is_first_try = self.attempt.transfer.set(transfer).is_ok();
         if is_first_try {
-            self.shared.events.request(self.attempt, Step::Start);
+            self.shared.events.request(self.attempt, RequestStep::Start);
         }
-        self.shared.events.request(self.attempt, Step::Running);
+        self.shared.events.request(self.attempt, RequestStep::Running);
     }
 
     /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the work
@@ -260,7 +260,7 @@ impl<'a> Worker<'a> {
     fn failure_context(&self) -> FailureContext {
         let mut context = FailureContext::default();
         // A request that is returned anyway must not wait for the MDT.
-        if self.attempt.stop_reason() < Some(Stop::Returned) {
+        if self.attempt.stop_reason() < Some(StopReason::Returned) {
             let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
             context.has_current_copy =
                 state.is_ok_and(|state| state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
@@ -273,7 +273,7 @@ impl<'a> Worker<'a> {
 
     /// Writes the last event to the FIFO, and returns the completion for the coordinator.
     fn complete(&self, status: i32) -> End {
-        self.shared.events.request(self.attempt, Step::End(status));
+        self.shared.events.request(self.attempt, RequestStep::End(status));
         End { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }
 }

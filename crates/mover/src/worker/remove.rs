@@ -8,7 +8,7 @@ use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::{MdtReply, Worker};
-use crate::event_fifo::Step;
+use crate::event_fifo::RequestStep;
 
 impl Worker<'_> {
     pub(super) fn remove(&self) -> Result<MdtReply> {
@@ -24,7 +24,7 @@ impl Worker<'_> {
         }
 
         // From here on a cancel is too late, and the MDT gets the real result.
-        self.shared.events.request(self.attempt, Step::Start);
+        self.shared.events.request(self.attempt, RequestStep::Start);
         let mut found = false;
         for served in self.archives() {
             found |= served.archive.remove(self.item.fid)?;

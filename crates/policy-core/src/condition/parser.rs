@@ -10,6 +10,8 @@
 
 use std::time::Duration;
 
+use coordinatool_base::duration::may_mean_months;
+
 use super::glob::{Glob, PathGlob};
 use super::lexer::{self, Token};
 use super::predicate::{ATTRIBUTES, Attribute, COMPARISONS, Comparison, FLAGS, Quantity};
@@ -262,10 +264,11 @@ fn ost_index(value: &str) -> Result<u32> {
 
 /// In the age of a file, `6m` more often means months than minutes.
 fn age(value: &str) -> Result<Duration> {
-    if value.strip_suffix('m').is_some_and(|number| number.trim_end().parse::<f64>().is_ok()) {
+    let age = parse_duration(value)?;
+    if may_mean_months(value) {
         return Err(ParseError::AmbiguousAge(value.to_owned()));
     }
-    Ok(parse_duration(value)?)
+    Ok(age)
 }
 
 /// An owner or a group can also be a name.

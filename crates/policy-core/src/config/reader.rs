@@ -25,7 +25,7 @@ impl Errors {
         }
     }
 
-    pub fn into_sorted(self) -> Vec<Problem> {
+    pub(super) fn into_sorted(self) -> Vec<Problem> {
         self.0.into_inner().into_iter().collect()
     }
 }
@@ -40,11 +40,11 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub fn root(node: &'a Node, errors: &'a Errors) -> Self {
+    pub(super) fn root(node: &'a Node, errors: &'a Errors) -> Self {
         Self { key: "", node, line: node.place.line, errors }
     }
 
-    pub fn error(self, message: impl Display) {
+    pub(super) fn error(self, message: impl Display) {
         let separator = if self.key.is_empty() { "" } else { ": " };
         self.errors.add(self.line, &format!("{}{separator}{message}", sanitized(self.key)));
     }
@@ -55,7 +55,7 @@ impl<'a> Field<'a> {
     }
 
     /// Parses a scalar that is not empty.
-    pub fn parse<T, E: Display>(self, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
+    pub(super) fn parse<T, E: Display>(self, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         match self.node.text().map(str::trim) {
             Some(text) if !text.is_empty() && !self.node.is_null() => {
                 parser(text).map_err(|error| self.error(error)).ok()
@@ -65,7 +65,7 @@ impl<'a> Field<'a> {
     }
 
     /// Parses a scalar, or each element of a list that is not empty.
-    pub fn parse_each<T, E: Display>(self, parser: impl Fn(&str) -> Result<T, E>) -> Option<Vec<T>> {
+    pub(super) fn parse_each<T, E: Display>(self, parser: impl Fn(&str) -> Result<T, E>) -> Option<Vec<T>> {
         let fields = if self.node.items().is_some() { self.list()? } else { vec![self] };
         if fields.is_empty() {
             self.error("the list is empty");
@@ -76,20 +76,20 @@ impl<'a> Field<'a> {
         values.into_iter().collect()
     }
 
-    pub fn list(self) -> Option<Vec<Self>> {
+    pub(super) fn list(self) -> Option<Vec<Self>> {
         let Some(items) = self.node.items() else { return self.unexpected("a list") };
         Some(items.iter().map(|node| Self { node, line: node.place.line, ..self }).collect())
     }
 
     /// Returns the entries of a mapping. Other values have none.
-    pub fn entries(self) -> impl Iterator<Item = Self> {
+    pub(super) fn entries(self) -> impl Iterator<Item = Self> {
         let entry =
             move |(key, node): &'a (Key, Node)| Self { key: &key.text, node, line: key.place.line, ..self };
         self.node.entries().unwrap_or_default().iter().map(entry)
     }
 
     /// Checks that this is a mapping, and reports its unknown keys.
-    pub fn mapping(self, known: &[&'static str]) -> Option<Self> {
+    pub(super) fn mapping(self, known: &[&'static str]) -> Option<Self> {
         if self.node.entries().is_none() {
             return self.unexpected("a mapping (`key: value`)");
         }
@@ -103,20 +103,24 @@ impl<'a> Field<'a> {
         Some(self)
     }
 
-    pub fn get(self, key: &str) -> Option<Self> {
+    pub(super) fn get(self, key: &str) -> Option<Self> {
         self.entries().find(|entry| entry.key == key)
     }
 
-    pub fn has(self, key: &str) -> bool {
+    pub(super) fn has(self, key: &str) -> bool {
         self.get(key).is_some()
     }
 
-    pub fn optional<T, E: Display>(self, key: &str, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
+    pub(super) fn optional<T, E: Display>(
+        self,
+        key: &str,
+        parser: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Option<T> {
         self.get(key)?.parse(parser)
     }
 
     /// `meaning` completes the advice "set it to ...".
-    pub fn required(self, key: &str, meaning: &str) -> Option<Self> {
+    pub(super) fn required(self, key: &str, meaning: &str) -> Option<Self> {
         if !self.has(key) {
             self.error(format!("`{key}` is missing; set it to {meaning}"));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use coordinatool_base::config::address::{is_host_and_port, listen_address};
+use coordinatool_base::config::address::{is_host_and_port, parse_listen_address};
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_yaml::Node;
 
@@ -56,6 +56,7 @@ pub(super) enum Rules<'a> {
     Skip,
 }
 
+/// Reads all settings, and applies their defaults. Each invalid value adds to `errors`.
 pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Config> {
     let file = Field::root(root, errors).mapping(KEYS)?;
     let mount = file.required("mount", "the mount point of the Lustre client");
@@ -79,32 +80,34 @@ pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Co
 
     let changelog_user = changelog_user(file).unwrap_or(ChangelogUser::None);
     let default_scan_interval = if changelog_user == ChangelogUser::None { DAY } else { 30 * DAY };
-    let api_listen = file.optional("api_listen", listen_address).flatten();
+    let api_listen = file.optional("api_listen", parse_listen_address).flatten();
     let hsm_daemon = file.get("hsm_daemon").and_then(hsm_daemon);
+    let needs_tls = api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)));
+
+    // The outer `Option` of an interval is `None` if the key is missing, and the inner one for `never`.
+    let scan_interval = file.optional("scan_interval", parse_interval_or_never);
+    let scan_threads = file.optional("scan_threads", |text| parse_number(text, 1..=MAX_SCAN_THREADS));
+    let journal_dir = file.optional("journal_dir", parse_path);
+    let unarchived_alert = file.optional("unarchived_alert", parse_interval_or_never);
+    // By default, data is overdue a day after every archive rule could have taken it.
+    let default_unarchived_alert = longest_archive_quiet(&policy).map(|quiet| quiet + DAY);
+
     Some(Config {
-        scan_interval: file
-            .optional("scan_interval", parse_interval_or_never)
-            .unwrap_or(Some(default_scan_interval)),
-        scan_threads: file
-            .optional("scan_threads", |text| parse_number(text, 1..=MAX_SCAN_THREADS))
-            .unwrap_or(DEFAULT_SCAN_THREADS),
+        scan_interval: scan_interval.unwrap_or(Some(default_scan_interval)),
+        scan_threads: scan_threads.unwrap_or(DEFAULT_SCAN_THREADS),
         state_dir: file.optional("state_dir", parse_path),
         postgres_url_file: file.optional("postgres_url_file", parse_path),
-        journal_dir: file
-            .optional("journal_dir", parse_path)
-            .unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),
+        journal_dir: journal_dir.unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),
         keep_deleted: file.optional("keep_deleted", parse_interval).unwrap_or(default_keep_deleted),
         api_socket: file.optional("api_socket", parse_path),
         api_group: file.optional("api_group", str::parse),
         api_read_group: file.optional("api_read_group", str::parse),
         web: file.optional("web", str::parse).unwrap_or_default(),
-        metrics_listen: file.optional("metrics_listen", listen_address).flatten(),
-        tls: tls_files(file, api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)))),
+        metrics_listen: file.optional("metrics_listen", parse_listen_address).flatten(),
+        tls: tls_files(file, needs_tls),
         mdt_max_requests: file.optional("mdt_max_requests", |text| parse_number(text, 1..=u64::MAX)),
         verify_checksums: file.optional("verify_checksums", parse_switch).unwrap_or(true),
-        unarchived_alert: file
-            .optional("unarchived_alert", parse_interval_or_never)
-            .unwrap_or_else(|| longest_archive_quiet(&policy).map(|quiet| quiet + DAY)),
+        unarchived_alert: unarchived_alert.unwrap_or(default_unarchived_alert),
         mount,
         changelog_user,
         api_listen,

@@ -169,6 +169,9 @@ fn likely_slips_cause_warnings() {
         ("exclude: path == *.tmp", "`name`"),
         ("keep_deleted: 1d\nrules: [{name: a, action: remove, grace: 2d}]", "shorter than a grace"),
         ("rules: [{name: a, action: remove, grace: 6m}]", "only 6 min"),
+        ("rules: [{name: a, action: remove, grace: 60m}]", "grace: `60m` means minutes"),
+        ("rules: [{name: a, action: archive, quiet: 6m, every: 6m}]", "quiet: `6m` means minutes"),
+        ("keep_deleted: 6m", "keep_deleted: `6m` means minutes"),
         ("rules: [{name: a, action: remove, grace: 1d}]\nexclude: xattr.user.a == b", "xattr.user.a"),
         ("rules: [{name: a, action: release, when: true}]", "no archive rule"),
         (

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinatool_base::duration::span;
+use coordinatool_base::duration::{age_warning, span};
 use coordinatool_yaml::Node;
 
 use super::settings::longest_grace;
@@ -12,22 +12,47 @@ use crate::condition::{Condition, Predicate};
 use crate::policy::{Action, MdtSetting, Rule};
 use crate::units::HOUR;
 
+/// The keys whose values are the ages of files, and not intervals.
+const AGE_KEYS: [&str; 4] = ["grace", "keep_deleted", "quiet", "unarchived_alert"];
+
 /// `root` is the YAML from which `config` was read.
 pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (key, node) in root.entries().unwrap_or_default() {
-        if let Some(message) = of_setting(config, &key.text) {
-            warnings.push(Problem::new(key.place.line, &format!("{}: {message}", key.text)));
+        let key_name = &key.text;
+        for message in of_setting(config, key_name).into_iter().chain(ambiguous_age(key_name, node)) {
+            warnings.push(Problem::new(key.place.line, &format!("{key_name}: {message}")));
         }
-        if key.text == "rules" {
+
+        if key_name == "rules" {
             for (rule, node) in config.policy.rules.iter().zip(node.items().unwrap_or_default()) {
-                let problem =
-                    |message| Problem::new(node.place.line, &format!("rule `{}`: {message}", rule.name));
-                warnings.extend(of_rule(config, rule).into_iter().map(problem));
+                for message in of_rule(config, rule).into_iter().chain(ambiguous_ages(rule, node)) {
+                    warnings.push(Problem::new(node.place.line, &format!("rule `{}`: {message}", rule.name)));
+                }
             }
         }
     }
     warnings
+}
+
+/// Warns about an age such as `6m`, which is often meant as months.
+fn ambiguous_age(key: &str, value: &Node) -> Option<String> {
+    if !AGE_KEYS.contains(&key) {
+        return None;
+    }
+    age_warning(value.text()?)
+}
+
+fn ambiguous_ages(rule: &Rule, node: &Node) -> Vec<String> {
+    // A short grace period has its own warning, which shows the period in minutes.
+    if matches!(rule.action, Action::Remove { grace } if grace < HOUR) {
+        return Vec::new();
+    }
+
+    let entries = node.entries().unwrap_or_default().iter();
+    entries
+        .filter_map(|(key, value)| Some(format!("{}: {}", key.text, ambiguous_age(&key.text, value)?)))
+        .collect()
 }
 
 fn of_setting(config: &Config, key: &str) -> Option<String> {

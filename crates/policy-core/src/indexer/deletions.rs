@@ -27,8 +27,9 @@ pub(super) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Returns the changes of the files that could not be recorded, with the errors.
-    pub fn record<'c>(
+    /// Replaces the rows of vanished files with records. Returns the changes of the files that could not be recorded,
+    /// with the errors.
+    pub(super) fn record<'c>(
         &self,
         files: Vec<Vanished<'c>>,
         transaction: &mut Transaction,
@@ -37,6 +38,7 @@ impl Recorder<'_> {
         if files.is_empty() {
             return Ok(failed);
         }
+
         let index = self.ports.index;
         let fids: Vec<Fid> = files.iter().map(|file| file.fid).collect();
         let records = index.deleted(&fids)?;
@@ -48,10 +50,12 @@ impl Recorder<'_> {
             let last_name = names.of(fid).last();
             let (entry, accuracy) = match (row, &earlier, last_name) {
                 (Some(row), _, _) => (row.entry, Accuracy::Current),
+                // An earlier batch has already recorded this deletion.
                 (None, Some(earlier), _) => {
                     self.correct(earlier, changes, last_name, transaction)?;
                     continue;
                 }
+                // The file was deleted before the indexer could read it, so only the changelog describes it.
                 (None, None, Some(name)) if has_unlink(changes) => (unread_entry(name), Accuracy::NeverRead),
                 (None, None, _) => continue,
             };
@@ -67,9 +71,10 @@ impl Recorder<'_> {
                 };
             let Entry { parent, attributes, .. } = entry;
             let mut record = Deleted { fid, parent, path, attributes, copy, accuracy, ..Deleted::default() };
-            self.restart(&mut record, last_name);
+            self.start_grace_period(&mut record, last_name);
             note_unread_changes(&mut record, changes);
 
+            // One transaction drops the row and adds the record, so that the index always has one of them.
             forget_earlier_deletion(earlier.as_ref(), index)?;
             if accuracy != Accuracy::NeverRead {
                 transaction.drop_rows.push(fid);
@@ -77,15 +82,12 @@ impl Recorder<'_> {
             transaction.add_deleted.push(record);
         }
 
-        let records = transaction.add_deleted.iter().chain(&transaction.update_deleted);
-        let pending = records.filter(|record| record.evidence == Evidence::Pending);
-        let pending: Vec<_> = pending.map(|record| Change::Touched(record.fid)).collect();
-        transaction.enqueue(Queue::Unlinked, &pending);
+        queue_path_searches(transaction);
         Ok(failed)
     }
 
     /// Starts the grace period and the search for the path.
-    fn restart(&self, record: &mut Deleted, last_name: Option<&FormerName>) {
+    fn start_grace_period(&self, record: &mut Deleted, last_name: Option<&FormerName>) {
         record.logged = last_name.map(|name| name.until);
         record.time = self.now;
         record.uptime = self.uptime;
@@ -101,9 +103,9 @@ impl Recorder<'_> {
         transaction: &mut Transaction,
     ) -> Result<()> {
         // A move to another MDT is final, because records can be applied in any order.
-        let is_open = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
+        let can_change = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
         if let Some(reported) = reported_state(changes)
-            && is_open
+            && can_change
             && reported != stored.copy
         {
             self.ports.index.swap_copy_state(stored.fid, stored.copy, Some(reported))?;
@@ -111,20 +113,31 @@ impl Recorder<'_> {
 
         let mut record = stored.clone();
         note_unread_changes(&mut record, changes);
+
+        // The file has lost a name after the one in the record, so it was deleted later than the record says.
         let is_newer =
             |name: &FormerName| record.logged.is_none_or(|logged| name.until.order() > logged.order());
-        if is_open && last_name.is_some_and(is_newer) {
-            self.restart(&mut record, last_name);
+        if can_change && last_name.is_some_and(is_newer) {
+            self.start_grace_period(&mut record, last_name);
         }
         if has_unlink(changes) && record.evidence != Evidence::Pending {
             // This can be the late record of a hard link.
             transaction.enqueue(Queue::Unlinked, &[Change::Touched(record.fid)]);
         }
+
         if record != *stored {
             transaction.update_deleted.push(record);
         }
         Ok(())
     }
+}
+
+/// Queues the records whose paths are preliminary for [`super::locate`].
+fn queue_path_searches(transaction: &mut Transaction) {
+    let records = transaction.add_deleted.iter().chain(&transaction.update_deleted);
+    let pending = records.filter(|record| record.evidence == Evidence::Pending);
+    let changes: Vec<_> = pending.map(|record| Change::Touched(record.fid)).collect();
+    transaction.enqueue(Queue::Unlinked, &changes);
 }
 
 fn has_unlink(changes: &[Change]) -> bool {
@@ -182,6 +195,7 @@ fn initial_state(
     if !old.hsm.may_have_copy() {
         return Ok(CopyState::Absent);
     }
+
     // Without its changelog record, a move to another MDT looks like a deletion next to an identical new file.
     let successor = path.map(|path| file_system.entry_at(path)).transpose()?.flatten().filter(|entry| {
         let new = &entry.attributes;

@@ -21,7 +21,7 @@ pub(super) struct FormerNames(FxHashMap<Fid, Vec<FormerName>>);
 
 impl FormerNames {
     /// Adds the names of files that have not been loaded yet.
-    pub fn load(&mut self, fids: &[Fid], index: &dyn Index) -> Result<()> {
+    pub(super) fn load(&mut self, fids: &[Fid], index: &dyn Index) -> Result<()> {
         let mut missing: Vec<Fid> = fids.iter().copied().filter(|fid| !self.0.contains_key(fid)).collect();
         missing.sort_unstable();
         missing.dedup();
@@ -38,12 +38,12 @@ impl FormerNames {
         Ok(())
     }
 
-    pub fn of(&self, fid: Fid) -> &[FormerName] {
+    pub(super) fn of(&self, fid: Fid) -> &[FormerName] {
         self.0.get(&fid).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the name that a directory had at `moment`, if it has lost that name since.
-    pub fn at(&self, directory: Fid, moment: Position) -> Option<&FormerName> {
+    pub(super) fn at(&self, directory: Fid, moment: Position) -> Option<&FormerName> {
         self.of(directory).iter().find(|name| name.until.order() > moment.order())
     }
 }

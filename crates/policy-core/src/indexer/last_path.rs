@@ -47,7 +47,7 @@ pub(super) enum Changelogs {
 
 impl Changelogs {
     /// Returns whether the readers have seen every record of these changelogs from `time` on.
-    pub fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
+    pub(super) fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
         if cursors.0.is_empty() {
             return false;
         }
@@ -78,7 +78,8 @@ pub(super) struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    pub fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
+    /// Walks from the unlinked name up to the root, with the name that each directory had at the time of `unlink`.
+    pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
         // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore leads
         // through a directory of that MDT.
         let mut mdts = BTreeSet::from([unlink.mdt]);
@@ -95,11 +96,13 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
+            // A rename that the first pass did not have can be later than its lookups, so they must be repeated.
             let former = self.names.at(link.parent, unlink.until);
             if former != self.confirmed_names.at(link.parent, unlink.until) {
                 return Ok(Resolution::Needs(link.parent));
             }
 
+            // Find the name of the directory. An arm that only finds another FID for it repeats this level.
             let next = match (&directory.location, former) {
                 (Location::Internal, None) => return Ok(Resolution::Internal),
                 (Location::Root, _) => {
@@ -112,8 +115,10 @@ impl Resolver<'_> {
                     link.parent = former.lost.link.parent;
                     continue;
                 }
+                // The directory has been renamed or removed since.
                 (_, Some(former)) => &former.lost.link,
                 (Location::Named(present), None) => present,
+                // A stripe has no name of its own in a path.
                 (Location::StripeOf(striped), None) => {
                     link.parent = *striped;
                     continue;
@@ -122,6 +127,7 @@ impl Resolver<'_> {
                     // A directory outlives its entries, even if the clock of its MDT is behind.
                     Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => &last.lost.link,
                     Some(_) => return Ok(Resolution::Unknown),
+                    // Only a stripe is deleted without any record.
                     None => {
                         let Some(striped) = self.owner_of_deleted_stripe(child, &link)? else {
                             return Ok(Resolution::Unknown);
@@ -132,6 +138,7 @@ impl Resolver<'_> {
                     }
                 },
             };
+
             child = link.parent;
             steps.push(std::mem::replace(&mut link, next.clone()));
         }

@@ -32,6 +32,13 @@ pub(super) struct Group {
     completes: Uptime,
 }
 
+impl Group {
+    /// Returns whether every changelog has been read beyond the lookups of the first pass.
+    fn is_ready_for_second_pass(&self, cursors: &Cursors) -> bool {
+        cursors.0.values().all(|cursor| cursor.confirmed > self.looked_up)
+    }
+}
+
 /// The inputs of the second pass.
 struct Pass<'a> {
     resolver: Resolver<'a>,
@@ -48,9 +55,7 @@ enum Retry {
 
 impl Indexer {
     pub(super) fn locate(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
-        let is_confirmed =
-            |group: &mut Group| cursors.0.values().all(|cursor| cursor.confirmed > group.looked_up);
-        if let Some(group) = self.locating.take_if(is_confirmed) {
+        if let Some(group) = self.locating.take_if(|group| group.is_ready_for_second_pass(cursors)) {
             self.finish_group(&group, cursors, ports)?;
         }
         if self.locating.is_none() {
@@ -67,6 +72,8 @@ impl Indexer {
             self.state.located = self.state.settled;
             return Ok(None);
         }
+
+        // A full group may leave earlier deletions in the queue, so it does not advance `located`.
         let completes = if fids.len() < GROUP_FILES { self.state.settled } else { self.state.located };
         fids.sort_unstable();
         fids.dedup();
@@ -91,6 +98,7 @@ impl Indexer {
 
         let mut directories = Directories::default();
         while !unresolved.is_empty() {
+            // Follow each path as far as the known directories allow, and collect the first unknown one of each.
             let resolver =
                 Resolver { names, confirmed_names: names, directories: &directories, index: ports.index };
             let mut needed = BTreeSet::new();
@@ -101,6 +109,7 @@ impl Indexer {
                 }
             }
 
+            // A failed lookup is stored too, so that this loop does not repeat it.
             let needed = Vec::from_iter(needed);
             for (fid, result) in needed.iter().zip(ports.file_system.locate(&needed)) {
                 if let Err(error) = &result {
@@ -143,7 +152,8 @@ impl Indexer {
         self.commit(ports, transaction)
     }
 
-    /// `record` is `None` if the file still has other names.
+    /// The second pass for one file: records its deleted hard links, and completes its own record. `record` is `None`
+    /// if the file still has other names.
     fn finish_file(
         &self,
         fid: Fid,
@@ -151,6 +161,7 @@ impl Indexer {
         pass: &Pass<'_>,
         transaction: &mut Transaction,
     ) -> Result<Option<Retry>> {
+        // The last name of a deleted file belongs to its record. All other lost names can be hard links.
         let names = pass.resolver.names.of(fid);
         let (last, earlier) = match (&record, names.split_last()) {
             (Some(_), Some((last, earlier))) => (Some(last), earlier),
@@ -163,12 +174,9 @@ impl Indexer {
         if last.is_some() && last != confirmed.last() {
             return Ok(Some(Retry::NewRecord));
         }
-        let is_confirmed = |name: &FormerName| {
-            confirmed.binary_search_by_key(&name.until.order(), |known| known.until.order()).is_ok()
-        };
 
         let mut other_names = Vec::new();
-        for unlink in earlier.iter().filter(|name| is_hard_link(name) && is_confirmed(name)) {
+        for unlink in earlier.iter().filter(|name| is_hard_link(name) && is_among(name, confirmed)) {
             match pass.resolver.resolve(unlink)? {
                 Resolution::Found(path) => other_names.push((unlink, path)),
                 Resolution::Needs(_) => return Ok(Some(Retry::NewRecord)),
@@ -178,6 +186,7 @@ impl Indexer {
         }
         self.record_other_names(fid, record.as_ref(), other_names, pass, transaction)?;
 
+        // Without a record of the unlink, nothing proves that the file was deleted and not moved to another MDT.
         let Some(mut record) = record.filter(|record| record.evidence == Evidence::Pending) else {
             return Ok(None);
         };
@@ -230,6 +239,7 @@ impl Indexer {
         }
     }
 
+    /// Gives each deleted hard link of `fid` its own record, so that undelete can recreate it.
     fn record_other_names(
         &self,
         fid: Fid,
@@ -241,6 +251,8 @@ impl Indexer {
         if other_names.is_empty() {
             return Ok(());
         }
+
+        // The records get the attributes of the file, which can be deleted, living or unknown to the index.
         let file = match record {
             Some(record) => record.clone(),
             None => match pass.ports.index.row(fid)? {
@@ -266,4 +278,9 @@ impl Indexer {
 /// Undelete gives each file its name with a link and an unlink. That is no hard link that a user could miss.
 fn is_hard_link(name: &FormerName) -> bool {
     name.lost.cause == NameLoss::Unlinked && !undelete::is_hidden_name(&name.lost.link.name)
+}
+
+/// `names` is sorted by the order of the records.
+fn is_among(name: &FormerName, names: &[FormerName]) -> bool {
+    names.binary_search_by_key(&name.until.order(), |known| known.until.order()).is_ok()
 }

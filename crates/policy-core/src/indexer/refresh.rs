@@ -7,6 +7,7 @@ use crate::deleted::CopyState;
 use crate::ports::{Change, Lookup, Queue, Result, Transaction};
 
 impl Indexer {
+    /// Looks up the changed files in Lustre, and returns the transaction that brings the index up to date.
     pub(super) fn refresh(&mut self, changes: &[Change], ports: Ports<'_>) -> Result<Transaction> {
         let changes = sorted_by_file(changes);
         let files: Vec<_> = changes.chunk_by(|one, other| one.fid() == other.fid()).collect();
@@ -26,11 +27,14 @@ impl Indexer {
             // A move to another MDT must not wait for a retry, during which it could be taken for a deletion.
             let has_moved = matches!(reported_state(changes), Some(CopyState::Migrated(_)));
             let lookup = if has_moved { lookup.or(Ok(Lookup::Gone)) } else { lookup };
+
             match lookup {
                 Err(error) => failed.push((changes, error)),
                 Ok(Lookup::Found(mut entry)) => {
-                    entry.attributes.restored = changes.contains(&Change::Restored(fid)).then_some(now);
+                    entry.attributes.restored =
+                        if changes.contains(&Change::Restored(fid)) { Some(now) } else { None };
                     rows.add(entry, row.as_ref());
+                    // The file exists despite an unlink, so it has lost one of several names.
                     if changes.contains(&Change::Unlinked(fid)) {
                         lost_hard_links.push(Change::Touched(fid));
                     }
@@ -46,6 +50,7 @@ impl Indexer {
         rows.add_to(&mut transaction);
         transaction.enqueue(Queue::Unlinked, &lost_hard_links);
 
+        // Failed files are retried from their own queue, so that they do not hold up the others.
         if let Some((_, error)) = failed.last() {
             self.state.last_error = Some(error.to_string());
         }

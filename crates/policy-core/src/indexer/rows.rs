@@ -15,11 +15,11 @@ pub(super) struct NewRows {
 }
 
 impl NewRows {
-    pub fn new(scan: ScanNumber, now: Timestamp) -> Self {
+    pub(super) fn new(scan: ScanNumber, now: Timestamp) -> Self {
         Self { scan, now, rows: Vec::new(), unlisted_directories: Vec::new() }
     }
 
-    pub fn add(&mut self, mut entry: Entry, previous: Option<&Row>) {
+    pub(super) fn add(&mut self, mut entry: Entry, previous: Option<&Row>) {
         let attributes = &mut entry.attributes;
         // Each directory is listed once per scan, however it was found. That includes a directory that was moved
         // from the unscanned to the scanned part of the tree.
@@ -32,14 +32,14 @@ impl NewRows {
                 if was_restored { Some(self.now) } else { attributes.restored.or(old.restored) };
         }
         let since = previous.and_then(|row| row.lacks_copy_since).unwrap_or(attributes.ctime);
-        let lacks_copy_since = attributes.lacks_copy().then_some(since);
+        let lacks_copy_since = if attributes.lacks_copy() { Some(since) } else { None };
         let row = Row { entry, scan: self.scan, lacks_copy_since };
         if previous != Some(&row) {
             self.rows.push(row);
         }
     }
 
-    pub fn add_to(mut self, transaction: &mut Transaction) {
+    pub(super) fn add_to(mut self, transaction: &mut Transaction) {
         transaction.put_rows.append(&mut self.rows);
         transaction.enqueue(Queue::Directories, &self.unlisted_directories);
     }

@@ -21,7 +21,7 @@ const DELAY: Duration = CLEAR_INTERVAL.saturating_mul(3);
 pub(super) struct SecondReadings(VecDeque<(Mono, Vec<Change>)>);
 
 impl SecondReadings {
-    pub fn add(&mut self, changed: &[Row], now: Mono) {
+    pub(super) fn add(&mut self, changed: &[Row], now: Mono) {
         let directories = changed.iter().filter(|row| row.entry.attributes.file_type == FileType::Directory);
         let changes: Vec<_> = directories.map(|row| Change::Touched(row.entry.fid)).collect();
         if !changes.is_empty() {

@@ -17,7 +17,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub fn of_policy(definition: &Block) -> Result<Self> {
+    pub(super) fn of_policy(definition: &Block) -> Result<Self> {
         let manager = definition.required("status_manager")?;
         let (name, arguments) = manager.call()?;
         match format!("{name}({})", arguments.join(",")).to_ascii_lowercase().as_str() {
@@ -28,7 +28,7 @@ impl Kind {
         }
     }
 
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Archive => "archive",
             Self::Release => "release",
@@ -55,7 +55,7 @@ pub(super) struct Invocation<'a> {
 }
 
 impl Invocation<'_> {
-    pub fn request(&self, kind: Kind) -> Result<Request> {
+    pub(super) fn request(&self, kind: Kind) -> Result<Request> {
         match (self.action.call()?, kind) {
             (("lhsm.archive", []), Kind::Archive)
             | (("lhsm.release", []), Kind::Release)
@@ -200,5 +200,5 @@ fn split_words(command: &str) -> Option<Vec<String>> {
         }
     }
     words.extend(word);
-    quote.is_none().then_some(words)
+    if quote.is_none() { Some(words) } else { None }
 }

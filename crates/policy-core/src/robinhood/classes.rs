@@ -17,7 +17,7 @@ pub(super) struct Classes<'a> {
 }
 
 impl<'a> Classes<'a> {
-    pub fn read(file: &'a Block) -> Result<Self> {
+    pub(super) fn read(file: &'a Block) -> Result<Self> {
         let mut blocks = file.all("Filesets").map(Item::block).collect::<Result<Vec<_>>>()?;
         blocks.push(file);
         let mut by_lowercase_name = BTreeMap::new();
@@ -29,13 +29,13 @@ impl<'a> Classes<'a> {
         Ok(Self { by_lowercase_name, expanded_terms: Cell::new(0) })
     }
 
-    pub fn get(&self, name: &str, used_at: &Place) -> Result<&'a Item> {
+    pub(super) fn get(&self, name: &str, used_at: &Place) -> Result<&'a Item> {
         let class = self.by_lowercase_name.get(&name.to_ascii_lowercase()).copied();
         class.ok_or_else(|| used_at.error(format!("the file class `{name}` is not defined")))
     }
 
     /// Returns the definition of a class without references to other classes.
-    pub fn definition(&self, class: &Item) -> Result<Expression<Term>> {
+    pub(super) fn definition(&self, class: &Item) -> Result<Expression<Term>> {
         self.expand(class, 0)
     }
 
@@ -61,7 +61,7 @@ impl<'a> Classes<'a> {
     }
 
     /// Call this before terms are copied.
-    pub fn count_terms(&self, terms: usize, place: &Place) -> Result<()> {
+    pub(super) fn count_terms(&self, terms: usize, place: &Place) -> Result<()> {
         self.expanded_terms.set(self.expanded_terms.get() + terms);
         if self.expanded_terms.get() > MAX_EXPANDED_TERMS {
             return Err(

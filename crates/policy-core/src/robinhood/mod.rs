@@ -103,6 +103,9 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
     if let Some(excess) = file.all("define_policy").nth(MAX_RULES) {
         return Err(excess.place.error(format!("more than {MAX_RULES} policies are defined")));
     }
+
+    // A policy that cannot be converted does not prevent the others. Each success checks the whole file again, so its
+    // warnings replace the earlier ones.
     for definition in file.all("define_policy") {
         let name = definition.id()?.to_owned();
         match import.add_policy(definition, &site) {

@@ -32,7 +32,7 @@ pub(super) struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
-    pub fn read(file: &'a Block, accounts: &'a dyn Accounts) -> Result<Self> {
+    pub(super) fn read(file: &'a Block, accounts: &'a dyn Accounts) -> Result<Self> {
         let general = file.required("General")?.block()?;
         Ok(Self {
             file,
@@ -46,7 +46,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the policy file without its rules.
-    pub fn settings(&self, notes: &mut Vec<String>) -> Result<String> {
+    pub(super) fn settings(&self, notes: &mut Vec<String>) -> Result<String> {
         let mut lines = vec![
             "# Converted from robinhood. coordinatool-policy.yaml(5) describes the keys.".to_owned(),
             "# If this `fs_path` is a subdirectory, set `mount` to the mount point, and add".to_owned(),

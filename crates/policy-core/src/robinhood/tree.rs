@@ -55,33 +55,33 @@ pub(super) enum Form {
 }
 
 impl Place {
-    pub fn error(&self, message: impl Display) -> Error {
+    pub(super) fn error(&self, message: impl Display) -> Error {
         Error { place: Some((self.file.to_path_buf(), self.line)), message: message.to_string() }
     }
 }
 
 impl Block {
-    pub fn all(&self, name: &str) -> impl Iterator<Item = &Item> {
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &Item> {
         self.items.iter().filter(move |item| item.name.eq_ignore_ascii_case(name))
     }
 
-    pub fn optional(&self, name: &str) -> Result<Option<&Item>> {
+    pub(super) fn optional(&self, name: &str) -> Result<Option<&Item>> {
         at_most_one(self.all(name))
     }
 
-    pub fn required(&self, name: &str) -> Result<&Item> {
+    pub(super) fn required(&self, name: &str) -> Result<&Item> {
         self.optional(name)?.ok_or_else(|| self.place.error(format!("`{name}` is missing")))
     }
 
-    pub fn block(&self, name: &str) -> Result<Option<&Block>> {
+    pub(super) fn block(&self, name: &str) -> Result<Option<&Block>> {
         self.optional(name)?.map(Item::block).transpose()
     }
 
-    pub fn parse<T>(&self, name: &str, parser: fn(&str) -> Option<T>) -> Result<Option<T>> {
+    pub(super) fn parse<T>(&self, name: &str, parser: fn(&str) -> Option<T>) -> Result<Option<T>> {
         self.optional(name)?.map(|item| item.parse(parser)).transpose()
     }
 
-    pub fn allow_only(&self, names: &[&str]) -> Result<()> {
+    pub(super) fn allow_only(&self, names: &[&str]) -> Result<()> {
         self.items.iter().find(|item| !item.is_any(names)).map_or(Ok(()), |item| Err(item.unsupported()))
     }
 }
@@ -94,15 +94,15 @@ pub(super) fn at_most_one<'a>(mut items: impl Iterator<Item = &'a Item>) -> Resu
 }
 
 impl Item {
-    pub fn is_any(&self, names: &[&str]) -> bool {
+    pub(super) fn is_any(&self, names: &[&str]) -> bool {
         names.iter().any(|name| self.name.eq_ignore_ascii_case(name))
     }
 
-    pub fn has_id(&self, wanted: &str) -> bool {
+    pub(super) fn has_id(&self, wanted: &str) -> bool {
         self.id.as_ref().is_some_and(|id| id.eq_ignore_ascii_case(wanted))
     }
 
-    pub fn unsupported(&self) -> Error {
+    pub(super) fn unsupported(&self) -> Error {
         self.place.error(format!("`{}` is not supported", self.name))
     }
 
@@ -110,16 +110,16 @@ impl Item {
         self.place.error(format!("`{}` needs {expected}", self.name))
     }
 
-    pub fn id(&self) -> Result<&str> {
+    pub(super) fn id(&self) -> Result<&str> {
         self.id.as_deref().ok_or_else(|| self.needs("a name"))
     }
 
-    pub fn block(&self) -> Result<&Block> {
+    pub(super) fn block(&self) -> Result<&Block> {
         let Body::Block(block) = &self.body else { return Err(self.needs("a block of settings")) };
         Ok(block)
     }
 
-    pub fn expression(&self) -> Result<&Expression<Term>> {
+    pub(super) fn expression(&self) -> Result<&Expression<Term>> {
         let Body::Expression(expression) = &self.body else {
             return Err(self.needs("a condition in braces"));
         };
@@ -127,17 +127,17 @@ impl Item {
     }
 
     /// Returns the value and its arguments.
-    pub fn call(&self) -> Result<(&str, &[String])> {
+    pub(super) fn call(&self) -> Result<(&str, &[String])> {
         let Body::Value { text, arguments } = &self.body else { return Err(self.needs("a value")) };
         Ok((text, arguments))
     }
 
-    pub fn text(&self) -> Result<&str> {
+    pub(super) fn text(&self) -> Result<&str> {
         let (text, []) = self.call()? else { return Err(self.needs("a value without arguments")) };
         Ok(text)
     }
 
-    pub fn parse<T>(&self, parser: fn(&str) -> Option<T>) -> Result<T> {
+    pub(super) fn parse<T>(&self, parser: fn(&str) -> Option<T>) -> Result<T> {
         let text = self.text()?;
         parser(text).ok_or_else(|| self.place.error(format!("`{text}` is not valid for `{}`", self.name)))
     }

@@ -19,7 +19,7 @@ use coordinatool_base::time::{Mono, Now};
 
 use self::pressure::Pressure;
 pub(crate) use self::results::MAX_DEFERRAL;
-use self::results::Results;
+use self::results::StepResults;
 use self::run::Run;
 use self::selection::Selection;
 use self::settling::Settling;
@@ -266,7 +266,7 @@ impl Runner {
             }
             Phase::Acting(run) => {
                 let report = self.state.current.get_or_insert_default();
-                let mut results = Results::new(rule, now.into(), report, transaction);
+                let mut results = StepResults::new(rule, now.into(), report, transaction);
                 let progress = run.advance(context, &mut results);
                 // Even a step that fails can have changed files, which the indexer must read again.
                 results.finish();
@@ -315,7 +315,7 @@ impl Runner {
         let Some(watermark) = context.decider.rule.action.watermark() else { return Ok(None) };
         let mut pressure =
             Pressure::measure(watermark, &context.ports.file_system.osts()?, &self.state.full_osts)?;
-        pressure.leave_alone(&mut self.state.unfreed, context.decider.now);
+        pressure.skip_unfreed_groups(&mut self.state.unfreed, context.decider.now);
         self.state.full_osts = pressure.full_osts();
         Ok(Some(pressure))
     }

@@ -41,7 +41,7 @@ struct Group {
     /// The sum of the differences between consecutive measurements, in both directions.
     changed: u64,
     /// An earlier run has freed no space here, so this run takes no files.
-    is_left_alone: bool,
+    is_skipped: bool,
 }
 
 impl Group {
@@ -68,6 +68,7 @@ impl Pressure {
     pub fn measure(watermark: &Watermark, osts: &[Ost], full_before: &BTreeSet<OstIndex>) -> Result<Self> {
         let mut pressure = Self::default();
         for members in groups(watermark, osts)? {
+            // A group that was full stays so until it reaches the low watermark, even if that takes several runs.
             let Usage { used, one_percent } = Usage::of(&members);
             let excess = (used - watermark.low_percent * one_percent) as u64;
             let was_full = members.iter().any(|ost| full_before.contains(&ost.index));
@@ -104,7 +105,7 @@ impl Pressure {
     }
 
     /// Returns whether a file has data on an OST that is still too full.
-    pub fn concerns(&self, file: &Attributes) -> bool {
+    pub fn needs_space_of(&self, file: &Attributes) -> bool {
         shares(file, file.size)
             .any(|(ost, _)| self.group_of.get(&ost).is_some_and(|group| self.groups[*group].excess > 0))
     }
@@ -171,7 +172,7 @@ impl Pressure {
 
     /// Keeps the run away from the groups in which an earlier run had no effect. Drops the entries of `unfreed` that
     /// no longer apply.
-    pub(super) fn leave_alone(&mut self, unfreed: &mut Vec<UnfreedSpace>, now: Timestamp) {
+    pub(super) fn skip_unfreed_groups(&mut self, unfreed: &mut Vec<UnfreedSpace>, now: Timestamp) {
         unfreed.retain_mut(|space| {
             let Some(group) = self.groups.iter_mut().find(|group| group.osts == space.osts) else {
                 return false;
@@ -183,7 +184,7 @@ impl Pressure {
                 return false;
             }
 
-            group.is_left_alone = true;
+            group.is_skipped = true;
             group.excess = 0;
             true
         });
@@ -192,7 +193,7 @@ impl Pressure {
     /// Returns whether all groups that are still full have freed no space, in this run or in an earlier one.
     pub(super) fn is_stuck(&self) -> bool {
         let mut full = self.groups.iter().filter(|group| !group.is_below_watermark());
-        full.all(|group| group.is_left_alone || group.has_freed_nothing())
+        full.all(|group| group.is_skipped || group.has_freed_nothing())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Context;
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::{Candidate, fids_of};
 use crate::decision::{Reason, Verdict};
 use crate::deleted::{CopyState, Deleted};
@@ -16,10 +16,10 @@ use crate::ports::{Lookup, Result};
 const ATIME_PRECISION: Duration = Duration::from_secs(60);
 
 /// Reads the candidates from Lustre, and returns those to which the rule still applies.
-pub(super) fn living(
+pub(super) fn living_files(
     context: &Context<'_>,
     batch: &[Candidate],
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Details)>> {
     let Context { ports, decider } = context;
     let fids = fids_of(batch);
@@ -65,10 +65,10 @@ fn is_ranked_too_early(rule: &Rule, candidate: &Candidate, file: &Details) -> bo
 }
 
 /// Returns the deleted files whose copies may be removed, after marking them as [`CopyState::Removing`].
-pub(super) fn deleted(
+pub(super) fn deleted_files(
     context: &Context<'_>,
     batch: &[Candidate],
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Deleted)>> {
     let Context { ports, decider } = context;
     let fids = fids_of(batch);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::Candidate;
 use super::{Context, recheck, second_check};
 use crate::decision::obstacle;
@@ -20,7 +20,7 @@ type Inspected = (Candidate, Details);
 pub(super) fn release(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<Details>> {
     if files.is_empty() {
         return Ok(Vec::new());
@@ -55,7 +55,7 @@ pub(super) fn release(
 fn with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
     let (files, checks): (Vec<_>, Vec<_>) = check_copies(context, files, results)?.into_iter().unzip();
@@ -88,7 +88,7 @@ fn with_safe_copies(
 fn check_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Inspected, Result<CopyCheck>)>> {
     let ports = context.ports;
     let started = ports.clock.now().mono;
@@ -97,7 +97,7 @@ fn check_copies(
 
     if ports.clock.now().mono.since(started) > MAX_CHECK_TIME {
         let candidates: Vec<_> = checked.iter().map(|((candidate, _), _)| *candidate).collect();
-        let still_due = recheck::living(context, &candidates, results)?;
+        let still_due = recheck::living_files(context, &candidates, results)?;
         // A file that is still due but has changed is left to the next run.
         checked.retain(|(file, _)| still_due.contains(file));
     }
@@ -106,7 +106,7 @@ fn check_copies(
 
 /// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault stops
 /// the run before it has affected many files.
-fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut Results<'_>) {
+fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut StepResults<'_>) {
     let ports = context.ports;
     let entry = match ports.file_system.look_up(&[file.fid]).pop() {
         Some(Ok(Lookup::Found(entry))) => entry,

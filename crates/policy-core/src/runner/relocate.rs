@@ -1,7 +1,7 @@
 //! Adds, resyncs and drops mirrors, and migrates files.
 
 use super::Context;
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::Candidate;
 use crate::Fid;
 use crate::decision::Reason;
@@ -14,7 +14,7 @@ use crate::ports::{Lookup, Operation, Outcome, Result};
 pub(super) fn relocate(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<Details>> {
     let (planned, operations) = plan(context, files, results)?;
     let outcomes = context.perform(&operations)?;
@@ -47,7 +47,11 @@ pub(super) fn relocate(
 /// The files that need an operation, and their operations in the same order.
 type Plan = (Vec<(Candidate, Details)>, Vec<(Fid, Operation)>);
 
-fn plan(context: &Context<'_>, files: Vec<(Candidate, Details)>, results: &mut Results<'_>) -> Result<Plan> {
+fn plan(
+    context: &Context<'_>,
+    files: Vec<(Candidate, Details)>,
+    results: &mut StepResults<'_>,
+) -> Result<Plan> {
     // The health of the OSTs matters only for dropping a mirror, which only a destructive rule does.
     let action = &context.decider.rule.action;
     let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::{Candidate, fids_of};
-use super::submitted::{RequestOutcome, Submitted};
+use super::submitted::{RequestOutcome, SubmittedRequest};
 use super::{Context, recheck};
 use crate::Fid;
 use crate::decision::Reason;
@@ -23,15 +23,15 @@ const PARALLEL_DURING_RESTORES: usize = 10;
 
 /// The unfinished requests of a run.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<Submitted>);
+pub(super) struct Requests(Vec<SubmittedRequest>);
 
 impl Requests {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Records the results of completed requests.
-    pub fn poll(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<()> {
+    pub(super) fn poll(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<()> {
         if self.is_empty() {
             return Ok(());
         }
@@ -51,7 +51,7 @@ impl Requests {
     }
 
     /// Returns how many requests may be submitted now.
-    pub fn capacity(&self, context: &Context<'_>, load: &Load) -> std::result::Result<usize, Blocked> {
+    pub(super) fn capacity(&self, context: &Context<'_>, load: &Load) -> std::result::Result<usize, Blocked> {
         let rule = context.decider.rule;
         if !load.dispatching {
             return Err(Blocked::NotDispatching);
@@ -88,12 +88,12 @@ impl Requests {
     }
 
     /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none yet.
-    pub fn submit(
+    pub(super) fn submit(
         &mut self,
         context: &Context<'_>,
         batch: &[Candidate],
         load: &Load,
-        results: &mut Results<'_>,
+        results: &mut StepResults<'_>,
     ) -> Result<()> {
         let ports = context.ports;
 
@@ -117,7 +117,7 @@ impl Requests {
         for (file, request) in requests {
             let state = states.remove(&file.fid).unwrap_or_default();
             if state.is_pending(request.kind) {
-                self.0.push(Submitted::new(file, request.kind, state, ports.clock.now().mono));
+                self.0.push(SubmittedRequest::new(file, request.kind, state, ports.clock.now().mono));
             } else {
                 new_files.push((file, state));
                 new_requests.push(request);
@@ -128,7 +128,7 @@ impl Requests {
         let now = ports.clock.now().mono;
         for ((file, state), submission) in new_files.into_iter().zip(submissions) {
             match submission {
-                Ok(()) => self.0.push(Submitted::new(file, request_kind(context), state, now)),
+                Ok(()) => self.0.push(SubmittedRequest::new(file, request_kind(context), state, now)),
                 Err(error) => results.fail(&file, error),
             }
         }
@@ -143,10 +143,10 @@ fn archive_requests(
     rule_archive: ArchiveId,
     hints: &Hints,
     load: &Load,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
     let mut requests = Vec::new();
-    for (candidate, file) in recheck::living(context, batch, results)? {
+    for (candidate, file) in recheck::living_files(context, batch, results)? {
         // The MDT refuses a second archive for a file that has a copy (`mdt_hsm_is_action_compat`).
         let hsm = file.attributes.hsm;
         let archive = if hsm.may_have_copy() { hsm.archive } else { rule_archive };
@@ -171,10 +171,10 @@ fn archive_requests(
 fn remove_requests(
     context: &Context<'_>,
     batch: &[Candidate],
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
     let mut requests = Vec::new();
-    for (candidate, file) in recheck::deleted(context, batch, results)? {
+    for (candidate, file) in recheck::deleted_files(context, batch, results)? {
         let archive = file.attributes.hsm.archive;
         requests.push((
             candidate,
@@ -188,16 +188,15 @@ fn record_result(
     context: &Context<'_>,
     file: &Candidate,
     outcome: RequestOutcome,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<()> {
+    // Without its copy, a deleted file no longer needs its record.
+    if outcome == RequestOutcome::Succeeded && request_kind(context) == RequestKind::Remove {
+        context.ports.index.swap_copy_state(file.fid, CopyState::Removing, None)?;
+    }
+
     match outcome {
-        RequestOutcome::Succeeded => {
-            // Without its copy, a deleted file no longer needs its record.
-            if request_kind(context) == RequestKind::Remove {
-                context.ports.index.swap_copy_state(file.fid, CopyState::Removing, None)?;
-            }
-            results.done(file);
-        }
+        RequestOutcome::Succeeded => results.done(file),
         RequestOutcome::Failed(error) => results.fail(file, error),
         RequestOutcome::FileDeleted => results.skip(file, Reason::Deleted),
         RequestOutcome::ResultLost => {
@@ -229,7 +228,11 @@ fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<RequestOutcome> {
     }
     match context.ports.file_system.look_up(&[fid]).pop()? {
         Ok(Lookup::Found(entry)) => {
-            entry.attributes.hsm.has_current_copy().then_some(RequestOutcome::Succeeded)
+            if entry.attributes.hsm.has_current_copy() {
+                Some(RequestOutcome::Succeeded)
+            } else {
+                None
+            }
         }
         Ok(Lookup::Gone) => Some(RequestOutcome::FileDeleted),
         Ok(Lookup::Unlinked | Lookup::Internal) | Err(_) => None,

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 pub(crate) const MAX_DEFERRAL: Duration = Duration::from_secs(86_400);
 
 /// The results of one step.
-pub(super) struct Results<'a> {
+pub(super) struct StepResults<'a> {
     rule: &'a Rule,
     now: Timestamp,
     report: &'a mut RunReport,
@@ -22,8 +22,8 @@ pub(super) struct Results<'a> {
     changed: Vec<Change>,
 }
 
-impl<'a> Results<'a> {
-    pub fn new(
+impl<'a> StepResults<'a> {
+    pub(super) fn new(
         rule: &'a Rule,
         now: Timestamp,
         report: &'a mut RunReport,
@@ -32,7 +32,7 @@ impl<'a> Results<'a> {
         Self { rule, now, report, transaction, changed: Vec::new() }
     }
 
-    pub fn done(&mut self, file: &Candidate) {
+    pub(super) fn done(&mut self, file: &Candidate) {
         tracing::debug!(rule = self.rule.name, fid = %file.fid, "{} succeeded", self.rule.action.name());
         self.report.done.add_file(file.size);
         if file.attempts > 0 {
@@ -41,14 +41,14 @@ impl<'a> Results<'a> {
         self.changed.push(Change::Touched(file.fid));
     }
 
-    pub fn fail(&mut self, file: &Candidate, error: impl Display) {
+    pub(super) fn fail(&mut self, file: &Candidate, error: impl Display) {
         tracing::warn!(rule = self.rule.name, fid = %file.fid, "{} failed: {error}", self.rule.action.name());
         self.report.failed += 1;
         self.report.last_error = Some(format!("{}: {error}", file.fid));
         self.defer(file, error.to_string());
     }
 
-    pub fn skip(&mut self, file: &Candidate, reason: impl Display) {
+    pub(super) fn skip(&mut self, file: &Candidate, reason: impl Display) {
         tracing::debug!(rule = self.rule.name, fid = %file.fid, "skipped: {reason}");
         self.report.skipped += 1;
         self.report.last_skip = Some(format!("{}: {reason}", file.fid));
@@ -56,7 +56,7 @@ impl<'a> Results<'a> {
     }
 
     /// Skips a file for a reason that will pass, so its delay does not grow.
-    pub fn postpone(&mut self, file: &Candidate, reason: impl Display) {
+    pub(super) fn postpone(&mut self, file: &Candidate, reason: impl Display) {
         self.skip(&Candidate { attempts: 0, ..*file }, reason);
     }
 
@@ -68,14 +68,14 @@ impl<'a> Results<'a> {
         self.changed.push(Change::Touched(file.fid));
     }
 
-    pub fn has_too_many_errors(&self) -> bool {
+    pub(super) fn has_too_many_errors(&self) -> bool {
         let failed = self.report.failed;
         let attempted = failed + self.report.done.files;
         failed >= self.rule.limits.min_errors
             && failed as f64 * 100.0 > attempted as f64 * self.rule.limits.max_error_percent
     }
 
-    pub fn finish(self) {
+    pub(super) fn finish(self) {
         if !matches!(self.rule.action, Action::Remove { .. }) {
             self.transaction.enqueue(Queue::Changes, &self.changed);
         }

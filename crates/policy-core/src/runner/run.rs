@@ -7,7 +7,7 @@ use coordinatool_base::time::Mono;
 
 use super::pressure::Pressure;
 use super::requests::Requests;
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::{Candidate, Selected, fids_of};
 use super::settling::Settling;
 use super::{Context, Progress, recheck, release, relocate};
@@ -30,7 +30,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub fn new(selected: Selected) -> Self {
+    pub(super) fn new(selected: Selected) -> Self {
         Self {
             candidates: selected.candidates.into(),
             end: selected.end,
@@ -42,7 +42,11 @@ impl Run {
     }
 
     /// After an error, the candidates of this step stay in the run.
-    pub fn advance(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    pub(super) fn advance(
+        &mut self,
+        context: &Context<'_>,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
         self.requests.poll(context, results)?;
         self.measure(context)?;
 
@@ -93,7 +97,7 @@ impl Run {
         Ok(())
     }
 
-    fn submit(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    fn submit(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
         let load = context.ports.coordinator.load()?;
         let batch = match self.requests.capacity(context, &load) {
             Err(blocked) => return Ok(Progress::Blocked(blocked)),
@@ -106,7 +110,7 @@ impl Run {
     }
 
     /// Releases or relocates the next batch. These actions need no mover, so they are complete when this returns.
-    fn operate(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    fn operate(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
         let rule = context.decider.rule;
         let is_release = matches!(rule.action, Action::Release { .. });
         if is_release {
@@ -116,9 +120,10 @@ impl Run {
 
         // The rows in the index can be outdated, so Lustre decides which files are still due.
         let (batch, consumed) = self.next_useful_candidates(context)?;
-        let mut files = recheck::living(context, &batch, results)?;
+        let mut files = recheck::living_files(context, &batch, results)?;
         if let Some(pressure) = &self.pressure {
-            for (candidate, _) in files.extract_if(.., |(_, file)| !pressure.concerns(&file.attributes)) {
+            for (candidate, _) in files.extract_if(.., |(_, file)| !pressure.needs_space_of(&file.attributes))
+            {
                 results.postpone(&candidate, "the file has moved to other OSTs");
             }
         }
@@ -155,13 +160,13 @@ impl Run {
         let mut after_batch = pressure.clone();
         let mut batch = Vec::new();
         for (position, row) in context.ports.index.rows(&fids_of(&next))?.into_iter().enumerate() {
-            let Some(file) = row.map(|row| row.entry.attributes).filter(|file| pressure.concerns(file))
+            let Some(file) = row.map(|row| row.entry.attributes).filter(|file| pressure.needs_space_of(file))
             else {
                 continue;
             };
 
             // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this file.
-            if !after_batch.concerns(&file) {
+            if !after_batch.needs_space_of(&file) {
                 return Ok((batch, position));
             }
             after_batch.subtract(&file);

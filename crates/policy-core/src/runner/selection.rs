@@ -148,7 +148,7 @@ impl Selection {
                 }
                 Verdict::No(_) => continue,
             }
-            if self.pressure.as_ref().is_some_and(|pressure| !pressure.concerns(file)) {
+            if self.pressure.as_ref().is_some_and(|pressure| !pressure.needs_space_of(file)) {
                 continue;
             }
 
@@ -275,7 +275,7 @@ fn take_until_relieved(
         }
         for (candidate, row) in chunk.iter().zip(index.rows(&fids_of(chunk))?) {
             if let Some(row) = row
-                && pressure.concerns(&row.entry.attributes)
+                && pressure.needs_space_of(&row.entry.attributes)
             {
                 pressure.subtract(&row.entry.attributes);
                 take(candidate);

@@ -27,12 +27,12 @@ pub(super) struct Settling {
 }
 
 impl Settling {
-    pub fn new(pressure: Pressure, end_if_full: RunEnd, now: Mono) -> Self {
+    pub(super) fn new(pressure: Pressure, end_if_full: RunEnd, now: Mono) -> Self {
         Self { pressure, end_if_full, started: now, last_progress: now, next_measurement: now }
     }
 
     /// Takes a measurement. Returns `None` if the run must wait longer.
-    pub fn update(&mut self, osts: &[Ost], now: Mono) -> Option<RunEnd> {
+    pub(super) fn update(&mut self, osts: &[Ost], now: Mono) -> Option<RunEnd> {
         let reported_before = self.pressure.reported_bytes();
         self.pressure.update(osts);
         self.next_measurement = now + MEASURE_INTERVAL;
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn an_ost_that_frees_nothing_is_left_alone_until_its_usage_falls_or_for_a_day() {
         let (_, _, stuck) = settle(|_| 900);
-        for (case, measurements, is_left_alone) in [
+        for (case, measurements, is_skipped) in [
             ("unchanged", vec![(900, 60)], true),
             ("growing", vec![(950, 60), (990, 120)], true),
             ("falling from a peak", vec![(990, 60), (950, 120)], false),
@@ -151,13 +151,13 @@ mod tests {
             let mut pressure = Pressure::default();
             for (used, time) in &measurements {
                 pressure = measure(&[*used, 900]);
-                pressure.leave_alone(&mut unfreed, Timestamp(*time));
+                pressure.skip_unfreed_groups(&mut unfreed, Timestamp(*time));
             }
 
-            assert_eq!(!unfreed.is_empty(), is_left_alone, "{case}");
-            let takes_files = pressure.concerns(&file_on(0, 1).attributes);
-            assert_eq!(takes_files, !is_left_alone && case != "no longer full", "{case}");
-            assert!(pressure.concerns(&file_on(1, 1).attributes), "{case}: the other OST");
+            assert_eq!(!unfreed.is_empty(), is_skipped, "{case}");
+            let takes_files = pressure.needs_space_of(&file_on(0, 1).attributes);
+            assert_eq!(takes_files, !is_skipped && case != "no longer full", "{case}");
+            assert!(pressure.needs_space_of(&file_on(1, 1).attributes), "{case}: the other OST");
         }
     }
 }

@@ -16,7 +16,7 @@ impl<T> Default for Smallest<T> {
 
 impl<T: Ord + Copy> Smallest<T> {
     /// `limit` is the number of values to keep. It must be the same in every call.
-    pub fn offer(&mut self, value: T, limit: usize) {
+    pub(super) fn offer(&mut self, value: T, limit: usize) {
         if self.cutoff.is_some_and(|cutoff| value >= cutoff) {
             return;
         }
@@ -27,7 +27,7 @@ impl<T: Ord + Copy> Smallest<T> {
         }
     }
 
-    pub fn into_sorted(mut self, limit: usize) -> Vec<T> {
+    pub(super) fn into_sorted(mut self, limit: usize) -> Vec<T> {
         self.values.sort_unstable();
         self.values.truncate(limit);
         self.values

@@ -39,7 +39,7 @@ enum Delivery {
 }
 
 #[derive(Debug)]
-pub(super) struct Submitted {
+pub(super) struct SubmittedRequest {
     pub file: Candidate,
     kind: RequestKind,
     /// The file's last completion before this request.
@@ -49,9 +49,9 @@ pub(super) struct Submitted {
     next_file_check: Mono,
 }
 
-impl Submitted {
+impl SubmittedRequest {
     /// `before` is the daemon's state from before the submission.
-    pub fn new(file: Candidate, kind: RequestKind, before: FileRequests, now: Mono) -> Self {
+    pub(super) fn new(file: Candidate, kind: RequestKind, before: FileRequests, now: Mono) -> Self {
         let delivery =
             if before.is_pending(kind) { Delivery::Confirmed } else { Delivery::Awaited { since: now } };
         Self {
@@ -64,17 +64,17 @@ impl Submitted {
         }
     }
 
-    pub fn is_delivered(&self) -> bool {
+    pub(super) fn is_delivered(&self) -> bool {
         self.delivery == Delivery::Confirmed
     }
 
-    pub fn is_overdue(&self, now: Mono) -> bool {
+    pub(super) fn is_overdue(&self, now: Mono) -> bool {
         matches!(self.delivery, Delivery::Awaited { since } if now.since(since) > DELIVERY_TIME)
     }
 
     /// Returns `None` while the request is unfinished. `check_file` derives the result from the file's state. It
     /// costs a call to the MDT, so it is used only after a failure, or if the daemon should have the request by now.
-    pub fn update(
+    pub(super) fn update(
         &mut self,
         state: FileRequests,
         now: Mono,
@@ -160,7 +160,7 @@ mod tests {
         from_file: Option<RequestOutcome>,
     ) -> (RequestOutcome, u64, u32) {
         let file = Candidate::new(Timestamp(0), Fid::new(1, 1, 0), 1);
-        let mut request = Submitted::new(file, RequestKind::Archive, before.clone(), Mono::default());
+        let mut request = SubmittedRequest::new(file, RequestKind::Archive, before.clone(), Mono::default());
         let mut file_checks = 0;
         let result = (1..1000).find_map(|second| {
             let end = request.update(after.clone(), Mono::default() + Duration::from_secs(second), || {

@@ -45,7 +45,7 @@ fn period(file: &Deleted) -> u64 {
 }
 
 impl Expiry {
-    pub fn new(settled: Uptime, keep: Duration) -> Self {
+    pub(super) fn new(settled: Uptime, keep: Duration) -> Self {
         Self {
             settled,
             keep,
@@ -56,7 +56,7 @@ impl Expiry {
     }
 
     /// Must be called for all pages before [`Self::expire`].
-    pub fn observe(&mut self, page: &[Deleted], index: &dyn Index) -> Result<()> {
+    pub(super) fn observe(&mut self, page: &[Deleted], index: &dyn Index) -> Result<()> {
         let mut parents = BTreeSet::new();
         for file in page {
             if has_copy(file) {
@@ -80,11 +80,11 @@ impl Expiry {
         Ok(())
     }
 
-    pub fn has_old_records(&self) -> bool {
+    pub(super) fn has_old_records(&self) -> bool {
         self.has_old_records
     }
 
-    pub fn expire(&self, page: &[Deleted], index: &dyn Index) -> Result<()> {
+    pub(super) fn expire(&self, page: &[Deleted], index: &dyn Index) -> Result<()> {
         let mut expire_deleted = Vec::new();
         let mut tree_parts = Vec::new();
         for file in page.iter().filter(|file| self.is_old(file)) {

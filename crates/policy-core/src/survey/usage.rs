@@ -142,7 +142,7 @@ pub(super) struct Sums {
 }
 
 impl Sums {
-    pub fn add_file(&mut self, file: &Attributes) {
+    pub(super) fn add_file(&mut self, file: &Attributes) {
         let tally = Tally::of(file);
         let days = self.headline.time.since(file.last_access()).as_secs() / SECONDS_PER_DAY;
         let class = AGE_DAYS.partition_point(|min_days| u64::from(*min_days) <= days) - 1;
@@ -153,7 +153,7 @@ impl Sums {
         self.by_project.add(file.project, tally);
     }
 
-    pub fn finish(self) -> Usage {
+    pub(super) fn finish(self) -> Usage {
         let classes = AGE_DAYS.into_iter().zip(self.by_age);
         Usage {
             headline: self.headline,

@@ -14,6 +14,7 @@ use coordinatool_policy_core::documents::{self, IndexerState};
 use coordinatool_policy_core::ports::{self, Index, PAGE_ROWS, Transaction};
 use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_core::{Fid, Step};
+use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files;
 use serde::{Deserialize, Serialize};
 
@@ -80,8 +81,7 @@ enum State {
 /// A new journal under a temporary name. It is written page by page, because it can be larger than memory.
 #[derive(Debug)]
 struct Rewrite {
-    path: PathBuf,
-    file: File,
+    pending: PendingFile,
     extent: Extent,
     after: Fid,
 }
@@ -89,13 +89,7 @@ struct Rewrite {
 impl Rewrite {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.extent.bytes += bytes.len() as u64;
-        self.file.write_all(bytes)
-    }
-}
-
-impl Drop for Rewrite {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+        self.pending.file().write_all(bytes)
     }
 }
 
@@ -256,12 +250,13 @@ impl Writer {
                 files::remove_if_there(&path)?;
             }
         }
+
         let generation = coordinatool_system::random()?;
         // With a fixed name, a superseded engine could rename the unfinished file of its successor.
-        let path = self.directory.join(format!("{TEMPORARY_PREFIX}{generation:016x}"));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        let mut rewrite =
-            Rewrite { path, file, extent: Extent { generation, bytes: 0 }, after: Fid::default() };
+        let temporary = self.directory.join(format!("{TEMPORARY_PREFIX}{generation:016x}"));
+        let pending = PendingFile::open(&self.path(), temporary, File::options().write(true).mode(0o600))?;
+        let mut rewrite = Rewrite { pending, extent: Extent { generation, bytes: 0 }, after: Fid::default() };
+
         let header = Header { version: format::VERSION, file_system: self.file_system.clone(), generation };
         let mut bytes = Vec::new();
         format::write_header(&header, &mut bytes)?;
@@ -272,7 +267,7 @@ impl Writer {
     /// Records that change during the rewrite stay queued, and are appended afterwards.
     fn continue_rewrite(&self, mut rewrite: Rewrite) -> Result<State> {
         let page = self.database.deleted_after(rewrite.after)?;
-        let Some(last) = page.last() else { return self.finish_rewrite(&rewrite) };
+        let Some(last) = page.last() else { return self.finish_rewrite(rewrite) };
         let mut bytes = Vec::new();
         for deleted in &page {
             format::write_record(deleted.fid, Some(deleted), &mut bytes);
@@ -282,11 +277,13 @@ impl Writer {
         Ok(State::Rewriting(rewrite))
     }
 
-    fn finish_rewrite(&self, rewrite: &Rewrite) -> Result<State> {
+    fn finish_rewrite(&self, rewrite: Rewrite) -> Result<State> {
         let extent = rewrite.extent;
-        rewrite.file.sync_all()?;
+        rewrite.pending.file().sync_all()?;
+
+        // A crash can leave either file, so the index must accept both before the rename.
         self.store_extents(self.check_replaceable()?.into_iter().chain([extent]).collect())?;
-        fs::rename(&rewrite.path, self.path())?;
+        rewrite.pending.rename()?;
         File::open(&self.directory)?.sync_all()?;
         Ok(State::Appending { extent, rewrite_at_bytes: extent.bytes + extent.bytes.max(MIN_GROWTH_BYTES) })
     }

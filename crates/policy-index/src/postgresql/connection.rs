@@ -9,13 +9,13 @@ use crate::backend::{Columns, Connection, Dialects, EncodedRow, Result, Sink, Va
 
 type Parameter<'a> = &'a (dyn ToSql + Sync);
 
-pub struct PostgresConnection {
+pub(super) struct PostgresConnection {
     client: Client,
     statements: HashMap<&'static str, Statement>,
 }
 
 impl PostgresConnection {
-    pub fn new(client: Client) -> Self {
+    pub(super) fn new(client: Client) -> Self {
         Self { client, statements: HashMap::new() }
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    pub fn from_file(url_file: &Path) -> std::result::Result<Self, FileError> {
+    pub(crate) fn from_file(url_file: &Path) -> std::result::Result<Self, FileError> {
         let Url { mut config, root_certificates } =
             Url::parse(&files::read_secret(url_file)?).map_err(|error| FileError::new(url_file, error))?;
 

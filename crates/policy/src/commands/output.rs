@@ -115,7 +115,7 @@ pub fn mode_name(mode: Mode) -> &'static str {
 
 /// Returns `None` unless the file is a regular one.
 pub fn state_name(file: &Attributes) -> Option<&'static str> {
-    (file.file_type == FileType::File).then_some(file.hsm.state().name())
+    if file.file_type == FileType::File { Some(file.hsm.state().name()) } else { None }
 }
 
 pub fn copy_name(file: &Deleted) -> &'static str {

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::output::{FilePath, amount, mode_name, print_json, print_table};
 use super::site::Site;
-use super::watermark::Level;
+use super::watermark::WatermarkLevel;
 use super::{Exit, Result, freshness};
 
 #[derive(Serialize)]
@@ -31,7 +31,7 @@ struct Preview<'a> {
     deferred: Amount,
     next_run: Amount,
     capped: bool,
-    watermark: Option<Level>,
+    watermark: Option<WatermarkLevel>,
     /// The run that would start at the watermark, if that is not reached.
     at_watermark: Option<Amount>,
 }
@@ -116,7 +116,7 @@ fn list(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> 
 
 impl<'a> Preview<'a> {
     fn new(site: &Site, rule: &'a Rule) -> Result<(Self, Selected)> {
-        let watermark = Level::measure(site, rule)?;
+        let watermark = WatermarkLevel::measure(site, rule)?;
 
         // The first pass counts all matching files. The second one selects only those on the full OSTs.
         let mut selected = select(site, rule, None)?;

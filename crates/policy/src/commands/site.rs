@@ -83,7 +83,7 @@ impl Site {
     /// Returns `None` if the engine has not loaded this definition of the rule.
     pub fn rule_state(&self, rule: &Rule) -> ports::Result<Option<RuleState>> {
         let state: RuleState = documents::load(&self.index, &RuleState::key(&rule.name))?;
-        Ok((state.definition == self.config.policy.definition(rule)).then_some(state))
+        Ok(if state.definition == self.config.policy.definition(rule) { Some(state) } else { None })
     }
 
     pub fn mode(&self, rule: &Rule) -> ports::Result<Mode> {

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::site::Site;
 
 #[derive(Debug, Serialize)]
-pub struct Level {
+pub struct WatermarkLevel {
     pub reached: bool,
     /// Of the fullest OST, if the watermark applies to each OST.
     used_percent: f64,
@@ -22,7 +22,7 @@ pub struct Level {
     pub pressure: Pressure,
 }
 
-impl Level {
+impl WatermarkLevel {
     /// Returns `None` for a rule without a watermark.
     pub fn measure(site: &Site, rule: &Rule) -> Result<Option<Self>> {
         let Some(watermark) = rule.action.watermark() else { return Ok(None) };

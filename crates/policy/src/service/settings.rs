@@ -85,5 +85,5 @@ fn key_that_needs_restart(old: &Config, new: &Config) -> Option<&'static str> {
         ("metrics_listen", old.metrics_listen != new.metrics_listen),
         ("tls_*", old.api_listen.is_some() && old.tls != new.tls),
     ];
-    changes.into_iter().find_map(|(key, has_changed)| has_changed.then_some(key))
+    changes.into_iter().find(|(_, has_changed)| *has_changed).map(|(key, _)| key)
 }

@@ -13,7 +13,7 @@ use coordinatool_policy_core::ports::{Actions, Error, Index, Result};
 use super::engine::{Engine, Role};
 use super::job::Job;
 use super::settings;
-use super::term::{Attempt, Term};
+use super::term::{StartOutcome, Term};
 use super::worker::{MAX_STEP_TIME, Workers};
 
 const NAME: &str = "engine";
@@ -86,12 +86,12 @@ impl Supervisor {
 
     fn try_activate(&mut self) -> Result<()> {
         let role = match Term::try_start(&self.engine)? {
-            Attempt::Started(term) => {
+            StartOutcome::Started(term) => {
                 tracing::info!("this is the active policy engine of {}", self.engine.lustre.fsname());
                 let active = self.active.insert(Active { term, index_failed_since: None });
                 Role::Active(Arc::downgrade(&active.term))
             }
-            Attempt::Standby(reason) => {
+            StartOutcome::Standby(reason) => {
                 if !matches!(self.engine.role(), Role::Standby(previous) if previous == reason) {
                     tracing::info!("waiting as a standby: {reason}");
                 }

@@ -25,7 +25,7 @@ pub struct Term {
     has_ended: AtomicBool,
 }
 
-pub enum Attempt {
+pub enum StartOutcome {
     Started(Arc<Term>),
     /// The text names the active engine.
     Standby(String),
@@ -33,17 +33,17 @@ pub enum Attempt {
 
 impl Term {
     /// The claim comes first, so that a standby cannot take the index from an engine that is reconnecting to it.
-    pub fn try_start(engine: &Engine) -> Result<Attempt> {
+    pub fn try_start(engine: &Engine) -> Result<StartOutcome> {
         let config = engine.config();
         let lustre = &engine.lustre;
         let claim = match lustre.try_claim()? {
             ClaimAttempt::Claimed(claim) => claim,
             ClaimAttempt::HeldBy(holder) => {
-                return Ok(Attempt::Standby(format!("the active engine is {holder}")));
+                return Ok(StartOutcome::Standby(format!("the active engine is {holder}")));
             }
         };
         let Some(index) = Database::activate(&config.index(lustre.fsname()))? else {
-            return Ok(Attempt::Standby("another engine has locked the index".to_owned()));
+            return Ok(StartOutcome::Standby("another engine has locked the index".to_owned()));
         };
         let identity = lustre.identity()?;
         // This binds a new index to the file system, and rejects the index of another one.
@@ -54,7 +54,7 @@ impl Term {
         let mdts = Mutex::new(lustre.mdts()?.into_iter().collect());
         let journal = Journal::start(index.clone(), &config.journal_dir, &identity)?;
         let term = Self { journal, index, claim, identity, mdts, has_ended: AtomicBool::new(false) };
-        Ok(Attempt::Started(Arc::new(term)))
+        Ok(StartOutcome::Started(Arc::new(term)))
     }
 
     pub fn add_mdts(&self, mdts: Vec<MdtIndex>) {

@@ -34,11 +34,14 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
         let name = lustre.mdt_name(mdt);
         let cursor = load_cursor(config, lustre, mdt);
         check_user(config, &cursor, mdt, &name, findings);
+
+        // The MDT's parameters can be read only on its server.
         if let Some(parameters) = MdtParameters::read(&name) {
             parameters.check(config, mdt, &name, findings);
             continue;
         }
 
+        // From a client, test the changelog instead by changing a file and looking for the records.
         if config.changelog_user.of(mdt).is_some() {
             probe_changelog(lustre, &cursor, mdt, findings);
         }

@@ -9,6 +9,7 @@ use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::PolicyFileOptions;
 use coordinatool_cli_common::text::{count, shown};
 use coordinatool_policy_core::config::{self, Parsed, Problem};
+use coordinatool_policy_core::policy::Rule;
 use serde_json::{Value, json};
 
 use super::output::print_json;
@@ -50,28 +51,35 @@ pub fn run(options: &PolicyFileOptions) -> Result<Exit> {
         }
     }
 
-    let Findings { errors, warnings, unchecked, .. } = findings;
-    let is_valid = errors.is_empty();
     if options.common.json {
-        let names: Vec<_> = rules.iter().map(|rule| &rule.name).collect();
-        print_json(&json!({
-            "valid": is_valid,
-            "rules": names,
-            "errors": to_json(&errors),
-            "warnings": to_json(&warnings),
-            "unchecked": unchecked,
-        }));
+        print_as_json(&findings, &rules);
     } else {
-        print_problems(&path, "error", &errors);
-        print_problems(&path, "warning", &warnings);
-        for note in unchecked {
-            print_error(&format!("not checked: {note}"));
-        }
-        if is_valid {
-            say(&format!("{} is valid: {}", shown(&path), count(rules.len() as u64, "rule")));
-        }
+        print_as_text(&findings, &rules, &path);
     }
-    Ok(if is_valid { Exit::Success } else { Exit::InvalidPolicy })
+    Ok(if findings.errors.is_empty() { Exit::Success } else { Exit::InvalidPolicy })
+}
+
+fn print_as_json(findings: &Findings<'_>, rules: &[Rule]) {
+    let names: Vec<_> = rules.iter().map(|rule| &rule.name).collect();
+    print_json(&json!({
+        "valid": findings.errors.is_empty(),
+        "rules": names,
+        "errors": to_json(&findings.errors),
+        "warnings": to_json(&findings.warnings),
+        "unchecked": findings.unchecked,
+    }));
+}
+
+fn print_as_text(findings: &Findings<'_>, rules: &[Rule], path: &Path) {
+    print_problems(path, "error", &findings.errors);
+    print_problems(path, "warning", &findings.warnings);
+    for note in &findings.unchecked {
+        print_error(&format!("not checked: {note}"));
+    }
+
+    if findings.errors.is_empty() {
+        say(&format!("{} is valid: {}", shown(path), count(rules.len() as u64, "rule")));
+    }
 }
 
 fn print_problems(path: &Path, severity: &str, problems: &[Problem]) {

@@ -21,7 +21,7 @@ use serde::Serialize;
 use self::forecast::forecast;
 use super::output::{FilePath, copy_name, print_json, print_table, state_name, time};
 use super::site::Site;
-use super::watermark::Level;
+use super::watermark::WatermarkLevel;
 use super::{Exit, Result, freshness};
 
 enum Subject {
@@ -212,12 +212,12 @@ fn mode_note(rule: &Rule, mode: Mode) -> Option<String> {
 }
 
 fn watermark_note(site: &Site, rule: &Rule, subject: &Subject) -> Option<String> {
-    let level = match Level::measure(site, rule) {
+    let level = match WatermarkLevel::measure(site, rule) {
         Ok(level) => level?,
         Err(error) => return Some(format!("but {error}")),
     };
 
-    Some(if !level.pressure.concerns(subject.attributes()) {
+    Some(if !level.pressure.needs_space_of(subject.attributes()) {
         let osts = if level.reached { "that are too full" } else { "of the watermark" };
         format!("but the file has no data on the OSTs {osts}")
     } else if level.reached {

@@ -56,7 +56,7 @@ impl From<Deleted> for Original {
 
 impl<'a> Directories<'a> {
     pub fn new(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -> Self {
-        let chosen_path = options.to.is_some().then_some(top);
+        let chosen_path = if options.to.is_some() { Some(top) } else { None };
         Self { site, chosen_path, dry_run: options.dry_run, open: BTreeMap::new(), names: Names::default() }
     }
 

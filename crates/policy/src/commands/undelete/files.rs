@@ -19,7 +19,7 @@ pub struct Files<'a> {
 }
 
 /// The result for one version of a path.
-enum Attempt {
+enum VersionOutcome {
     Done(Recreated),
     Refused(Refusal),
     WrongLength(String),
@@ -32,24 +32,24 @@ impl Files<'_> {
 
         // Editors save a file by replacing it. The last version with a copy is then another file.
         for older in item.older.iter().filter(|older| is_version_of(older, &item.file)) {
-            if !matches!(attempt, Attempt::Refused(Refusal::NoCopy)) {
+            if !matches!(attempt, VersionOutcome::Refused(Refusal::NoCopy)) {
                 break;
             }
             attempt = self.attempt(older, &item.target)?;
-            if let Attempt::Done(recreated) = &mut attempt {
+            if let VersionOutcome::Done(recreated) = &mut attempt {
                 recreated.shortcomings.insert(Shortcoming::OlderVersion);
             }
         }
 
         Ok(match attempt {
-            Attempt::Done(recreated) => Outcome::Recreated(recreated),
-            Attempt::WrongLength(problem) => Outcome::Failed(problem),
-            Attempt::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
+            VersionOutcome::Done(recreated) => Outcome::Recreated(recreated),
+            VersionOutcome::WrongLength(problem) => Outcome::Failed(problem),
+            VersionOutcome::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
                 Outcome::Failed(format!(
                     "{refusal}, although it was archived; check that mdt.*.hsm.remove_archive_on_last_unlink is 0"
                 ))
             }
-            Attempt::Refused(refusal) => Outcome::Failed(refusal.to_string()),
+            VersionOutcome::Refused(refusal) => Outcome::Failed(refusal.to_string()),
         })
     }
 
@@ -63,15 +63,15 @@ impl Files<'_> {
         }
     }
 
-    fn attempt(&self, listed: &Deleted, target: &[u8]) -> Result<Attempt> {
+    fn attempt(&self, listed: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
         // The file may have come back under another of its names since it was listed.
         let Some(record) = self.site.index.deleted_file(listed.fid)? else {
-            return Ok(Attempt::Refused(Refusal::Changed));
+            return Ok(VersionOutcome::Refused(Refusal::Changed));
         };
         let CopyState::OtherName(fid) = record.copy else { return self.with_data(&record, &record, target) };
 
         match self.undeleter().linked_file(fid)? {
-            LinkedFile::Lost => Ok(Attempt::Refused(Refusal::NoCopy)),
+            LinkedFile::Lost => Ok(VersionOutcome::Refused(Refusal::NoCopy)),
             LinkedFile::Deleted(file) => self.with_data(&record, &file, target),
             LinkedFile::Living(fid) => {
                 let result = if !self.options.dry_run {
@@ -82,15 +82,18 @@ impl Files<'_> {
                     Undeleted::Current
                 };
                 Ok(match result {
-                    Undeleted::Refused(refusal) => Attempt::Refused(refusal),
-                    _ => Attempt::Done(Recreated { size: record.attributes.size, ..Recreated::default() }),
+                    Undeleted::Refused(refusal) => VersionOutcome::Refused(refusal),
+                    _ => VersionOutcome::Done(Recreated {
+                        size: record.attributes.size,
+                        ..Recreated::default()
+                    }),
                 })
             }
         }
     }
 
     /// `name` is the record of `file` itself, or that of one of its hard links.
-    fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<Attempt> {
+    fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
         let attributes = &file.attributes;
         let copy = match attributes.file_type {
             FileType::File => self.archives.newest_copy(file.fid, attributes.hsm.archive, attributes)?,
@@ -103,7 +106,7 @@ impl Files<'_> {
             && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
             && !self.options.ignore_length
         {
-            return Ok(Attempt::WrongLength(format!(
+            return Ok(VersionOutcome::WrongLength(format!(
                 "the file had {} bytes, but its copy {} has {} bytes; accept it with --ignore-length",
                 attributes.size, copy.location, copy.attributes.size
             )));
@@ -121,12 +124,15 @@ impl Files<'_> {
 
         let mut shortcomings = Shortcoming::of_attributes(file);
         match result {
-            Undeleted::Refused(refusal) => return Ok(Attempt::Refused(refusal)),
+            Undeleted::Refused(refusal) => return Ok(VersionOutcome::Refused(refusal)),
             Undeleted::Current => {}
             Undeleted::OlderVersion => shortcomings.extend([Shortcoming::OlderVersion]),
             Undeleted::Empty => shortcomings.extend([Shortcoming::Empty]),
         }
-        Ok(Attempt::Done(Recreated { size: copy.map_or(attributes.size, |copy| copy.size), shortcomings }))
+        Ok(VersionOutcome::Done(Recreated {
+            size: copy.map_or(attributes.size, |copy| copy.size),
+            shortcomings,
+        }))
     }
 
     fn predict(&self, file: &Deleted, target: &[u8], copy: Option<StoredCopy>) -> Result<Undeleted> {

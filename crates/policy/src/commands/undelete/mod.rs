@@ -6,6 +6,7 @@ mod files;
 mod report;
 
 use std::cmp::Reverse;
+use std::iter::Peekable;
 use std::path::Path;
 
 use coordinatool_cli_common::parallel::parallel_map;
@@ -52,12 +53,17 @@ pub fn run(options: &UndeleteOptions) -> Result<Exit> {
     let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;
     let path = options.path.as_deref().map(|path| relative(&site, path)).transpose()?;
     let to = options.to.as_deref().map(|path| relative(&site, path)).transpose()?;
+
+    // Only one undelete at a time may change the file system.
     let _lock = if options.list || options.dry_run { None } else { Some(site.lustre.lock_undelete()?) };
+
+    // Files that were deleted a moment ago may not have their records yet.
     if !options.no_wait {
         freshness::wait_until_settled(&site)?;
     }
-    let is_complete = freshness::check(&site)?;
+    let is_index_complete = freshness::check(&site)?;
 
+    // `--fid` selects one record, and a path selects all records at or below it.
     let single = fid.map(|fid| record_of(&site, fid)).transpose()?;
     let source = path.or_else(|| single.as_ref()?.path.clone());
     let top = source.as_deref().unwrap_or_default();
@@ -65,25 +71,24 @@ pub fn run(options: &UndeleteOptions) -> Result<Exit> {
         Some(file) => Box::new(std::iter::once(Ok(file))),
         None => Box::new(site.deleted_below(top).filter(|file| !file.as_ref().is_ok_and(is_placeholder))),
     };
-    let is_selected = |file: &Deleted| fid.is_some() || is_recent(file, &site, options);
+
     let exit = if options.list {
-        list(&site, records.filter(|file| file.as_ref().ok().is_none_or(is_selected)), options)?
+        list(&site, records, options)?
     } else {
-        let target = to.as_deref().or(source.as_deref());
-        let target =
-            target.ok_or_else(|| Exit::Usage.because("the file's path is unknown; give one with --to"))?;
-        let items = newest_versions(records, top, target);
-        let items = items.filter(|item| item.as_ref().ok().is_none_or(|item| is_selected(&item.file)));
+        let Some(target) = to.as_deref().or(source.as_deref()) else {
+            return Err(Exit::Usage.because("the file's path is unknown; give one with --to"));
+        };
+        let items = newest_versions(records, top, target)
+            .filter(|item| item.as_ref().ok().is_none_or(|item| is_selected(&item.file, &site, options)));
         recreate(&site, items, target, options)?
     };
-    match exit {
-        Exit::NoMatch => {
-            let period =
-                options.since.map(|since| format!(" within the last {}", span(since))).unwrap_or_default();
-            Err(exit.because(format!("no deleted file matches {}{period}", site.absolute(top))))
-        }
-        _ => Ok(Exit::success_if(exit == Exit::Success && is_complete)),
+
+    if exit == Exit::NoMatch {
+        let period =
+            options.since.map(|since| format!(" within the last {}", span(since))).unwrap_or_default();
+        return Err(exit.because(format!("no deleted file matches {}{period}", site.absolute(top))));
     }
+    Ok(Exit::success_if(exit == Exit::Success && is_index_complete))
 }
 
 fn relative(site: &Site, path: &Path) -> Result<Vec<u8>> {
@@ -108,8 +113,10 @@ fn is_placeholder(file: &Deleted) -> bool {
     file.path.as_deref().is_some_and(|path| is_hidden_name(paths::split(path).1))
 }
 
-fn is_recent(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
-    options.since.is_none_or(|since| site.now.since(file.time) <= since)
+/// Applies `--since`. It does not apply to `--fid`, nor to an interrupted undelete, which must be completed.
+fn is_selected(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
+    options.fid.is_some()
+        || options.since.is_none_or(|since| site.now.since(file.time) <= since)
         || matches!(file.copy, CopyState::Undeleting(_))
 }
 
@@ -121,14 +128,17 @@ fn list(
     let mut listing = Listing::new(site, if options.common.json { Format::Json } else { Format::Long });
     let mut exit = Exit::NoMatch;
     for file in records {
-        listing.add(&Match::from(&file?));
-        exit = Exit::Success;
+        let file = file?;
+        if is_selected(&file, site, options) {
+            listing.add(&Match::from(&file));
+            exit = Exit::Success;
+        }
     }
     listing.finish();
     Ok(exit)
 }
 
-/// Keeps one record per path, and moves its path from `source` to `target`.
+/// Returns one item per path, and moves its path from `source` to `target`. `records` are sorted by path.
 fn newest_versions(
     records: Records<'_>,
     source: &[u8],
@@ -136,26 +146,39 @@ fn newest_versions(
 ) -> impl Iterator<Item = ports::Result<Item>> {
     let mut records = records.peekable();
     std::iter::from_fn(move || {
-        Some(records.next()?.map(|mut file| {
-            let mut older = Vec::new();
-            while let Some(Ok(mut other)) =
-                records.next_if(|next| next.as_ref().is_ok_and(|next| next.path == file.path))
-            {
-                if recency(&other) > recency(&file) {
-                    std::mem::swap(&mut file, &mut other);
-                }
-                older.push(other);
-            }
-            older.sort_by_key(|older| Reverse(recency(older)));
-
-            let mut target = target.to_vec();
-            let rest = below(file.path.as_deref().unwrap_or_default(), source);
-            if !rest.is_empty() {
-                paths::push(&mut target, rest);
-            }
+        let first = records.next()?;
+        Some(first.map(|first| {
+            let (file, older) = take_versions(first, &mut records);
+            let target = moved_path(file.path.as_deref().unwrap_or_default(), source, target);
             Item { file, target, older }
         }))
     })
+}
+
+/// Takes the further records with the path of `newest`. Returns the newest of all, and the others, newest first.
+fn take_versions(mut newest: Deleted, records: &mut Peekable<Records<'_>>) -> (Deleted, Vec<Deleted>) {
+    let mut older = Vec::new();
+    while let Some(Ok(mut other)) =
+        records.next_if(|next| next.as_ref().is_ok_and(|next| next.path == newest.path))
+    {
+        if recency(&other) > recency(&newest) {
+            std::mem::swap(&mut newest, &mut other);
+        }
+        older.push(other);
+    }
+
+    older.sort_by_key(|older| Reverse(recency(older)));
+    (newest, older)
+}
+
+/// Replaces `source` at the start of `path` with `target`.
+fn moved_path(path: &[u8], source: &[u8], target: &[u8]) -> Vec<u8> {
+    let mut moved = target.to_vec();
+    let rest = below(path, source);
+    if !rest.is_empty() {
+        paths::push(&mut moved, rest);
+    }
+    moved
 }
 
 fn recreate(
@@ -179,28 +202,42 @@ fn recreate(
     let recreator = Files { site, archives: &archives, options };
     loop {
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
-        let mut files: Vec<&Item> = Vec::new();
-        for item in &batch {
-            // A file that had replaced a directory gets its name before that directory's entries can claim it.
-            if files.iter().any(|file| is_at_or_below(&item.target, &file.target)) {
-                recreate_files(&recreator, std::mem::take(&mut files), &mut report);
-            }
-            match directories.prepare(item, &mut report) {
-                Ok(()) if item.file.attributes.file_type == FileType::Directory => {}
-                Ok(()) => files.push(item),
-                Err(error) => report.add_item(item, &Outcome::Failed(error.message)),
-            }
-        }
-        recreate_files(&recreator, files, &mut report);
+        recreate_batch(&batch, &mut directories, &recreator, &mut report);
+
+        // A directory gets its times when no later path can be in it. After the last batch, that is true for all.
         let position = batch.last().map(|item| item.target.as_slice());
         for error in directories.finish_before(position) {
             warn(&error.to_string());
             report.mark_incomplete();
         }
+
         if batch.is_empty() {
             return Ok(report.finish());
         }
     }
+}
+
+/// Recreates the directories of a batch in order, and its other files in parallel.
+fn recreate_batch(
+    batch: &[Item],
+    directories: &mut Directories<'_>,
+    recreator: &Files<'_>,
+    report: &mut Report<'_>,
+) {
+    let mut files: Vec<&Item> = Vec::new();
+    for item in batch {
+        // A file that had replaced a directory gets its name before that directory's entries can claim it.
+        if files.iter().any(|file| is_at_or_below(&item.target, &file.target)) {
+            recreate_files(recreator, std::mem::take(&mut files), report);
+        }
+
+        match directories.prepare(item, report) {
+            Ok(()) if item.file.attributes.file_type == FileType::Directory => {}
+            Ok(()) => files.push(item),
+            Err(error) => report.add_item(item, &Outcome::Failed(error.message)),
+        }
+    }
+    recreate_files(recreator, files, report);
 }
 
 fn recreate_files(recreator: &Files<'_>, items: Vec<&Item>, report: &mut Report<'_>) {
