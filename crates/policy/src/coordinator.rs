@@ -7,7 +7,7 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::error::{self, Context};
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::remote::Remote;
-use coordinatool_hsm_core::ops::{FileActivities, FileActivity, LastRequest, MAX_QUERIED_FILES, Workload};
+use coordinatool_hsm_api::{FileActivities, FileActivity, LastRequest, MAX_QUERIED_FILES, Workload};
 use coordinatool_http::local_socket::usual_socket;
 use coordinatool_http_client::address::{HSM_PORT, split};
 use coordinatool_policy_core::Fid;
@@ -159,7 +159,7 @@ fn describe(failure: Failure) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_core::ops::Cookie;
+    use coordinatool_hsm_api::Cookie;
 
     use super::*;
 
