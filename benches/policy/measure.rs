@@ -18,7 +18,8 @@ pub fn measure(name: &str, unit: &str, work: impl FnOnce() -> u64) {
     let count = work();
     let seconds = start.elapsed().as_secs_f64();
     println!(
-        "{name:<42} {:>8.0} {unit}/s; {seconds:.2} s, {:.2} s CPU, {:.0} MiB; {} bytes read and {} written for each",
+        "{name:<42} {:>8.0} {unit}/s; {seconds:.2} s, {:.2} s CPU, {:.0} MiB; {} bytes read and {} written \
+         for each",
         count as f64 / seconds,
         (process.cpu() - cpu_before).as_secs_f64(),
         process.memory().1,

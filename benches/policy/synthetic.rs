@@ -17,7 +17,8 @@ pub const FIRST_SEQUENCE: u64 = 0x2_0000_0400;
 const ROOT_SEQUENCE: u64 = 0x2_0000_0007;
 const PROJECT_SEQUENCE: u64 = FIRST_SEQUENCE - 2;
 const RUN_SEQUENCE: u64 = FIRST_SEQUENCE - 1;
-/// The clients create files in turn, like a parallel job, so the files of a directory are far apart in the index.
+/// The clients create files in turn, like a parallel job, so the files of a directory are far apart in the
+/// index.
 const CLIENTS: u32 = 500;
 /// As in the engine's walker.
 const BATCH_ENTRIES: usize = 16_384;

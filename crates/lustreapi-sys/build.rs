@@ -17,7 +17,8 @@ fn generate() {
         let path = format!("{include}/{header}");
         if !std::path::Path::new(&path).exists() {
             println!(
-                "cargo::error={path} is missing: install Lustre's headers, or set LUSTRE_INCLUDE to a Lustre tree's include/uapi"
+                "cargo::error={path} is missing: install Lustre's headers, or set LUSTRE_INCLUDE to a \
+                 Lustre tree's include/uapi"
             );
             return;
         }

@@ -18,7 +18,8 @@ use crate::xml;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagedUpload {
     Rejected,
-    /// The server stores the data. The mover notices the damage, because the response does not confirm the upload.
+    /// The server stores the data. The mover notices the damage, because the response does not confirm the
+    /// upload.
     Stored,
     /// The server stores the data, and reports the digest of the undamaged data.
     Confirmed,

@@ -101,7 +101,8 @@ impl Client {
         key: &str,
         mut work: impl AsyncFnMut(&Session) -> AttemptResult<T>,
     ) -> Result<T> {
-        // The time limit of a transfer starts at its first failure, because the transfer itself can take longer.
+        // The time limit of a transfer starts at its first failure, because the transfer itself can take
+        // longer.
         let (control, mut deadline) = match retry {
             Retry::Briefly => (None, Some(Instant::now() + BRIEF_RETRY_TIME)),
             Retry::Transfer(control) => (Some(control), None),

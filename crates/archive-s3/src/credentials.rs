@@ -61,8 +61,8 @@ pub enum VariableError {
     InvalidCharacter(&'static str),
 }
 
-/// Returns the source of the keys for each request. A file is read at once, so that a mover with a wrong one does not
-/// start.
+/// Returns the source of the keys for each request. A file is read at once, so that a mover with a wrong one
+/// does not start.
 pub(crate) fn provider(
     settings: &Settings,
     tls: &Arc<ClientConfig>,

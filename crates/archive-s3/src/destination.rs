@@ -93,9 +93,11 @@ impl S3 {
         Ok(outside_trash(&objects, &trash::entries_of(&self.client, fid)?))
     }
 
-    /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there was one.
+    /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there
+    /// was one.
     fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
-        // The trash is listed first. If it holds a first archive, the next listing shows the marks that this caused.
+        // The trash is listed first. If it holds a first archive, the next listing shows the marks that this
+        // caused.
         let trashed = self.unless_down(|| trash::entries_of(&self.client, fid))?;
         let copies = outside_trash(&self.objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
@@ -120,7 +122,8 @@ impl S3 {
         let object = if purpose == Purpose::Read && size <= MAX_PREFETCHED_BYTES {
             match self.client.get(&name) {
                 Err(error @ Error::Unavailable(_)) => return Err(error),
-                // An object in cold storage cannot be read, but its version is still needed to judge the other copy.
+                // An object in cold storage cannot be read, but its version is still needed to judge the
+                // other copy.
                 Err(_) => self.client.head_if_found(&name)?,
                 Ok(object) => object,
             }
@@ -251,7 +254,8 @@ impl Destination for S3 {
             return Ok(());
         }
 
-        // Copies that are older than the reference are in the trash already, or belong to an earlier file with this FID.
+        // Copies that are older than the reference are in the trash already, or belong to an earlier file
+        // with this FID.
         let oldest = new.metadata.reference.map_or(Generation(0), |reference| reference.generation);
         self.move_to_trash(new.fid, oldest..new.generation).map(drop)
     }
@@ -269,8 +273,8 @@ impl Destination for S3 {
             return Ok(Some(copy));
         }
 
-        // A rebind or a mover without references has written the copy, or it has another generation than in the other
-        // destination. A displaced copy counts only if it has the referenced content.
+        // A rebind or a mover without references has written the copy, or it has another generation than in
+        // the other destination. A displaced copy counts only if it has the referenced content.
         let is_referenced = |key: Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
         let usable =
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);

@@ -1,7 +1,8 @@
 //! Keeps the copies of an earlier file with the same FID out of the trash.
 //!
-//! A first archive makes only one request, so it cannot look for such copies. Its object has a metadata field instead.
-//! Whoever later moves objects of the FID to the trash first marks the older ones with an empty side object.
+//! A first archive makes only one request, so it cannot look for such copies. Its object has a metadata field
+//! instead. Whoever later moves objects of the FID to the trash first marks the older ones with an empty side
+//! object.
 
 use coordinatool_archive::{Error, Result};
 

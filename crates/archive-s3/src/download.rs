@@ -87,7 +87,8 @@ impl<'a> Download<'a> {
         Ok(self.hasher.finish())
     }
 
-    /// Downloads a range of the object and writes it in chunks. A retry continues after the last complete chunk.
+    /// Downloads a range of the object and writes it in chunks. A retry continues after the last complete
+    /// chunk.
     fn read_range(&self, client: &Client, key: &str, mut remaining: Range<u64>) -> Result<()> {
         let expected_length = self.packing.object_length();
         client.call(Retry::Transfer(self.control), "read", key, async |session| {
@@ -96,7 +97,8 @@ impl<'a> Download<'a> {
                 return Err(wrong_length(client, key, expected_length).into());
             };
 
-            // The pieces from the network have any length. Collect them into chunks, so that each write is large.
+            // The pieces from the network have any length. Collect them into chunks, so that each write is
+            // large.
             let mut body = response.into_stream();
             let mut received = Bytes::new();
             let mut chunk = Vec::new();

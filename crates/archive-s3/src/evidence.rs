@@ -1,7 +1,7 @@
 //! Decides whether the response to an upload proves that the server holds the right bytes. Pure: no I/O.
 //!
-//! A status code proves nothing: gateways answer with 200, and some servers ignore the digests in a request. A
-//! digest that the server reports for the stored data does. Without one, the caller reads the object back.
+//! A status code proves nothing: gateways answer with 200, and some servers ignore the digests in a request.
+//! A digest that the server reports for the stored data does. Without one, the caller reads the object back.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::HeaderMap;

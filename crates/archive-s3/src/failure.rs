@@ -62,8 +62,8 @@ impl Failure {
         Self::transport("the response is not the expected S3 document; check the endpoint")
     }
 
-    /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also come
-    /// from a gateway that has lost its server, or from the instance metadata service.
+    /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also
+    /// come from a gateway that has lost its server, or from the instance metadata service.
     pub fn is_not_found(&self) -> bool {
         matches!(self.code(), "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion")
     }
@@ -154,7 +154,8 @@ enum ErrorClass {
     Refused { errno: i32 },
 }
 
-/// Explains a response that every request to this destination would get, until an administrator corrects a setting.
+/// Explains a response that every request to this destination would get, until an administrator corrects a
+/// setting.
 fn configuration_fault(status: u16, code: &str) -> Option<&'static str> {
     Some(match (status, code) {
         (_, "InvalidAccessKeyId") => "the access key id is wrong",

@@ -24,8 +24,8 @@ pub struct Key {
     pub fid: Fid,
     pub generation: Generation,
     pub checksum: Checksum,
-    /// Zero after an archive, so that the file's reference gives the whole key. Rebinds and movers without references
-    /// choose it at random.
+    /// Zero after an archive, so that the file's reference gives the whole key. Rebinds and movers without
+    /// references choose it at random.
     nonce: u32,
 }
 
@@ -34,9 +34,9 @@ impl Key {
         Self { fid, generation, checksum, nonce: 0 }
     }
 
-    /// Returns the key for a duplicate of this copy. It has never been used, because the deletion of an earlier object
-    /// with the same key could still be on its way. The generation stays, because it orders the copy against the other
-    /// destination's.
+    /// Returns the key for a duplicate of this copy. It has never been used, because the deletion of an
+    /// earlier object with the same key could still be on its way. The generation stays, because it orders
+    /// the copy against the other destination's.
     pub(crate) fn for_duplicate(self, fid: Fid) -> Self {
         Self { fid, nonce: random().max(1), ..self }
     }

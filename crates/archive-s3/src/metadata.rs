@@ -38,8 +38,8 @@ pub fn encode(
     let Attributes { size, mode, uid, gid, atime, mtime } = metadata.attributes;
     let mut fields = vec![
         ("checksum", checksum.to_string()),
-        // With the file's size here, a mover that cannot unpack the object could take it for the rewritten copy
-        // of another tool, and skip the checksum.
+        // With the file's size here, a mover that cannot unpack the object could take it for the rewritten
+        // copy of another tool, and skip the checksum.
         ("size", packing.object_length().to_string()),
         ("mode", format!("{mode:o}")),
         ("uid", uid.to_string()),

@@ -1,7 +1,8 @@
 //! Multipart uploads, and the removal of unfinished ones.
 //!
-//! Each upload has a record below [`UPLOADS`] that holds its id, so that any mover can abort it after a crash.
-//! S3's own list of uploads would need another permission, and does not show whether an upload is still active.
+//! Each upload has a record below [`UPLOADS`] that holds its id, so that any mover can abort it after a
+//! crash. S3's own list of uploads would need another permission, and does not show whether an upload is
+//! still active.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -160,8 +161,8 @@ impl<'a> Upload<'a> {
 
     /// Makes the object visible. Succeeds only on evidence that it is the intended one.
     ///
-    /// A server can be silent for minutes while it assembles the parts, and reject a second request meanwhile.
-    /// So the mover waits for the object as long as the server responds to lookups.
+    /// A server can be silent for minutes while it assembles the parts, and reject a second request
+    /// meanwhile. So the mover waits for the object as long as the server responds to lookups.
     pub fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
         let (client, control) = (self.client, self.control);
         let name = self.key.to_string();
@@ -223,8 +224,9 @@ impl<'a> Upload<'a> {
         (document + "</CompleteMultipartUpload>").into()
     }
 
-    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its content.
-    /// The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to replace.
+    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its
+    /// content. The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to
+    /// replace.
     fn is_stored(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
         let name = self.key.to_string();
         let found = self.client.call(Retry::Transfer(self.control), "look up", &name, async |session| {
@@ -251,7 +253,8 @@ impl Drop for Upload<'_> {
     fn drop(&mut self) {
         let result = match self.state {
             State::Open => abort(self.client, self.key, &self.id),
-            // An abort could delete parts that the server is assembling. The record stays for a later cleanup.
+            // An abort could delete parts that the server is assembling. The record stays for a later
+            // cleanup.
             State::Completing => Ok(()),
             State::Completed => self.client.delete(&record(self.key)),
         };

@@ -39,7 +39,8 @@ pub fn in_parallel<T: Send + Sync>(
     control: &Control,
     work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    // The calling thread is the first stream. Its memory is reserved throughout, so the file always makes progress.
+    // The calling thread is the first stream. Its memory is reserved throughout, so the file always makes
+    // progress.
     let _memory = control.reserve(STREAM_MEMORY_BYTES + parts.len() * PART_MEMORY_BYTES)?;
     let queue = PartQueue {
         parts,
@@ -52,7 +53,8 @@ pub fn in_parallel<T: Send + Sync>(
     thread::scope(|scope| {
         let mut extra_streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            // An extra stream ends when other requests need its memory, so replace the ended ones before each part.
+            // An extra stream ends when other requests need its memory, so replace the ended ones before each
+            // part.
             extra_streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
             for _ in extra_streams.len() + 1..MAX_STREAMS.min(queue.remaining()) {
                 let stream = thread::Builder::new().spawn_scoped(scope, || queue.run_extra_stream(control));

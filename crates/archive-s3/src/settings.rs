@@ -1,4 +1,5 @@
-//! Parses `s3://BUCKET/PREFIX?OPTION=VALUE&...`, with defaults from the environment variables of the AWS tools.
+//! Parses `s3://BUCKET/PREFIX?OPTION=VALUE&...`, with defaults from the environment variables of the AWS
+//! tools.
 //!
 //! Errors never quote a value, because somebody may have put a secret into the URL.
 

@@ -119,8 +119,8 @@ impl Packing {
         &self.header[clamp(range.start)..clamp(range.end)]
     }
 
-    /// Divides a chunk of the object into pieces of the file. Returns the offset of each piece in the file, and
-    /// its place in the chunk.
+    /// Divides a chunk of the object into pieces of the file. Returns the offset of each piece in the file,
+    /// and its place in the chunk.
     pub fn pieces(&self, chunk: Range<u64>) -> impl Iterator<Item = (u64, Range<usize>)> {
         let first = self.extents.partition_point(|extent| extent.in_object.end <= chunk.start);
         let overlapping =

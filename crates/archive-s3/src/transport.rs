@@ -135,7 +135,8 @@ impl Transport {
             .map(|body| HttpResponseBody::new(self.activity.clone().observe(body).map_err(interrupted))))
     }
 
-    /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host there.
+    /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host
+    /// there.
     fn request_target(&self, url: &Uri) -> AttemptResult<Uri> {
         let origin = if self.proxy.is_some() && !uses_tls(&self.origin) { &self.origin } else { "" };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -230,7 +231,8 @@ fn describes_object(headers: &HeaderMap) -> bool {
         || Receipt::from_headers(headers).is_some_and(|receipt| receipt.md5().is_some())
 }
 
-/// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost data.
+/// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost
+/// data.
 async fn check_listing(response: HttpResponse) -> AttemptResult<HttpResponse> {
     let (head, body) = response.into_parts();
     let body = Limited::new(body, MAX_LISTING_BYTES).collect().await.map_err(Failure::transport)?.to_bytes();

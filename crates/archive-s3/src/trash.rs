@@ -1,4 +1,5 @@
-//! The trash of a bucket. A bucket cannot rename, so a copy stays in place, and an empty object marks it as removed.
+//! The trash of a bucket. A bucket cannot rename, so a copy stays in place, and an empty object marks it as
+//! removed.
 
 use std::time::{Duration, SystemTime};
 

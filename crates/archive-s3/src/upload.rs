@@ -165,7 +165,8 @@ fn digest(
     Ok((digester.finish(), hasher.finish()))
 }
 
-/// Yields the chunks of a part, but an error instead of the last one if the part has changed since [`digest`].
+/// Yields the chunks of a part, but an error instead of the last one if the part has changed since
+/// [`digest`].
 fn reread(
     source: &Source<'_>,
     part: Range<u64>,

@@ -12,8 +12,8 @@ pub fn element(body: &[u8], name: &str) -> Option<String> {
     child_text(parse(body)?.root_element(), name).map(str::to_owned)
 }
 
-/// Returns the ids of the versions and delete markers of `key` in a response to ListObjectVersions, the newest
-/// first. Returns `None` for any other document.
+/// Returns the ids of the versions and delete markers of `key` in a response to ListObjectVersions, the
+/// newest first. Returns `None` for any other document.
 pub fn version_ids(body: &[u8], key: &str) -> Option<Vec<String>> {
     let document = parse(body)?;
     let root = document.root_element();

@@ -99,20 +99,20 @@ impl Archive {
         self.ownership[index].verify(destination, &*self.files, claim)
     }
 
-    /// Gives a destination without an owner to the file system, whatever it holds. Only an administrator's command
-    /// may cause this.
+    /// Gives a destination without an owner to the file system, whatever it holds. Only an administrator's
+    /// command may cause this.
     pub fn adopt_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
         let destination = &*self.destinations[index];
         destination.probe(adopt)?;
         self.ownership[index].verify(destination, &*self.files, Claim::Always)
     }
 
-    /// Makes a durable copy of `file` the current one in every destination, and returns the reference that the
-    /// file must get before Lustre learns of the success.
+    /// Makes a durable copy of `file` the current one in every destination, and returns the reference that
+    /// the file must get before Lustre learns of the success.
     ///
     /// `unchanged` must fail with [`Error::Changed`] if the file's data version differs from the one that was
-    /// read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is right for a
-    /// released file, whether or not Lustre learns of this archive.
+    /// read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is right for
+    /// a released file, whether or not Lustre learns of this archive.
     pub fn store(
         &self,
         fid: Fid,
@@ -129,7 +129,8 @@ impl Archive {
         check_reachable(&previous)?;
         let generation = Generation::of_archive(Generation::newest(&previous, metadata), self.now());
 
-        // Each destination calls `approve` before it publishes its copy. All must have got the same bytes as the first.
+        // Each destination calls `approve` before it publishes its copy. All must have got the same bytes as
+        // the first.
         let checksum = OnceLock::new();
         let approve = |written| {
             control.check()?;
@@ -193,8 +194,8 @@ impl Archive {
         self.findings(self.stat_all(fid))
     }
 
-    /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets the
-    /// `version` of the file's reference.
+    /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets
+    /// the `version` of the file's reference.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
         let candidates = select(self.find_all(fid, expected, Purpose::Inspect), expected);
         self.findings(self.destinations.iter().zip(candidates).map(|(destination, candidate)| {
@@ -217,8 +218,8 @@ impl Archive {
         Ok(found)
     }
 
-    /// Deletes the copies that have been in the trash of a destination for `grace_period`, unless a living file
-    /// needs them. Returns what was done, also after an error.
+    /// Deletes the copies that have been in the trash of a destination for `grace_period`, unless a living
+    /// file needs them. Returns what was done, also after an error.
     pub fn empty_trash(&self, index: usize, grace_period: Duration) -> (Emptied, Result<()>) {
         let mut trash = self.trash(index, grace_period);
         // A wrong mount would make every file appear deleted, so an earlier check of the owner is not enough.
@@ -283,7 +284,8 @@ impl Archive {
         copies
     }
 
-    /// Returns the best copy that a destination has, which can be in its trash. `None` is [`InTrash::Undecided`].
+    /// Returns the best copy that a destination has, which can be in its trash. `None` is
+    /// [`InTrash::Undecided`].
     fn find(
         &self,
         index: usize,
@@ -315,8 +317,8 @@ impl Archive {
 
 fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
     Error::Missing(format!(
-        "the trash of {} holds another tool's copy of {fid}, and nothing shows which version is current; move the \
-         right copy back to its place",
+        "the trash of {} holds another tool's copy of {fid}, and nothing shows which version is current; \
+         move the right copy back to its place",
         destination.name()
     ))
 }

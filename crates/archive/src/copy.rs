@@ -34,8 +34,8 @@ impl Generation {
 
     /// Returns the generation of an archive that starts at `time`.
     ///
-    /// It differs from that of an earlier, failed archive even if `newest` is in the future. A bucket would otherwise
-    /// give both copies one key, and the delayed deletion of the first would destroy the second.
+    /// It differs from that of an earlier, failed archive even if `newest` is in the future. A bucket would
+    /// otherwise give both copies one key, and the delayed deletion of the first would destroy the second.
     pub(crate) fn of_archive(newest: Option<Self>, time: SystemTime) -> Self {
         let now = Self::at(time);
         match newest {

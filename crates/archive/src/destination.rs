@@ -52,8 +52,8 @@ pub trait Destination: Send + Sync {
     /// Checks that the destination is available.
     fn probe(&self, adopt: Adopt) -> Result<()>;
 
-    /// Makes a tiny write durable, so that the caller can see whether writes hang. A destination whose calls have time
-    /// limits need not do anything.
+    /// Makes a tiny write durable, so that the caller can see whether writes hang. A destination whose calls
+    /// have time limits need not do anything.
     fn test_write(&self) -> Result<()> {
         Ok(())
     }
@@ -69,9 +69,9 @@ pub trait Destination: Send + Sync {
 
     /// Writes a durable copy, makes it the current one, and moves the file's earlier copy to the trash.
     ///
-    /// A copy that exists before the file's first archive belongs to an earlier file with the same FID, as after
-    /// the restore of an MDT from a backup. It is *displaced*: it stays outside the trash, whatever later
-    /// happens to the FID.
+    /// A copy that exists before the file's first archive belongs to an earlier file with the same FID, as
+    /// after the restore of an MDT from a backup. It is *displaced*: it stays outside the trash, whatever
+    /// later happens to the FID.
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()>;
 
     /// Returns the current copy.

@@ -40,8 +40,8 @@ const TEMPORARY_ERRNOS: &[Errno] = &[
 /// Each text is a complete message with the operation, the object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The destination is not mounted or not reachable, or has a temporary fault. Its copies may be intact, and
-    /// a later attempt may succeed.
+    /// The destination is not mounted or not reachable, or has a temporary fault. Its copies may be intact,
+    /// and a later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
     /// The destination is available and has no copy of the file's current version.

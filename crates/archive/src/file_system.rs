@@ -61,7 +61,8 @@ pub struct Residence {
 }
 
 pub trait FileSystem: Send + Sync {
-    /// Returns the id, after creating it if necessary. `None` means that the caller is not permitted to read it.
+    /// Returns the id, after creating it if necessary. `None` means that the caller is not permitted to read
+    /// it.
     fn ensure_id(&self) -> Result<Option<FileSystemId>>;
 
     /// Returns `None` if the file is deleted. Reads the flags before the reference.
@@ -70,7 +71,8 @@ pub trait FileSystem: Send + Sync {
     /// Returns `None` if the file is deleted.
     fn residence(&self, fid: Fid) -> Result<Option<Residence>>;
 
-    /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for that.
+    /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for
+    /// that.
     fn has_request(&self, fid: Fid) -> Result<bool>;
 
     /// Replaces the reference and the stamp of a file that gets another file's copy.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::CopyInfo;
 use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
 
-/// How many copies are compared with their files before a destination counts as foreign. Most copies of an old
-/// archive can belong to deleted files.
+/// How many copies are compared with their files before a destination counts as foreign. Most copies of an
+/// old archive can belong to deleted files.
 const MAX_SAMPLED_COPIES: usize = 10_000;
 const SAMPLE_PAGE_SIZE: usize = 100;
 
@@ -63,7 +63,8 @@ fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId)
     }
     Err(Error::Unavailable(format!(
         "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
-         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover --adopt`",
+         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover \
+         --adopt`",
         destination.name(),
         destination.owner_location()
     )))

@@ -1,9 +1,10 @@
 //! The reference, with which a Lustre file names the version that its archive must hold.
 //!
-//! A mover can freeze at any point, and write its reference long after other movers have written theirs. References
-//! are therefore never overwritten. Each has its own extended attribute with a number, and the highest number is
-//! current. A mover reads the numbers, checks that the file has not changed, and then creates the next number. If
-//! that attribute exists, the mover starts again. So a higher number always describes a later state of the file.
+//! A mover can freeze at any point, and write its reference long after other movers have written theirs.
+//! References are therefore never overwritten. Each has its own extended attribute with a number, and the
+//! highest number is current. A mover reads the numbers, checks that the file has not changed, and then
+//! creates the next number. If that attribute exists, the mover starts again. So a higher number always
+//! describes a later state of the file.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -97,8 +98,8 @@ impl References {
         self.current
     }
 
-    /// Makes `version` the current reference. The caller must have checked that the file holds this version, after
-    /// it has read `self`.
+    /// Makes `version` the current reference. The caller must have checked that the file holds this version,
+    /// after it has read `self`.
     pub fn replace(&self, file: &(impl Xattrs + ?Sized), fid: Fid, version: Version) -> Result<Replacement> {
         let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));
         match file.create(&xattr_name(number), encode(fid, version).as_bytes()) {
@@ -130,7 +131,8 @@ impl References {
         }
 
         if self.current.is_some_and(|current| current.checksum != version.checksum) {
-            let message = "cannot update the file's reference; clear its flags `immutable` and `append-only` with chattr";
+            let message = "cannot update the file's reference; clear its flags `immutable` and \
+                           `append-only` with chattr";
             return Err(Error::Lustre { errno: libc::EPERM, message: message.to_owned() });
         }
 
@@ -138,7 +140,8 @@ impl References {
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
             tracing::warn!(
-                "not permitted to store a reference on {fid}; restores of such files cannot detect an outdated copy"
+                "not permitted to store a reference on {fid}; restores of such files cannot detect an \
+                 outdated copy"
             );
         });
         Ok(replacement)
@@ -154,8 +157,8 @@ impl References {
     }
 }
 
-/// Archives a file with `store`, and makes the file refer to the result. `store` gets the current reference, and must
-/// check that the file holds the version that it returns.
+/// Archives a file with `store`, and makes the file refer to the result. `store` gets the current reference,
+/// and must check that the file holds the version that it returns.
 pub fn store_and_refer(
     file: &(impl Xattrs + ?Sized),
     fid: Fid,
@@ -171,7 +174,8 @@ pub fn store_and_refer(
     Err(Error::Changed)
 }
 
-/// Returns the current reference among attributes that have already been read. Ignores the ones that it cannot parse.
+/// Returns the current reference among attributes that have already been read. Ignores the ones that it
+/// cannot parse.
 pub fn current_among(xattrs: &[(&str, Vec<u8>)], fid: Fid) -> Option<Version> {
     let references = xattrs.iter().filter_map(|(name, value)| Some((number_of(name)?, decode(value).ok()?)));
     let (_, (_, version)) =

@@ -73,7 +73,8 @@ impl<'a> Located<'a> {
         self.restore_spare(target, control)
     }
 
-    /// Tries the other copies with the referenced content, which a repeated archive or a repair has left in the trash.
+    /// Tries the other copies with the referenced content, which a repeated archive or a repair has left in
+    /// the trash.
     fn restore_spare(self, target: &File, control: &Control) -> Result<Restored<'a>> {
         // A destination that has not answered may hold another tool's later version.
         let failure = overall_error(&self.candidates);
@@ -104,7 +105,8 @@ impl<'a> Located<'a> {
 }
 
 impl Candidate {
-    /// Reads and checks the copy. It counts as damaged only after a second read, because the fault can lie on the way.
+    /// Reads and checks the copy. It counts as damaged only after a second read, because the fault can lie on
+    /// the way.
     pub fn read(
         &self,
         destination: &dyn Destination,
@@ -198,14 +200,16 @@ impl Restored<'_> {
             return Ok(());
         };
 
-        // A bucket finds a copy by the generation of the reference. Without one, the highest generation counts.
+        // A bucket finds a copy by the generation of the reference. Without one, the highest generation
+        // counts.
         let version = self.version(metadata);
         let generation = match metadata.reference {
             Some(_) => version.generation,
             None => self.next_generation(metadata),
         };
 
-        // With a later mtime of the file, a copy that loses its record would pass for another tool's, unchecked.
+        // With a later mtime of the file, a copy that loses its record would pass for another tool's,
+        // unchecked.
         let mut metadata = metadata.clone();
         metadata.attributes.mtime = version.mtime;
 

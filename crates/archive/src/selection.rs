@@ -1,7 +1,7 @@
 //! Decides which copies hold a file's current version. Pure: no I/O.
 //!
-//! A file's reference names that version, unless there is evidence that another tool has archived the file since.
-//! Without a reference, the copies' own records, the stamp and the mtimes decide.
+//! A file's reference names that version, unless there is evidence that another tool has archived the file
+//! since. Without a reference, the copies' own records, the stamp and the mtimes decide.
 
 use std::cmp::Reverse;
 
@@ -65,7 +65,8 @@ pub fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool 
     }
     let Some(current) = current else { return true };
 
-    // Another tool's current copy is later than all in the trash, even if nothing shows that it is the file's.
+    // Another tool's current copy is later than all in the trash, even if nothing shows that it is the
+    // file's.
     let may_be_later = expected
         .reference
         .is_some_and(|reference| is_rival(current, reference) || is_newer_than_reference(current, expected));
@@ -83,7 +84,8 @@ pub struct Possible<'a> {
 
 /// Applies if [`may_be_in_trash`].
 ///
-/// The times of the entries decide nothing. They come from different clocks, and a late request keeps an early time.
+/// The times of the entries decide nothing. They come from different clocks, and a late request keeps an
+/// early time.
 pub fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Possible<'a> {
     // The same evidence that outdates the reference in a current copy does so in the trash.
     let copies = trashed.iter().map(|one| &one.copy);
@@ -114,7 +116,8 @@ pub fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Pos
     Possible { copies: possible, is_identified }
 }
 
-/// Returns the copies in the trash that a restore may use after the `chosen` ones have turned out to be damaged.
+/// Returns the copies in the trash that a restore may use after the `chosen` ones have turned out to be
+/// damaged.
 pub fn spares(chosen: &[Result<CopyInfo>], trashed: &[Trashed], expected: &Expected) -> Vec<Candidate> {
     let Some(reference) = expected.standing_reference() else { return Vec::new() };
     let in_trash = trashed.iter().map(|one| &one.copy);
@@ -139,8 +142,8 @@ pub fn may_hold(copy: &CopyInfo, version: Version) -> bool {
 
 /// Returns whether a copy's record may describe the content of `reference`.
 ///
-/// Each archive has its own generation. A record with that generation and another checksum is therefore damaged, and
-/// only a read shows whether the data is too.
+/// Each archive has its own generation. A record with that generation and another checksum is therefore
+/// damaged, and only a read shows whether the data is too.
 pub fn may_describe(record: Version, reference: Version) -> bool {
     record.checksum == reference.checksum || record.generation == reference.generation
 }
@@ -151,8 +154,8 @@ fn is_rival(copy: &CopyInfo, reference: Version) -> bool {
     may_differ && copy.attributes.size == reference.size && may_be_from_later_tool(copy, reference)
 }
 
-/// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies are
-/// never evidence against a reference: a later one has failed, or was lost with the MDT.
+/// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies
+/// are never evidence against a reference: a later one has failed, or was lost with the MDT.
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     match copy.version {
         Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),

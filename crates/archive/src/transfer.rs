@@ -41,8 +41,8 @@ pub fn data_ranges(file: &File, size: u64) -> Result<impl Iterator<Item = Range<
     Chunks::new(file, size, size.max(1), Holes::Skip).map_err(lustre_read_error)
 }
 
-/// Opens a Lustre file again, for a thread that reads one range from start to end while others read other ranges.
-/// The new descriptor has its own read-ahead window, which the other threads cannot move.
+/// Opens a Lustre file again, for a thread that reads one range from start to end while others read other
+/// ranges. The new descriptor has its own read-ahead window, which the other threads cannot move.
 pub fn reopen(file: &File) -> Option<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     // Only the owner and root may use O_NOATIME. Others must go on with the shared descriptor.
@@ -199,7 +199,8 @@ impl Source<'_> {
         let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
         let chunks = Mutex::new(chunks);
 
-        // Several threads on one descriptor defeat Lustre's read-ahead, so a file of several chunks uses direct I/O.
+        // Several threads on one descriptor defeat Lustre's read-ahead, so a file of several chunks uses
+        // direct I/O.
         let reader = if self.size > chunk_bytes && sys::is_on_lustre(self.file) {
             Reader::direct(self.file)
         } else {
@@ -341,8 +342,8 @@ impl<'a> Chunks<'a> {
         Ok(Self { file, size, chunk_bytes, data: 0..if is_dense { size } else { 0 } })
     }
 
-    /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version has
-    /// flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
+    /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version
+    /// has flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
     fn extent_from(&self, offset: u64) -> Range<u64> {
         let alignment = ALIGNMENT as u64;
         match sys::seek_data(self.file, offset) {

@@ -1,7 +1,8 @@
 //! Empties the trash of a destination. This is the only place that destroys a copy.
 //!
-//! A decision to delete must stay right however long the deletion is delayed. It does, because each archive request
-//! writes a copy of its own: a file that does not need a copy in the trash, and has no request, can never need it.
+//! A decision to delete must stay right however long the deletion is delayed. It does, because each archive
+//! request writes a copy of its own: a file that does not need a copy in the trash, and has no request, can
+//! never need it.
 
 use std::time::{Duration, SystemTime};
 
@@ -91,7 +92,8 @@ impl Trash<'_> {
     }
 
     pub fn empty_file(&mut self, fid: Fid) -> Result<()> {
-        // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after them.
+        // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after
+        // them.
         let trashed = self.destination.trashed(fid)?;
         let mut expired: Vec<&Trashed> = trashed.iter().filter(|one| self.is_expired(one)).collect();
         if expired.is_empty() {
@@ -108,7 +110,8 @@ impl Trash<'_> {
             self.delete_all(&superseded)?;
         }
 
-        // A running archive can have written one of these copies, and Lustre accepts it when the request ends.
+        // A running archive can have written one of these copies, and Lustre accepts it when the request
+        // ends.
         if expired.is_empty() || self.files.has_request(fid)? {
             return Ok(());
         }
@@ -153,21 +156,23 @@ impl Trash<'_> {
         let is_in_place = !is_in_trash && entry.is_none();
         expired.retain(|one| one.copy.location != needed.copy.location);
 
-        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives way only
-        // to a copy that is outside the trash and not older.
+        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives
+        // way only to a copy that is outside the trash and not older.
         let has_duplicates = expired.iter().any(|one| is_duplicate(&one.copy, &needed));
         expired.retain(|one| {
             !is_duplicate(&one.copy, &needed) || (is_in_place && !is_later(&one.copy, &needed.copy))
         });
 
-        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference names.
+        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference
+        // names.
         let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
         let returning = if has_free_place { entry } else { None };
         if expired.is_empty() && returning.is_none() {
             return Ok(());
         }
 
-        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite its record.
+        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite
+        // its record.
         if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
             match needed.read(self.destination, None, &Control::default()) {
                 Err(error) if error.is_loss() => return Ok(()),
@@ -207,12 +212,13 @@ fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
     copy.version.zip(other.version).is_some_and(|(own, theirs)| own.generation > theirs.generation)
 }
 
-/// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written gets a
-/// higher generation, and one that started earlier can no longer write the current reference.
+/// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written
+/// gets a higher generation, and one that started earlier can no longer write the current reference.
 fn is_superseded(copy: &CopyInfo, reference: Version) -> bool {
     let Some(own) = copy.version else { return false };
 
-    // Earlier versions of the mover do not read the reference, so their later copies can have a lower generation.
+    // Earlier versions of the mover do not read the reference, so their later copies can have a lower
+    // generation.
     let is_older = own.generation.is_from_mover_with_references() && own.generation < reference.generation;
     is_older && own.checksum != reference.checksum
 }

@@ -26,8 +26,8 @@ pub fn current_attributes(file: &File) -> Result<Attributes> {
     // After a restore, `stat` can return an outdated size. A seek always queries the OSTs (`ll_file_seek`).
     let size = seek(file, SeekFrom::End(0)).or_cannot("read the file's size")?;
 
-    // The open and the seek have fetched the rest. A fresh `stat` would cost two RPCs: one for its lock, and one to
-    // cancel that lock when the reference is stored.
+    // The open and the seek have fetched the rest. A fresh `stat` would cost two RPCs: one for its lock, and
+    // one to cancel that lock when the reference is stored.
     Ok(Attributes { size, ..cached_attributes(file)? })
 }
 
@@ -55,8 +55,8 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
     })
 }
 
-/// Returns the length that the copy of a released file must have, if that is known. `has_reference` is whether the
-/// file has a reference or a stamp.
+/// Returns the length that the copy of a released file must have, if that is known. `has_reference` is
+/// whether the file has a reference or a stamp.
 pub fn size_of_copy(released: &File, has_reference: bool) -> Result<Option<u64>> {
     if let Some(size) = attributes::size_at_release(released).or_cannot("read the size at release")? {
         return Ok(Some(size));

@@ -1,7 +1,8 @@
 //! Connects the archive libraries to Lustre, for `coordinatool-mover` and `coordinatool-policy`.
 //!
-//! [`configured_archives`] reads the destinations of each archive id from the configuration, and [`Locations::open`]
-//! opens them. [`file_properties`] and [`LustreFiles`] read what an archive needs from a Lustre file.
+//! [`configured_archives`] reads the destinations of each archive id from the configuration, and
+//! [`Locations::open`] opens them. [`file_properties`] and [`LustreFiles`] read what an archive needs from a
+//! Lustre file.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version.
 

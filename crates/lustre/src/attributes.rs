@@ -19,7 +19,8 @@ pub fn state(file: impl AsFd) -> io::Result<FileState> {
     Ok(FileState { states: state.hus_states, archive_id: state.hus_archive_id })
 }
 
-/// Marks the copy as lost, which prevents a release and a restore. A successful archive or remove clears the flag.
+/// Marks the copy as lost, which prevents a release and a restore. A successful archive or remove clears the
+/// flag.
 pub fn mark_lost(file: impl AsFd) -> io::Result<()> {
     sys::set_flags(file.as_fd(), HS_LOST)
 }
@@ -74,8 +75,9 @@ pub fn extended(file: impl AsFd, name: impl Into<Vec<u8>>) -> io::Result<Option<
     sys::get_attribute(file.as_fd(), &CString::new(name)?)
 }
 
-/// Returns the attributes that opening the file has fetched from the MDT. During a restore, a fresh `stat` can
-/// wait for the layout lock, which the MDT holds until the restore ends (`ll_getattr_dentry`, llite/file.c).
+/// Returns the attributes that opening the file has fetched from the MDT. During a restore, a fresh `stat`
+/// can wait for the layout lock, which the MDT holds until the restore ends (`ll_getattr_dentry`,
+/// llite/file.c).
 pub fn cached_stat(file: impl AsFd) -> io::Result<Statx> {
     Ok(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS)?)
 }

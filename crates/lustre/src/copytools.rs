@@ -1,8 +1,9 @@
-//! Parses the MDT parameter `hsm/agents`, which lists the registered copytools by the UUID of their client mount.
+//! Parses the MDT parameter `hsm/agents`, which lists the registered copytools by the UUID of their client
+//! mount.
 //!
 //! Each line is `uuid=UUID archive_id=ANY requests=[current:1 ok:2 errors:0]` (Lustre mdt_hsm_cdt_agent.c
-//! `mdt_hsm_agent_debugfs_show`). The daemon adopts the requests of a copytool that is not listed, so a line that is not
-//! understood must never make a copytool look absent.
+//! `mdt_hsm_agent_debugfs_show`). The daemon adopts the requests of a copytool that is not listed, so a line
+//! that is not understood must never make a copytool look absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +38,8 @@ impl Copytools {
             }
         }
         let Some((prefix, entry)) = text.split_once("uuid=") else { return };
-        // A prefix such as `mds1: ` means that several hosts' lines are mixed, so the latest heading may not apply.
+        // A prefix such as `mds1: ` means that several hosts' lines are mixed, so the latest heading may not
+        // apply.
         if self.is_elsewhere && prefix.is_empty() {
             return;
         }

@@ -1,5 +1,5 @@
-//! Reads a directory entry of any type without opening it. No call follows a symbolic link, restores a file or
-//! breaks a lease. The directory can be `.lustre/fid`.
+//! Reads a directory entry of any type without opening it. No call follows a symbolic link, restores a file
+//! or breaks a lease. The directory can be `.lustre/fid`.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -7,14 +7,16 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::sys;
 
-/// Passes the entry's `struct lov_user_mds_data_v2` to `parse`. This always queries the MDT, and never an OST.
+/// Passes the entry's `struct lov_user_mds_data_v2` to `parse`. This always queries the MDT, and never an
+/// OST.
 pub fn info<T>(directory: BorrowedFd<'_>, name: &CStr, parse: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
     let mut reply = [0; sys::FILE_INFO_BYTES];
     sys::file_info(directory, name, &mut reply)?;
     Ok(parse(&reply))
 }
 
-/// Returns an extended attribute, or `None` if the entry does not have it. The value can come from the client's cache.
+/// Returns an extended attribute, or `None` if the entry does not have it. The value can come from the
+/// client's cache.
 pub fn xattr(directory: BorrowedFd<'_>, name: &CStr, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
     sys::get_attribute_by_path(&path(directory, name)?, attribute)
 }

@@ -78,8 +78,8 @@ impl Feed {
     }
 }
 
-/// After [`Reconcile::End`], the coordinator takes a request that is not in the listing for one that the MDT has lost.
-/// A listing that is cut off or unreadable must not have that effect.
+/// After [`Reconcile::End`], the coordinator takes a request that is not in the listing for one that the MDT
+/// has lost. A listing that is cut off or unreadable must not have that effect.
 fn last_step(summary: &Summary, is_complete: bool) -> Reconcile {
     if !is_complete {
         let cause =
@@ -115,16 +115,17 @@ mod tests {
 
     fn active(oid: u64, data: &str) -> String {
         format!(
-            "fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} action=ARCHIVE \
-             archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[{data}] canceled=0 uuid=a-b done=0\n"
+            "fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} \
+             action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[{data}] \
+             canceled=0 uuid=a-b done=0\n"
         )
     }
 
     fn logged(oid: u64, status: &str) -> String {
         format!(
-            "lrh=[type=10680000 len=136 idx=1/3] fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] \
-             compound/cookie=0x0/{oid:#x} action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 \
-             datalen=5 status={status} data=[7461673D61]\n"
+            "lrh=[type=10680000 len=136 idx=1/3] fid=[0x200000401:{oid:#x}:0x0] \
+             dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} action=ARCHIVE archive#=1 \
+             flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 datalen=5 status={status} data=[7461673D61]\n"
         )
     }
 

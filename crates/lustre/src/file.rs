@@ -66,8 +66,8 @@ pub fn text(error: &io::Error) -> String {
 
 /// Opens a file or directory for ioctls, as `lfs hsm_state` does. This does not restore a released file.
 ///
-/// A regular file that may be written but not read is opened for writing, as `lfs hsm_set` does. That leaves its data, times
-/// and HSM state unchanged.
+/// A regular file that may be written but not read is opened for writing, as `lfs hsm_set` does. That leaves
+/// its data, times and HSM state unchanged.
 pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY | more_flags;
     match rustix::fs::open(path, flags | OFlags::RDONLY, Mode::empty()) {
@@ -117,8 +117,9 @@ pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     let state = sys::state_get(file.as_fd()).map_err(classify_ioctl_error)?;
     let fid = sys::fid_of(file.as_fd()).map_err(classify_ioctl_error)?;
     let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
-    // After a restore, `stat` may go on returning the size that the client cached while the file was released (seen on
-    // 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would block during a restore.
+    // After a restore, `stat` may go on returning the size that the client cached while the file was released
+    // (seen on 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would
+    // block during a restore.
     let size = if state.hus_states & HS_RELEASED == 0 {
         seek(&file, SeekFrom::End(0)).map_err(|errno| LookError::Ask(errno.into()))?
     } else {
@@ -143,7 +144,8 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
     Ok(if action.hca_action != HUA_NONE { Some(moved) } else { None })
 }
 
-/// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
+/// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may
+/// do this.
 pub fn mark_dirty(path: &Path) -> io::Result<()> {
     let file = open_for_ioctl(path, OFlags::empty())?;
     sys::set_flags(file.as_fd(), HS_DIRTY)

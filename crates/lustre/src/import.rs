@@ -15,7 +15,8 @@ use rustix::io::Errno;
 use super::sys;
 use super::transfer::{DELAY_LAYOUT, create_new};
 
-/// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has set.
+/// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has
+/// set.
 const SIZE_XATTR: &CStr = c"trusted.coordinatool.import-size";
 
 /// The sticky bit has no effect on a file or a private directory, so it can mark one that is not finished.
@@ -35,8 +36,8 @@ pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
     }
 }
 
-/// Turns an empty file that was created with [`DELAY_LAYOUT`] into a released one. The last step sets the size,
-/// owner, mode and times together. Until then, an interrupted call can be repeated.
+/// Turns an empty file that was created with [`DELAY_LAYOUT`] into a released one. The last step sets the
+/// size, owner, mode and times together. Until then, an interrupted call can be repeated.
 pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
     let size = attributes.hui_size.to_string();
     match fsetxattr(&file, SIZE_XATTR, size.as_bytes(), XattrFlags::empty()) {

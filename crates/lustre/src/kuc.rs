@@ -6,8 +6,9 @@
 //!
 //! Lustre ties a registration to the client mount (`obd_uuid`), not to the process that made it. This has
 //! four consequences:
-//! - Up to Lustre 2.17.0, neither closing the descriptors nor exiting ends a registration, and the lists that the
-//!   MDTs then send can be lost (obdclass/kernelcomm.c `libcfs_kkuc_group_put`). So unregister before exiting.
+//! - Up to Lustre 2.17.0, neither closing the descriptors nor exiting ends a registration, and the lists that
+//!   the MDTs then send can be lost (obdclass/kernelcomm.c `libcfs_kkuc_group_put`). So unregister before
+//!   exiting.
 //! - If an MDT already has a copytool for this mount, it keeps the old archive ids but reports success for
 //!   the new registration (mdt_hsm_cdt_agent.c `mdt_hsm_agent_register`, mdc_request.c `mdc_iocontrol`). So
 //!   always unregister first.
@@ -262,11 +263,12 @@ impl Drop for Copytool {
     }
 }
 
-/// Ends the registration at the MDTs first, and closes the pipe a little later. Another thread must read the pipe.
+/// Ends the registration at the MDTs first, and closes the pipe a little later. Another thread must read the
+/// pipe.
 ///
-/// An MDT that has already chosen this mount for a list still sends it (mdt_hsm_cdt_agent.c `mdt_hsm_agent_send`). If
-/// the pipe is gone by then and this host has any other copytool, the kernel discards the list and reports success
-/// (`libcfs_kkuc_group_put`).
+/// An MDT that has already chosen this mount for a list still sends it (mdt_hsm_cdt_agent.c
+/// `mdt_hsm_agent_send`). If the pipe is gone by then and this host has any other copytool, the kernel
+/// discards the list and reports success (`libcfs_kkuc_group_put`).
 fn unregister_after_last_list(mount: &Mount) -> io::Result<()> {
     sys::unregister_from_mdts(mount.root())?;
     std::thread::sleep(LAST_LIST_WAIT);
@@ -335,7 +337,8 @@ impl PipeReader {
     /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
-            // The next process cannot get the start of a frame that this one has read, so finish the frame first.
+            // The next process cannot get the start of a frame that this one has read, so finish the frame
+            // first.
             let state = self.control.state();
             if state == HAND_OVER && pipe.is_between_frames() {
                 return Some(pipe.into_fd());
@@ -436,8 +439,8 @@ impl PipeReader {
         Ok(pipe)
     }
 
-    /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the two ioctls can
-    /// follow each other directly: a list that arrives between them has no pipe to go to.
+    /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the
+    /// two ioctls can follow each other directly: a list that arrives between them has no pipe to go to.
     fn register(&self, mount: &Mount, old: Option<&mut Pipe>) -> Result<Pipe, MountError> {
         self.try_register(mount, old).map_err(|source| {
             let error = MountError::Register { path: mount.path().to_owned(), source };

@@ -36,8 +36,8 @@ pub struct Contents {
 impl Contents {
     /// Returns whether the listing shows which requests the MDTs have, if any.
     ///
-    /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name (utils/lustre_cfg.c
-    /// `read_param`). Then only the copytools show that the MDTs were queried.
+    /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name
+    /// (utils/lustre_cfg.c `read_param`). Then only the copytools show that the MDTs were queried.
     #[doc(hidden)]
     pub fn shows_requests(&self) -> bool {
         self.has_request_list || !self.copytools.mdts().is_empty()
@@ -216,7 +216,8 @@ mod tests {
         assert_eq!((records.len(), summary.elsewhere, summary.bad, whole), (2, 2, 0, true));
     }
 
-    /// The input is that of `lctl get_param NAMES && lctl list_param NAMES` on Lustre 2.15, where MDT 1 has no copytool.
+    /// The input is that of `lctl get_param NAMES && lctl list_param NAMES` on Lustre 2.15, where MDT 1 has
+    /// no copytool.
     #[test]
     fn names_without_values_show_which_lists_are_empty() {
         let text = "mdt.lus-MDT0000.hsm.agents=\nuuid=a archive_id=ANY requests=[current:0 ok:0 errors:0]\n\

@@ -114,11 +114,14 @@ impl Drop for MdtQueue {
 impl Queues {
     /// Moves the latest keepalive ahead of the periodic ones if it is for this request.
     ///
-    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits for both.
-    /// At the same time, every recovered request gets a periodic keepalive. Behind those, the check's reply could
-    /// be too old each time, and no request would be dispatched until all of them were sent.
+    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits for
+    /// both. At the same time, every recovered request gets a periodic keepalive. Behind those, the check's
+    /// reply could be too old each time, and no request would be dispatched until all of them were sent.
     fn prefer_keepalive(&mut self, request: RequestKey) {
-        let is_of_check = matches!(self.keepalives.back(), Some(Call::Other(LustreCall::KeepAlive { key, .. })) if *key == request);
+        let is_of_check = matches!(
+            self.keepalives.back(),
+            Some(Call::Other(LustreCall::KeepAlive { key, .. })) if *key == request
+        );
         if is_of_check
             && self.preferred_keepalives < self.keepalives.len()
             && let Some(call) = self.keepalives.pop_back()

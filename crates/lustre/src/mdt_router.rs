@@ -160,7 +160,8 @@ impl Shared {
 
     fn refuse(&self, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
-            tracing::debug!(fid = %call.fid(), "rejecting a Lustre call: the queue for the file's MDT is full");
+            let fid = call.fid();
+            tracing::debug!(%fid, "rejecting a Lustre call: the queue for the file's MDT is full");
             (self.notify)(call.failed(libc::EAGAIN));
         }
     }

@@ -58,7 +58,8 @@ fn registration_hint(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EPERM) => " (CAP_SYS_ADMIN is needed, and the nodemap must allow hsm_ops)",
         Some(libc::ENXIO) => {
-            " (the HSM coordinator of an MDT is stopped: set mdt.*.hsm_control to enabled, with `lctl set_param -P` on the MGS so that it survives a restart)"
+            " (the HSM coordinator of an MDT is stopped: set mdt.*.hsm_control to enabled, with `lctl \
+             set_param -P` on the MGS so that it survives a restart)"
         }
         Some(libc::ENOTCONN) => " (no MDT is connected)",
         _ => "",

@@ -1,11 +1,12 @@
 //! Decides when the copytool registration is renewed.
 //!
-//! An MDT drops a registration without notifying the client: when its HSM coordinator is stopped (`hsm_control=shutdown`;
-//! Lustre mdt_coordinator.c `mdt_hsm_cdt_cleanup`), and when another copytool on the same mount exits. A client cannot query
-//! its registration, so the daemon renews it whenever it may have been dropped; see [`Reason`].
+//! An MDT drops a registration without notifying the client: when its HSM coordinator is stopped
+//! (`hsm_control=shutdown`; Lustre mdt_coordinator.c `mdt_hsm_cdt_cleanup`), and when another copytool on the
+//! same mount exits. A client cannot query its registration, so the daemon renews it whenever it may have
+//! been dropped; see [`Reason`].
 //!
-//! It does not renew while an MDT is down or a coordinator is known to be stopped, because an MDT that rejects a registration
-//! undoes it on the others (lmv_obd.c `lmv_hsm_ct_register`).
+//! It does not renew while an MDT is down or a coordinator is known to be stopped, because an MDT that
+//! rejects a registration undoes it on the others (lmv_obd.c `lmv_hsm_ct_register`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsStr;
@@ -31,8 +32,8 @@ use super::tunables::enable_advice;
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The registration is renewed after this time without any request from Lustre.
 const MAX_IDLE: Duration = Duration::from_secs(30);
-/// With several MDTs, the registration is renewed this often even under load, because requests from one MDT can
-/// hide that another has dropped it.
+/// With several MDTs, the registration is renewed this often even under load, because requests from one MDT
+/// can hide that another has dropped it.
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// Minimum time between two renewals for [`Reason::Doubt`], because an MDT restart triggers many in a row.
 const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(30);
@@ -98,7 +99,8 @@ impl Prober {
         let stopped = self.directories.stopped_mdts(&current, &mdts);
         self.report_stopped(&stopped, current.fsname());
 
-        // Without a registration, the thread that reads the pipe is already retrying, or the daemon is stopping.
+        // Without a registration, the thread that reads the pipe is already retrying, or the daemon is
+        // stopping.
         if !self.control.is_registered() {
             return;
         }
@@ -149,8 +151,7 @@ impl Reason {
         match self {
             Self::CoordinatorRestarted => {
                 tracing::warn!(
-                    "the HSM coordinators of all MDTs are running again; renewing the copytool \
-                         registration"
+                    "the HSM coordinators of all MDTs are running again; renewing the copytool registration"
                 );
             }
             Self::MdtAdded => {
@@ -208,8 +209,8 @@ struct Directories {
 }
 
 impl Directories {
-    /// Returns the MDTs whose coordinator is stopped. An MDT on which no directory was found cannot be probed; if its
-    /// coordinator is stopped, the next renewal fails and raises an alert.
+    /// Returns the MDTs whose coordinator is stopped. An MDT on which no directory was found cannot be
+    /// probed; if its coordinator is stopped, the next renewal fails and raises an alert.
     fn stopped_mdts(&mut self, mount: &Mount, mdts: &BTreeSet<u32>) -> Vec<u32> {
         self.by_mdt.retain(|mdt, _| mdts.contains(mdt));
         if self.by_mdt.len() < mdts.len() && self.searched_at.is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
@@ -222,7 +223,8 @@ impl Directories {
         self.by_mdt.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt).collect()
     }
 
-    /// Looks for one directory on each MDT. Searches breadth-first, since directories are usually spread over the MDTs near the root.
+    /// Looks for one directory on each MDT. Searches breadth-first, since directories are usually spread over
+    /// the MDTs near the root.
     fn search(&mut self, mount: &Mount, mdt_count: usize) -> io::Result<()> {
         let mut remaining_budget = MAX_DIRECTORIES;
         let mut queue: VecDeque<PathBuf> = [PathBuf::from(".")].into();
@@ -242,7 +244,8 @@ impl Directories {
                 break;
             }
 
-            // Some MDT still lacks a directory, so continue one level down. `.lustre` and other hidden names are skipped.
+            // Some MDT still lacks a directory, so continue one level down. `.lustre` and other hidden names
+            // are skipped.
             for entry in Dir::read_from(&directory)? {
                 if remaining_budget == 0 {
                     break;

@@ -1,6 +1,8 @@
-//! Wrappers for Lustre's ioctls and for byte-range locks. This is the only module of the crate with unsafe code.
+//! Wrappers for Lustre's ioctls and for byte-range locks. This is the only module of the crate with unsafe
+//! code.
 //!
-//! They deliberately call libc's `ioctl` and attribute functions, because the embedded Lustre interposes them.
+//! They deliberately call libc's `ioctl` and attribute functions, because the embedded Lustre interposes
+//! them.
 
 use std::ffi::{CStr, OsStr};
 use std::io;
@@ -25,7 +27,8 @@ const MAX_OBD_NAME: usize = 128;
 const OBD_IOC_GETMDNAME: u64 = 0x8080_6683;
 /// `UUID_MAX`: the length of a UUID, including its NUL.
 const UUID_MAX: usize = 40;
-/// Reads the UUID of the client mount: `_IOR('f', 127, char[UUID_MAX])`. Lustre 2.15 and earlier do not have it.
+/// Reads the UUID of the client mount: `_IOR('f', 127, char[UUID_MAX])`. Lustre 2.15 and earlier do not have
+/// it.
 const OBD_IOC_GETUUID: u64 = 0x8028_667f;
 
 /// Issues an ioctl. The caller must ensure that `argument` is as large as the kernel expects for `request`.
@@ -53,9 +56,10 @@ pub(super) fn client_uuid(root: BorrowedFd<'_>) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&uuid[..len]).into_owned())
 }
 
-/// The id under which the kernel stores the daemon's pipe (`lk_uid`). Other copytools use their process id. A fixed id,
-/// above all process ids, lets a daemon remove the pipe of an earlier daemon too. The kernel would otherwise use that
-/// pipe to register the mount again after each MDT restart (mdc_request.c `mdc_kuc_reregister`).
+/// The id under which the kernel stores the daemon's pipe (`lk_uid`). Other copytools use their process id. A
+/// fixed id, above all process ids, lets a daemon remove the pipe of an earlier daemon too. The kernel would
+/// otherwise use that pipe to register the mount again after each MDT restart (mdc_request.c
+/// `mdc_kuc_reregister`).
 const DAEMON_PIPE_ID: u32 = 0x636f_6f72;
 /// An id that no pipe has.
 const UNUSED_PIPE_ID: u32 = DAEMON_PIPE_ID + 1;
@@ -380,7 +384,8 @@ struct Buffer {
     address: u64,
 }
 
-/// `struct obd_ioctl_data` (lustre_ioctl.h, the same from 2.12 to 2.17) with the two inline buffers of `IOC_OBD_STATFS`.
+/// `struct obd_ioctl_data` (lustre_ioctl.h, the same from 2.12 to 2.17) with the two inline buffers of
+/// `IOC_OBD_STATFS`.
 #[repr(C)]
 struct StatfsRequest {
     length: u32,

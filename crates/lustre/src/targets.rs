@@ -20,7 +20,8 @@ pub fn active_mdts(mount: &Mount) -> io::Result<BTreeSet<u32>> {
 /// The bytes of a `struct obd_statfs`.
 pub type Statfs = [u8; sys::STATFS_BYTES];
 
-/// Queries all OSTs, like `lfs df --lazy`. The value is `None` for an OST that is deactivated or disconnected.
+/// Queries all OSTs, like `lfs df --lazy`. The value is `None` for an OST that is deactivated or
+/// disconnected.
 pub fn osts(mount: &Mount) -> io::Result<BTreeMap<u32, Option<Statfs>>> {
     const LL_STATFS_LOV: u32 = 2;
     const LL_STATFS_NODELAY: u32 = 4;

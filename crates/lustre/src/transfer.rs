@@ -21,7 +21,8 @@ use super::{attributes, sys};
 /// `O_LOV_DELAY_CREATE` (lustre_user.h): the new file gets no layout.
 pub const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
 
-/// Opens the file of a request. Lustre does not release a file while it is open (`ll_hsm_release` needs a lease).
+/// Opens the file of a request. Lustre does not release a file while it is open (`ll_hsm_release` needs a
+/// lease).
 pub fn open(mount: &Mount, fid: Fid) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = |flags| openat(mount.root(), by_fid(fid), flags, Mode::empty());
@@ -108,8 +109,8 @@ impl Volatile {
         // The file inherits its project id and default layout from the directory. A deleted file has none.
         let directory = open_parent(mount, released_path).or_else(|_| mount.clone_root())?;
 
-        // The name makes Lustre create a volatile file on the MDT of the released one, as the layout swap requires.
-        // `fd` passes on the encryption context (`volatile_ref_file`).
+        // The name makes Lustre create a volatile file on the MDT of the released one, as the layout swap
+        // requires. `fd` passes on the encryption context (`volatile_ref_file`).
         let name = format!(
             "{LUSTRE_VOLATILE_HDR}:{:04X}:{:04X}:fd={:02}",
             mount.mdt_of(released_fid)?,
@@ -119,7 +120,8 @@ impl Volatile {
         let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
         let file = create_new(&directory, Path::new(&name), flags, Mode::RUSR | Mode::WUSR)?;
 
-        // Remove the name even if the FID cannot be read, as liblustreapi does. It exists only on the embedded Lustre.
+        // Remove the name even if the FID cannot be read, as liblustreapi does. It exists only on the
+        // embedded Lustre.
         let fid = sys::fid_of(file.as_fd());
         let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
         let fid = fid?;

@@ -203,8 +203,8 @@ impl Tunables {
         let Some(Parameter { mdt, name }) = parameter else { return self.count_agent(text) };
         self.agents_of = None;
 
-        // `lctl list_param` prints only names. That reveals the empty lists, which `lctl get_param` omits up to Lustre
-        // 2.16, but must not replace a list that was printed before.
+        // `lctl list_param` prints only names. That reveals the empty lists, which `lctl get_param` omits up
+        // to Lustre 2.16, but must not replace a list that was printed before.
         let is_only_name = text.is_empty() && !line.contains('=');
         if is_only_name && self.mdts.get(mdt).is_some_and(|settings| settings.agents.is_some()) {
             return false;

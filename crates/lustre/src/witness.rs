@@ -71,7 +71,8 @@ impl Witness {
     fn open(&self) -> io::Result<OwnedFd> {
         let directory = open_directory(&self.mount.get())?;
         let name = format!("{FILE_NAME}-{}", self.group);
-        // Read-only, so that Lustre allocates no OST object. Other users cannot open the file to place a lock.
+        // Read-only, so that Lustre allocates no OST object. Other users cannot open the file to place a
+        // lock.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
         match rustix::fs::openat(&directory, &name, flags, Mode::empty()) {
             // Try without O_CREAT first, because that flag locks the directory for writing.

@@ -194,8 +194,8 @@ pub struct hsm_user_import {
 layout!(hsm_user_import, size 48, align 8, hui_size 0, hui_atime 8, hui_mtime 16, hui_atime_ns 24, hui_mtime_ns 28,
     hui_uid 32, hui_gid 36, hui_mode 40, hui_archive_id 44);
 
-/// A file whose name starts with this text is created without a directory entry. `:MDT_INDEX:RANDOM` follows, in
-/// hexadecimal.
+/// A file whose name starts with this text is created without a directory entry. `:MDT_INDEX:RANDOM` follows,
+/// in hexadecimal.
 pub const LUSTRE_VOLATILE_HDR: &str = ".\x0c\x13\x14\x12:VOLATILE";
 
 /// Header of a message in a copytool's pipe.

@@ -27,7 +27,8 @@ pub fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
     }
 }
 
-/// Returns whether the daemon must learn that the MDT rejected the completion. The arguments are as for [`status_of`].
+/// Returns whether the daemon must learn that the MDT rejected the completion. The arguments are as for
+/// [`status_of`].
 ///
 /// A restore that the MDT has forgotten fails with ENOENT, which the daemon would take for a missing copy.
 pub fn is_unheard(action: u32, errval: c_int, rc: c_int) -> bool {

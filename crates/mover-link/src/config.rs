@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn variables_override_the_file_and_server_keys_are_skipped() {
-        let file = "host  one, two\n port 1\nMAX_RESTORE 2k\narchive_id 3\nbatch_archives_slices_sec 3 4\nclient_id m1\n";
+        let file = "host  one, two\n port 1\nMAX_RESTORE 2k\narchive_id 3\nbatch_archives_slices_sec 3 \
+             4\nclient_id m1\n";
         let config = from(file, &[("COORDINATOOL_PORT", "7"), ("COORDINATOOL_MAX_ARCHIVE", "-1")]).unwrap();
         let server = |host: &str| Server { host: host.into(), port: "7".into() };
         assert_eq!(config.servers(), [server("one"), server("two")]);

@@ -64,7 +64,8 @@ impl Connection {
             };
             has_progressed = true;
 
-            // One read can end the handshake, carry data and fail. Report these in that order, so that no data is lost.
+            // One read can end the handshake, carry data and fail. Report these in that order, so that no
+            // data is lost.
             let Decrypted { established, plain, failure } = channel.received(bytes);
             if established {
                 let _ = feed(Event::Connected { conn });

@@ -110,7 +110,8 @@ pub fn resolve(server: &Server) -> Result<Vec<Address>, ResolveError> {
     let mut hints: libc::addrinfo = unsafe { std::mem::zeroed() };
     hints.ai_socktype = libc::SOCK_STREAM;
     let mut list = ptr::null_mut();
-    // SAFETY: both strings are NUL-terminated, `hints` is initialized, and `list` receives a list or stays null.
+    // SAFETY: both strings are NUL-terminated, `hints` is initialized, and `list` receives a list or stays
+    // null.
     let code = unsafe { libc::getaddrinfo(host.as_ptr(), port.as_ptr(), &hints, &mut list) };
     if code != 0 {
         return Err(ResolveError::from_code(server, code));

@@ -17,8 +17,8 @@ pub enum StopReason {
     Cancelled,
     /// The request goes back to the coordinator: the mover is stopping, or has lost its lease or its archive.
     Returned,
-    /// The coordinator has taken the request away, or got it back while the worker was stuck. Nothing more may
-    /// reach the MDT.
+    /// The coordinator has taken the request away, or got it back while the worker was stuck. Nothing more
+    /// may reach the MDT.
     Revoked,
 }
 

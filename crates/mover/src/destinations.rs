@@ -16,15 +16,16 @@ const MAX_CONFIG_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Default, clap::Args)]
 pub struct DestinationOptions {
-    /// The archive: a directory or an s3:// URL. Give it twice for two copies. The default is the `destination`
-    /// lines of coordinatool.conf
+    /// The archive: a directory or an s3:// URL. Give it twice for two copies. The default is the
+    /// `destination` lines of coordinatool.conf
     #[arg(short = 'p', long, alias = "hsm_root", value_name = "LOCATION")]
     pub hsm_root: Vec<String>,
     /// Use only this archive id (repeatable); 0 means all
     #[arg(short = 'A', long, value_name = "ID")]
     #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(MAX_ARCHIVE_ID)))]
     pub archive: Vec<u32>,
-    /// The directory layout of new copies: v1 or v2. The default is v2 for an archive that this mover found empty, and otherwise v1
+    /// The directory layout of new copies: v1 or v2. The default is v2 for an archive that this mover found
+    /// empty, and otherwise v1
     #[arg(short = 'F', long, value_name = "FORMAT")]
     pub archive_format: Option<Format>,
     /// Read `archive_path` and `archive_format` from this configuration file of lhsmtool_posix

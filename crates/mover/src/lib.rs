@@ -1,7 +1,8 @@
 //! `coordinatool-mover`: copies files between Lustre and their archives for the coordinator.
 //!
 //! `service` holds the connection to the coordinator and starts a thread for each request. `worker` runs one
-//! request. `maintenance` has the modes that need no coordinator, such as `--import`. `audit` runs `ctool copy`.
+//! request. `maintenance` has the modes that need no coordinator, such as `--import`. `audit` runs
+//! `ctool copy`.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
@@ -103,7 +104,8 @@ fn open_mount(path: &Path) -> Result<Mount, Failure> {
     match path.join(".lustre/fid").metadata() {
         Ok(_) => Ok(mount),
         Err(error) => Err(Failure::System(format!(
-            "cannot open files by FID in {}: {error}; run as root, and give the mount point of the whole file system",
+            "cannot open files by FID in {}: {error}; run as root, and give the mount point of the whole \
+             file system",
             path.display()
         ))),
     }

@@ -55,8 +55,8 @@ pub enum Reason {
     #[error("the file has moved to another MDT, and still needs its copy")]
     Migrated,
     #[error(
-        "no changelog record shows that the file was deleted, and it may have moved to another MDT; if the MDTs have \
-         never allowed that, set `migrate_hsm_allowed: false`"
+        "no changelog record shows that the file was deleted, and it may have moved to another MDT; if the \
+         MDTs have never allowed that, set `migrate_hsm_allowed: false`"
     )]
     PossiblyMigrated,
     #[error("the file is being undeleted")]

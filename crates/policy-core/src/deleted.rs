@@ -40,8 +40,8 @@ pub enum Evidence {
     Complete,
 }
 
-/// How well the attributes of a record match those that the file had last. Changelog records show that an attribute
-/// has changed, but not its new value. Ordered from the best to the worst.
+/// How well the attributes of a record match those that the file had last. Changelog records show that an
+/// attribute has changed, but not its new value. Ordered from the best to the worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Accuracy {
     #[default]
@@ -54,15 +54,15 @@ pub enum Accuracy {
     NeverRead,
 }
 
-/// Returns the key for the record of a name that a file lost while it had others. The key is the file's FID with
-/// a version, a field that Lustre leaves at zero.
+/// Returns the key for the record of a name that a file lost while it had others. The key is the file's FID
+/// with a version, a field that Lustre leaves at zero.
 pub fn other_name_key(fid: Fid, unlink: Position) -> Fid {
     let mixed = unlink.time.0 ^ (unlink.time.0 >> 32) ^ unlink.index.wrapping_mul(0x9e37_79b9);
     Fid { ver: (mixed as u32).max(1), ..fid }
 }
 
-/// The state of a deleted file's archive copy. Changes use [`crate::ports::Index::swap_copy_state`], so a removal
-/// and an undelete of the same file exclude each other.
+/// The state of a deleted file's archive copy. Changes use [`crate::ports::Index::swap_copy_state`], so a
+/// removal and an undelete of the same file exclude each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CopyState {
     /// No copy is known.

@@ -46,14 +46,15 @@ pub struct Cursor {
     pub position: Option<Position>,
     /// All records from before this time have been read.
     pub drained: Uptime,
-    /// A value of `drained` after which the reader found the log intact. A purge can look like the end of the log.
+    /// A value of `drained` after which the reader found the log intact. A purge can look like the end of the
+    /// log.
     pub confirmed: Uptime,
     /// A time just after the latest record that has been read.
     pub read_until: RecordTime,
     /// No record from this time up to `position` is missing. `None` if no record has followed the last gap.
     pub complete_since: Option<RecordTime>,
-    /// Counts the events after which records may be missing. The first record is one, because the user may have
-    /// been registered only just before it.
+    /// Counts the events after which records may be missing. The first record is one, because the user may
+    /// have been registered only just before it.
     pub gaps: u64,
     /// The cause of the last gap other than a first record.
     pub last_gap: Option<Gap>,
@@ -203,7 +204,8 @@ pub struct RuleState {
     /// [`Controls::run_requests`] at the start of the current or last run.
     pub run_requests: u64,
     pub next_run: Timestamp,
-    /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one since.
+    /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
+    /// since.
     pub full_osts: BTreeSet<OstIndex>,
     /// The rule leaves these full OSTs alone.
     pub unfreed: Vec<UnfreedSpace>,
@@ -223,7 +225,8 @@ impl RuleState {
     }
 }
 
-/// OSTs whose usage did not change when a run took files from them, for example because a snapshot keeps the data.
+/// OSTs whose usage did not change when a run took files from them, for example because a snapshot keeps the
+/// data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfreedSpace {
     /// One OST, or all whose sum the watermark tests.

@@ -136,8 +136,8 @@ pub struct Attributes {
     pub reference: Option<CopyReference>,
 }
 
-/// The version of a file that `coordinatool-mover` has archived last. The mover stores it in an xattr of the file,
-/// and a restore rejects a copy with other content.
+/// The version of a file that `coordinatool-mover` has archived last. The mover stores it in an xattr of the
+/// file, and a restore rejects a copy with other content.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CopyReference {
     pub generation: u64,

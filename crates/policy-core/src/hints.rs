@@ -137,8 +137,8 @@ impl Placeholder {
     }
 }
 
-/// Percent-encodes a value. Encoding commas is not enough, because the HSM daemon's `find_tag` also recognizes
-/// `NAME=` after any other punctuation.
+/// Percent-encodes a value. Encoding commas is not enough, because the HSM daemon's `find_tag` also
+/// recognizes `NAME=` after any other punctuation.
 fn push_encoded(data: &mut Vec<u8>, value: &[u8]) {
     for byte in value {
         if byte.is_ascii_alphanumeric() || b"_-./:".contains(byte) {

@@ -2,8 +2,8 @@
 //!
 //! The engine consists of *workers*: a [`reader::Reader`] per MDT, one [`indexer::Indexer`], and a
 //! [`runner::Runner`] per rule. Workers share nothing but the index, and reach the outside world only through
-//! the traits in [`ports`]. The service calls each worker's `step` in a thread of its own. The simulator calls
-//! the same code, and injects other events between any two calls of a port.
+//! the traits in [`ports`]. The service calls each worker's `step` in a thread of its own. The simulator
+//! calls the same code, and injects other events between any two calls of a port.
 //!
 //! After `step` returns an error, drop the worker and create a new one. It continues from the index.
 //!

@@ -1,4 +1,5 @@
-//! Compares the engine's clock with that of an MDT. This finds a wrong clock even if it jumped while no engine ran.
+//! Compares the engine's clock with that of an MDT. This finds a wrong clock even if it jumped while no
+//! engine ran.
 
 use coordinatool_base::time::{Mono, Now};
 

@@ -57,7 +57,8 @@ mod tests {
     use crate::layout::Mirror;
     use crate::layout::OstIndex;
 
-    /// Builds a layout from words such as `flash` and `disk,stale`. The Nth mirror has the id N and is on OST N.
+    /// Builds a layout from words such as `flash` and `disk,stale`. The Nth mirror has the id N and is on OST
+    /// N.
     fn layout(text: &str) -> Layout {
         let mirror = |(id, word): (u16, &str)| Mirror {
             id: MirrorId(id),

@@ -11,12 +11,13 @@ pub struct Policy {
     /// No rule acts on these files or on their copies.
     pub exclude: Condition,
     pub rules: Vec<Rule>,
-    /// Whether the MDTs let archived files move between them. A FID can then vanish although its file still needs
-    /// the copy.
+    /// Whether the MDTs let archived files move between them. A FID can then vanish although its file still
+    /// needs the copy.
     pub migrate_hsm_allowed: MdtSetting,
 }
 
-/// What the policy file states about a parameter of the MDTs. Reading the parameter would not show its past values.
+/// What the policy file states about a parameter of the MDTs. Reading the parameter would not show its past
+/// values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MdtSetting {
     Unknown,
@@ -125,7 +126,8 @@ impl Action {
         }
     }
 
-    /// Returns whether the two actions could contradict each other, so that only the first matching rule applies.
+    /// Returns whether the two actions could contradict each other, so that only the first matching rule
+    /// applies.
     fn competes_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Archive { .. }, Self::Archive { .. })

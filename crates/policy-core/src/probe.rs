@@ -24,8 +24,9 @@ impl std::fmt::Display for ChangelogFault {
         match &self.missing {
             MissingRecords::All => write!(
                 f,
-                "{mdt} did not record the changes of a test file; run `lctl --device {mdt} changelog_register` on the \
-                 MDS and update `changelog_user`, or check `mdd.{mdt}.changelog_mask` if the user exists"
+                "{mdt} did not record the changes of a test file; run `lctl --device {mdt} \
+                 changelog_register` on the MDS and update `changelog_user`, or check \
+                 `mdd.{mdt}.changelog_mask` if the user exists"
             ),
             MissingRecords::Types(types) => write!(
                 f,

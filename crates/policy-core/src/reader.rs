@@ -111,7 +111,8 @@ impl Reader {
         Ok(Step::Busy)
     }
 
-    /// The MDT may have purged records before the new user was registered, so a change of the user counts as a gap.
+    /// The MDT may have purged records before the new user was registered, so a change of the user counts as
+    /// a gap.
     fn switch_user(&mut self, now: Timestamp) {
         let is_first_user = self.cursor.user.is_empty();
         if !is_first_user {
@@ -130,8 +131,8 @@ impl Reader {
         self.opened_at = None;
         self.first_end = None;
 
-        // An MDT that drops its last user purges the log and stops recording. Only a new record can tell that apart
-        // from a manual clear.
+        // An MDT that drops its last user purges the log and stops recording. Only a new record can tell that
+        // apart from a manual clear.
         self.cursor.user_lost |= records.is_empty();
     }
 
@@ -163,7 +164,8 @@ impl Reader {
                 }
             }
 
-            // After a gap, the log can repeat older records. The missing ones are later than those already read.
+            // After a gap, the log can repeat older records. The missing ones are later than those already
+            // read.
             self.cursor.complete_since.get_or_insert(record.position.time.max(self.cursor.read_until));
             self.cursor.read_until = self.cursor.read_until.max(record.position.time.next());
 

@@ -1,4 +1,5 @@
-//! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do not know.
+//! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do
+//! not know.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

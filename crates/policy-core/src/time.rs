@@ -30,7 +30,8 @@ impl From<Now> for Timestamp {
     }
 }
 
-/// The time of a changelog record by the clock of its MDT: the seconds shifted left by 30 bits, plus the nanoseconds.
+/// The time of a changelog record by the clock of its MDT: the seconds shifted left by 30 bits, plus the
+/// nanoseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecordTime(pub u64);
 
@@ -56,8 +57,8 @@ impl From<Timestamp> for RecordTime {
     }
 }
 
-/// The seconds for which an engine has run on this index. Grace periods are measured in uptime, so that a wrong
-/// system clock cannot shorten them.
+/// The seconds for which an engine has run on this index. Grace periods are measured in uptime, so that a
+/// wrong system clock cannot shorten them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Uptime(pub u64);
 

@@ -34,8 +34,8 @@ pub enum Undeleted {
 impl Undeleted {
     /// Returns the result of recreating a file from this copy.
     pub fn from_copy(file: &Deleted, copy: StoredCopy) -> Self {
-        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never read
-        // may have been dirty.
+        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never
+        // read may have been dirty.
         let is_doubtful = file.copy == CopyState::Absent || file.accuracy == Accuracy::NeverRead;
         let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy.size != file.attributes.size;
         if is_doubtful || has_changed || contradicts_reference(copy, &file.attributes) {
@@ -62,12 +62,13 @@ impl Undeleted {
     }
 }
 
-/// Returns whether a copy appears to hold another version than the file's reference names, for example because the
-/// archive was restored from a backup.
+/// Returns whether a copy appears to hold another version than the file's reference names, for example
+/// because the archive was restored from a backup.
 fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     let Some(reference) = file.reference else { return false };
     match copy.record {
-        // Each archive has its own generation. With that of the reference, another checksum is a damaged record.
+        // Each archive has its own generation. With that of the reference, another checksum is a damaged
+        // record.
         CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
@@ -80,13 +81,14 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
         CopyRecord::Missing { .. } => {}
     }
 
-    // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the restore.
-    // Another copytool may have archived the file last, without updating the reference.
+    // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the
+    // restore. Another copytool may have archived the file last, without updating the reference.
     let has_mtime_of_file = copy.mtime == file.mtime && !file.hsm.has(HS_DIRTY);
     copy.mtime != reference.mtime && !has_mtime_of_file
 }
 
-/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than more.
+/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than
+/// more.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     let mut attributes = file.attributes.clone();
     match file.accuracy {
@@ -104,8 +106,8 @@ pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     }
 
     if let Some(copy) = copy {
-        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which undelete
-        // reports, must be readable.
+        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which
+        // undelete reports, must be readable.
         if contradicts_reference(copy, &file.attributes) {
             attributes.reference = None;
         }
@@ -143,8 +145,8 @@ pub enum Refusal {
     #[error("the file was not deleted, but moved to another MDT")]
     Migrated,
     #[error(
-        "no changelog record shows that the file was deleted, and `migrate_hsm_allowed` is set; it may have moved \
-         to another MDT and still need its copy"
+        "no changelog record shows that the file was deleted, and `migrate_hsm_allowed` is set; it may have \
+         moved to another MDT and still need its copy"
     )]
     PossiblyMigrated,
     #[error("the file has already been undeleted")]
@@ -239,7 +241,8 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
-        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT since.
+        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT
+        // since.
         if self.index.row(file.fid)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
@@ -271,7 +274,8 @@ impl Undeleter<'_> {
         self.publish(file, copy, new, &hidden, path)
     }
 
-    /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the path.
+    /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the
+    /// path.
     fn abandon(&self, file: &Deleted, copy: StoredCopy, new: Fid, hidden: &[u8]) -> Result<()> {
         if self.archives.find(new, copy.archive, &file.attributes) == Ok(None)
             && self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(file.copy))?
@@ -281,8 +285,8 @@ impl Undeleter<'_> {
         Ok(())
     }
 
-    /// Completes an undelete that was interrupted after it had created the placeholder `new`. The place of the copy
-    /// and the placeholder's names show how far it got.
+    /// Completes an undelete that was interrupted after it had created the placeholder `new`. The place of
+    /// the copy and the placeholder's names show how far it got.
     fn resume(&self, file: &Deleted, new: Fid, path: &[u8]) -> Result<Undeleted> {
         let archive = file.attributes.hsm.archive;
         let moved_copy = self.archives.find(new, archive, &file.attributes)?;
@@ -371,8 +375,8 @@ impl Undeleter<'_> {
     }
 }
 
-/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the indexer
-/// has read it.
+/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the
+/// indexer has read it.
 pub fn add_to_index(entry: Entry, index: &dyn Index) -> Result<()> {
     index.add_undeleted(&Row { entry, ..Row::default() })
 }

@@ -34,8 +34,8 @@ struct Shared {
 }
 
 impl Database {
-    /// Opens or creates the index as the active engine, until the last clone is dropped. Returns `None` at once
-    /// if another engine is active.
+    /// Opens or creates the index as the active engine, until the last clone is dropped. Returns `None` at
+    /// once if another engine is active.
     pub fn activate(location: &IndexLocation) -> ports::Result<Option<Self>> {
         let backend = backend_at(location)?;
         let activation = backend.connect_as_engine().and_then(|mut writer| {
@@ -52,7 +52,8 @@ impl Database {
         }
     }
 
-    /// Opens an existing index for a command, whether or not an engine is active. [`Index::commit`] will fail.
+    /// Opens an existing index for a command, whether or not an engine is active. [`Index::commit`] will
+    /// fail.
     pub fn open(location: &IndexLocation) -> ports::Result<Self> {
         let database = Self::new(backend_at(location)?, None, None);
         database.read(schema::check)?;

@@ -1,10 +1,10 @@
 //! The binary form of the stored values. A change here needs a new version of the index and of the journal.
 //!
-//! Numbers are LEB128, and signed ones are zigzag-encoded first. Lists and strings start with their length, and
-//! optional values with 0 or 1. The fields of a structure follow each other without padding.
+//! Numbers are LEB128, and signed ones are zigzag-encoded first. Lists and strings start with their length,
+//! and optional values with 0 or 1. The fields of a structure follow each other without padding.
 //!
-//! Version 2 appends fields to rows and to the records of deleted files. A value that ends before them is of version 1.
-//! The last of these fields is the file's reference, which takes no space if there is none.
+//! Version 2 appends fields to rows and to the records of deleted files. A value that ends before them is of
+//! version 1. The last of these fields is the file's reference, which takes no space if there is none.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
@@ -25,7 +25,8 @@ type Result<T = ()> = std::result::Result<T, Damaged>;
 pub trait Stored {
     fn write(&self, output: &mut Vec<u8>);
 
-    /// Consumes a value from `input`. It reuses the buffers of `self`, so a pass over the index rarely allocates.
+    /// Consumes a value from `input`. It reuses the buffers of `self`, so a pass over the index rarely
+    /// allocates.
     fn read(&mut self, input: &mut &[u8]) -> Result;
 
     fn encode(&self) -> Vec<u8> {

@@ -1,7 +1,8 @@
 //! The queries that read the index. [`coordinatool_policy_core::ports::Index`] describes their results.
 //!
-//! A page has 1024 rows, so that it still is in the processor's cache when the caller examines it. The number is
-//! a literal in the queries, because SQLite compiles a statement again when the parameter of a `LIMIT` is bound.
+//! A page has 1024 rows, so that it still is in the processor's cache when the caller examines it. The number
+//! is a literal in the queries, because SQLite compiles a statement again when the parameter of a `LIMIT` is
+//! bound.
 
 use std::ops::Range;
 
@@ -56,8 +57,8 @@ pub(crate) fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Resu
     collect(connection, sql, &[Bytes(&after.encode())], decode_deleted)
 }
 
-/// Returns the values of the column `path` for `path` itself and for its descendants. There are two ranges, because
-/// names such as `a.txt` sort between `a` and `a/b`.
+/// Returns the values of the column `path` for `path` itself and for its descendants. There are two ranges,
+/// because names such as `a.txt` sort between `a` and `a/b`.
 fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {
     let mut ranges = Vec::new();
     let mut top = Vec::new();

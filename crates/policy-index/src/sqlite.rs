@@ -56,8 +56,8 @@ impl Sqlite {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(Error::Locked),
             result => result.map_err(io::Error::from)?,
         }
-        // SQLite gives its other files the mode of this one. An existing file must not be opened here, because
-        // closing it would release the POSIX locks of this process.
+        // SQLite gives its other files the mode of this one. An existing file must not be opened here,
+        // because closing it would release the POSIX locks of this process.
         match options.create_new(true).open(&self.path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
             _ => Ok(lock),
@@ -163,8 +163,8 @@ impl Connection for SqliteConnection {
     }
 
     fn put_rows(&mut self, rows: &[EncodedRow]) -> Result {
-        // Assigning `parent` rewrites its index entry even if the value is the same, which would double the pages
-        // that an update writes. `OR FAIL` spares SQLite a journal for undoing each single statement.
+        // Assigning `parent` rewrites its index entry even if the value is the same, which would double the
+        // pages that an update writes. `OR FAIL` spares SQLite a journal for undoing each single statement.
         let mut put = self.inner.prepare_cached(
             "INSERT OR FAIL INTO entries VALUES ($1, $2, $3)
              ON CONFLICT (fid) DO UPDATE SET data = excluded.data WHERE parent = excluded.parent",

@@ -68,7 +68,8 @@ impl Lustre {
                 _ => error,
             });
         if result.is_err() && group.len() > 1 {
-            // The MDT stops at the first file that it rejects, and does not report which (`mdt_hsm_register_hal`).
+            // The MDT stops at the first file that it rejects, and does not report which
+            // (`mdt_hsm_register_hal`).
             return group.chunks(1).flat_map(|single| self.submit_group(single)).collect();
         }
         vec![result.or_cannot(|| format!("submit the {name} request for {}", first.fid)); group.len()]
@@ -77,7 +78,8 @@ impl Lustre {
     fn release(&self, fid: Fid) -> io::Result<Outcome> {
         let outcome = self.request_release(fid)?;
         if outcome == Outcome::NotPermitted {
-            // The mover's client may have read another mirror, and could do so again after each new archive request.
+            // The mover's client may have read another mirror, and could do so again after each new archive
+            // request.
             match self.prefer_one_mirror(fid) {
                 Ok(true) => return self.request_release(fid),
                 Ok(false) => {}

@@ -54,8 +54,9 @@ impl Lustre {
     }
 
     /// The MDT does not invalidate a cached `trusted.hsm` when a file becomes dirty or a request completes
-    /// (`mdt_add_dirty_flag`, `hsm_cdt_request_completed`), but it does for a release. The ioctl is always current,
-    /// but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease (LU-13668).
+    /// (`mdt_add_dirty_flag`, `hsm_cdt_request_completed`), but it does for a release. The ioctl is always
+    /// current, but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease
+    /// (LU-13668).
     fn hsm_state(&self, place: &Place<'_>, info: &FileInfo) -> io::Result<Hsm> {
         // An encrypted file cannot be opened without its key.
         if self.caches_xattrs

@@ -8,7 +8,8 @@
 //! | `undelete.lock` | Locked by a running undelete. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
-//! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an OST.
+//! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an
+//! OST.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -70,7 +71,10 @@ impl Lustre {
         self.in_state_directory("claim the file system", |directory| {
             let Some(lock) = self.try_lock(directory, ENGINE_LOCK)? else {
                 let text = read_text(directory, ENGINE)?.unwrap_or_default();
-                let holder = text.split_once(' ').map_or("an engine that is starting", |(_token, holder)| holder);
+                let holder = match text.split_once(' ') {
+                    Some((_token, holder)) => holder,
+                    None => "an engine that is starting",
+                };
                 return Ok(ClaimAttempt::HeldBy(holder.to_owned()));
             };
             let text = format!("{:016x} process {} on {}", random()?, std::process::id(), hostname());
@@ -79,8 +83,8 @@ impl Lustre {
             renameat(directory, NEW_ENGINE, directory, ENGINE)?;
             if self.caches_xattrs && !self.has_project_xattr {
                 tracing::warn!(
-                    "before Lustre 2.15, indexing an archived file can interrupt its release or migration; run \
-                     `lctl set_param llite.{}-*.xattr_cache=0` on this client, and restart the engine",
+                    "before Lustre 2.15, indexing an archived file can interrupt its release or migration; \
+                     run `lctl set_param llite.{}-*.xattr_cache=0` on this client, and restart the engine",
                     self.fsname()
                 );
             }

@@ -49,8 +49,8 @@ impl Lustre {
         let fid_directory = openat(mount.root(), ".lustre/fid", DIRECTORY_FLAGS, Mode::empty())
             .map_err(|errno| explain_probe_error(errno.into()))?;
 
-        // In a subdirectory, any user could have created `.lustre/fid`. The real one leads from the FID of this
-        // directory back to it, and only the root has an empty path.
+        // In a subdirectory, any user could have created `.lustre/fid`. The real one leads from the FID of
+        // this directory back to it, and only the root has an empty path.
         let place = Place::new(fid_directory.as_fd(), root.file_name())?;
         if place.info().map_err(explain_probe_error)?.fid != root
             || mount.path_of(root).map_err(explain_probe_error)?.file_name().is_some()
@@ -104,7 +104,8 @@ impl Lustre {
         Ok(info)
     }
 
-    /// Opens the directory at `path`. Follows no symbolic link, because users control the directories on the way.
+    /// Opens the directory at `path`. Follows no symbolic link, because users control the directories on the
+    /// way.
     pub(crate) fn directory_at(&self, path: &[u8]) -> io::Result<OwnedFd> {
         let mut directory = self.mount.clone_root()?;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {

@@ -170,9 +170,13 @@ impl Lustre {
         let mut xattrs = Vec::new();
         for name in xattr_names {
             // An unreadable attribute must not count as absent: it may be the one that protects the file.
-            let value = place.xattr(&CString::new(name.as_str())?).none_on(Errno::OPNOTSUPP)?.ok_or_else(|| {
-                io::Error::other(format!("the mount does not support the attribute {name}; `user.*` needs the mount option user_xattr"))
-            })?;
+            let value =
+                place.xattr(&CString::new(name.as_str())?).none_on(Errno::OPNOTSUPP)?.ok_or_else(|| {
+                    io::Error::other(format!(
+                        "the mount does not support the attribute {name}; `user.*` needs the mount option \
+                         user_xattr"
+                    ))
+                })?;
             xattrs.extend(value.map(|value| (name.clone(), value)));
         }
         Ok(Lookup::Found(Details { fid, attributes, paths, xattrs, allocated_bytes }))

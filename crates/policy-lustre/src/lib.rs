@@ -1,7 +1,7 @@
 //! Implements the policy engine's ports for a mounted Lustre file system.
 //!
-//! [`Lustre`] reads and rebuilds files, and [`ChangelogDevice`] reads a changelog. Only a [`Claim`] can run the
-//! actions of rules. The ioctls themselves are in the crate `coordinatool-lustre`.
+//! [`Lustre`] reads and rebuilds files, and [`ChangelogDevice`] reads a changelog. Only a [`Claim`] can run
+//! the actions of rules. The ioctls themselves are in the crate `coordinatool-lustre`.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version.
 

@@ -50,8 +50,8 @@ impl<'a> Names<'a> {
             return Ok(None);
         }
 
-        // An unlink does not invalidate the cached `trusted.link` (`mdt_reint_unlink`), so it can list old names. A
-        // single name must be the current one.
+        // An unlink does not invalidate the cached `trusted.link` (`mdt_reint_unlink`), so it can list old
+        // names. A single name must be the current one.
         let links = self.links(file.fid)?;
         let may_be_stale = links.len() > 1;
         for link in links {

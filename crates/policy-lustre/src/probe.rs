@@ -1,5 +1,5 @@
-//! Tests the changelog of an MDT. A client can read neither the changelog's users nor its mask, so the probe changes
-//! some files on that MDT, and looks for their records.
+//! Tests the changelog of an MDT. A client can read neither the changelog's users nor its mask, so the probe
+//! changes some files on that MDT, and looks for their records.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,7 +20,8 @@ use crate::errors::IoResultExt;
 use crate::formats::changelog::{PROBED_TYPES, split_header};
 use crate::rebuild::create_file;
 
-/// The engine can clear the records before the probe has read them, so a type is missing only if no attempt finds it.
+/// The engine can clear the records before the probe has read them, so a type is missing only if no attempt
+/// finds it.
 const ATTEMPTS: usize = 3;
 /// The probe gives up on a changelog with more unread records than it can read in this time.
 const MAX_READ_TIME: Duration = Duration::from_secs(20);
@@ -51,7 +52,8 @@ impl Prober {
 }
 
 impl Lustre {
-    /// Returns `None` if the changelog has all records of the probe. The search for them starts at the index `from`.
+    /// Returns `None` if the changelog has all records of the probe. The search for them starts at the index
+    /// `from`.
     pub fn probe_changelog(
         &self,
         mdt: MdtIndex,
@@ -61,7 +63,8 @@ impl Lustre {
         let mut found = BTreeSet::new();
         for _ in 0..ATTEMPTS {
             let files = self.cause_records(mdt, prober)?;
-            // An MDT that has lost records reuses their indexes, so an empty result restarts the search at zero.
+            // An MDT that has lost records reuses their indexes, so an empty result restarts the search at
+            // zero.
             from = self.find_records(mdt, from, &files, &mut found)?.unwrap_or(0);
             if missing_types(&found).is_empty() {
                 return Ok(None);
@@ -86,8 +89,8 @@ impl Lustre {
     }
 
     fn change_files(&self, mdt: MdtIndex, parent: &OwnedFd, name: &str) -> io::Result<Vec<Fid>> {
-        // An MDT logs the changes of its own directories. The subdirectory has the same MDT as its parent, so it is
-        // certain that this MDT logs its creation and its removal.
+        // An MDT logs the changes of its own directories. The subdirectory has the same MDT as its parent, so
+        // it is certain that this MDT logs its creation and its removal.
         let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
         self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{name}"))?;
         self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{name}/{SUBDIRECTORY}"))?;
@@ -114,7 +117,8 @@ impl Lustre {
         Ok(files)
     }
 
-    /// Adds the types of the records of `files` to `found`, and returns the index of the last record in the log.
+    /// Adds the types of the records of `files` to `found`, and returns the index of the last record in the
+    /// log.
     fn find_records(
         &self,
         mdt: MdtIndex,

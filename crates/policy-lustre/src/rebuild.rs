@@ -91,8 +91,8 @@ impl Rebuilder for Lustre {
 }
 
 impl Lustre {
-    /// Completes a directory or empty file if an interrupted [`Rebuilder::create`] has left it at `path`. Returns
-    /// whether it had.
+    /// Completes a directory or empty file if an interrupted [`Rebuilder::create`] has left it at `path`.
+    /// Returns whether it had.
     pub fn complete_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
         let completed = self.at_path(path, |place| {
             let Some(info) = place.info().none_on(Errno::NOENT)? else { return Ok(false) };
@@ -207,7 +207,8 @@ fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
 fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
     let current = place.info()?;
     if !is_placeholder(&current.attributes) {
-        // After a complete import the owner may have written to the file. A second one would discard that data.
+        // After a complete import the owner may have written to the file. A second one would discard that
+        // data.
         return if current.has_hsm_state { Ok(()) } else { Err(replaced()) };
     }
 

@@ -1,4 +1,5 @@
-//! Mirrors and migrates files by running `lfs`. Each command works under a lease, so it gives way to a writer.
+//! Mirrors and migrates files by running `lfs`. Each command works under a lease, so it gives way to a
+//! writer.
 
 use std::io;
 use std::path::PathBuf;
@@ -41,7 +42,8 @@ impl Lustre {
         let before = self.make_exact(place.info()?)?;
         let Some(arguments) = arguments(operation, &before, pool.as_ref()) else { return Ok(Outcome::InUse) };
 
-        // A dirty file cannot be released, and is archived again. This comes first, so that a crash cannot skip it.
+        // A dirty file cannot be released, and is archived again. This comes first, so that a crash cannot
+        // skip it.
         if makes_copy_unrestorable(operation, &before) {
             let file = self.mount.open_file(fid)?;
             if attributes::state(&file)?.states & HS_EXISTS != 0 {
@@ -62,8 +64,8 @@ impl Lustre {
         Ok(outcome)
     }
 
-    /// Makes all clients read the same mirror, and returns whether that needed a change. Otherwise each client
-    /// picks one at random (`lov_init_composite`), and each mirror has its own data version.
+    /// Makes all clients read the same mirror, and returns whether that needed a change. Otherwise each
+    /// client picks one at random (`lov_init_composite`), and each mirror has its own data version.
     pub(crate) fn prefer_one_mirror(&self, fid: Fid) -> io::Result<bool> {
         let Some(id) = component_to_prefer(&self.by_fid(fid)?.info()?) else { return Ok(false) };
         let arguments =
@@ -101,8 +103,8 @@ impl Lustre {
     }
 }
 
-/// Movers restore a file with the layout that it had when it was archived. The MDT rejects that if the file has
-/// lost its Data-on-MDT component since (`mdd_swap_layouts`).
+/// Movers restore a file with the layout that it had when it was archived. The MDT rejects that if the file
+/// has lost its Data-on-MDT component since (`mdd_swap_layouts`).
 fn makes_copy_unrestorable(operation: &Operation, file: &FileInfo) -> bool {
     let mut on_mdt = file
         .components
@@ -146,8 +148,8 @@ fn arguments(operation: &Operation, file: &FileInfo, pool: Option<&Pool<'_>>) ->
     Some(command.split(' ').map(str::to_owned).chain(options).collect())
 }
 
-/// Returns the options that repeat the striping of the first mirror. With only a pool, `lfs migrate` would put a
-/// widely striped file on one OST.
+/// Returns the options that repeat the striping of the first mirror. With only a pool, `lfs migrate` would
+/// put a widely striped file on one OST.
 fn layout_options(components: &[Component], pool: Option<&Pool<'_>>) -> Vec<String> {
     let pool_option = || pool.into_iter().flat_map(|pool| ["-p".to_owned(), pool.name.to_owned()]);
     let parts: Vec<_> = components
@@ -189,8 +191,9 @@ fn outcome(arguments: &[String], output: &Output) -> io::Result<Outcome> {
     }
 }
 
-/// Dropping a mirror exposes the time of the other mirror's last resync as the mtime, and the `lfs` of Lustre 2.12
-/// reads without `O_NOATIME`. An mtime after the previous ctime may be from a user's write, and must stay.
+/// Dropping a mirror exposes the time of the other mirror's last resync as the mtime, and the `lfs` of Lustre
+/// 2.12 reads without `O_NOATIME`. An mtime after the previous ctime may be from a user's write, and must
+/// stay.
 fn times_to_restore(before: &Attributes, after: &Attributes) -> Option<Timestamps> {
     let mut times = timestamps(before);
     let must_restore = if after.mtime == before.mtime {
@@ -247,8 +250,8 @@ mod tests {
                 "progressive",
                 &migrate,
                 Some(
-                    "migrate --non-block -E 1048576 -c 1 -S 1048576 -p slow -E 16777216 -c 1 -S 4194304 -p slow \
-                     -E -1 -c 1 -S 4194304 -p slow",
+                    "migrate --non-block -E 1048576 -c 1 -S 1048576 -p slow -E 16777216 -c 1 -S 4194304 -p \
+                     slow -E -1 -c 1 -S 4194304 -p slow",
                 ),
             ),
             ("stale-mirror", &Operation::DropMirror(MirrorId(2)), Some("mirror split --mirror-id 2 -d")),

@@ -15,8 +15,8 @@ use crate::formats::acl::Acl;
 /// Bounds what a user can add to the index per file. ACLs do not count, because they decide about access.
 const MAX_SAVED_BYTES: usize = 4096;
 
-/// The starts of the names of attributes that describe one inode, and must not pass to another. Most are Lustre's
-/// (`XATTR_NAME_*` in lustre_idl.h). Copytools store the identity of a copy in the others.
+/// The starts of the names of attributes that describe one inode, and must not pass to another. Most are
+/// Lustre's (`XATTR_NAME_*` in lustre_idl.h). Copytools store the identity of a copy in the others.
 const INTERNAL_PREFIXES: [&str; 15] = [
     "trusted.coordinatool.",
     "trusted.dataver",
@@ -39,7 +39,8 @@ fn is_acl(name: &str) -> bool {
     name == ACCESS_ACL || name == DEFAULT_ACL
 }
 
-/// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given it.
+/// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given
+/// it.
 fn is_saved(name: &str) -> bool {
     match name.split_once('.') {
         // Since 2.16, Lustre sets `user.job` on each new file.
@@ -86,8 +87,8 @@ pub(crate) fn access_acl(attributes: &Attributes) -> io::Result<Option<Acl>> {
     Acl::parse(value).map(Some).ok_or_else(|| unknown_format("the ACL"))
 }
 
-/// Replaces the ACLs that a new file has inherited, and sets the other attributes. The file stays closed to all but
-/// its owner until it gets its mode.
+/// Replaces the ACLs that a new file has inherited, and sets the other attributes. The file stays closed to
+/// all but its owner until it gets its mode.
 pub(crate) fn restore(file: impl AsFd, attributes: &Attributes) -> io::Result<()> {
     remove_if_present(&file, ACCESS_ACL)?;
     if attributes.file_type == FileType::Directory {

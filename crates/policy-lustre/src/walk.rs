@@ -1,7 +1,7 @@
 //! Lists directories in parallel.
 //!
-//! Each thread takes a directory of its own while there is one, and then helps with the unfinished ones. At most
-//! three batches exist at a time: one in the sink, one waiting for it, and one being filled.
+//! Each thread takes a directory of its own while there is one, and then helps with the unfinished ones. At
+//! most three batches exist at a time: one in the sink, one waiting for it, and one being filled.
 
 use std::ffi::CStr;
 use std::io;

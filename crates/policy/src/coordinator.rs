@@ -55,7 +55,8 @@ impl DaemonClient {
         };
 
         Ok(Self {
-            // Do not wait for a standby daemon. A runner repeats its step, and shows the reason in the meantime.
+            // Do not wait for a standby daemon. A runner repeats its step, and shows the reason in the
+            // meantime.
             api: api.with_takeover_timeout(Duration::ZERO),
             runtime: coordinatool_system::runtime().context("cannot create the client of the HSM daemon")?,
             fsname: fsname.to_owned(),

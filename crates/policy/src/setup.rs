@@ -1,4 +1,5 @@
-//! Loads the policy file, and opens the file system and the index. The service and the commands share this code.
+//! Loads the policy file, and opens the file system and the index. The service and the commands share this
+//! code.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -63,7 +63,8 @@ pub fn a_packed_object_is_verified_even_without_metadata(site: &Site) {
     let key = &site.copies()[0];
     let (object, metadata) = (site.server.get(key).unwrap(), site.server.metadata(key));
 
-    // A mover that cannot unpack the object finds the recorded length, so it compares the checksum, which differs.
+    // A mover that cannot unpack the object finds the recorded length, so it compares the checksum, which
+    // differs.
     assert!(metadata.contains(&format!("x-amz-meta-size: {}", object.len())));
     assert!(!metadata.contains(&format!("x-amz-meta-checksum: {}", Checksum::of(&object))));
 

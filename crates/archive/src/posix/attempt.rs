@@ -1,4 +1,5 @@
-//! One attempt to store a copy: write it in a staging directory, save the earlier copy, and publish the new one.
+//! One attempt to store a copy: write it in a staging directory, save the earlier copy, and publish the new
+//! one.
 //!
 //! An attempt changes the visible copy only by moving its own staged files, and it starts by deleting those
 //! of other attempts for the same FID. A mover that was presumed dead therefore cannot overwrite its
@@ -60,7 +61,8 @@ impl<'a> Attempt<'a> {
         attempt.finish(data, version, new.metadata).map_err(failed)?;
         (new.approve)(checksum)?;
 
-        // Read the format only once. If it changed in between, the new copy would pass for one in the other format.
+        // Read the format only once. If it changed in between, the new copy would pass for one in the other
+        // format.
         let format = posix.format();
         let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
         attempt.publish(&path, version, new.metadata).map_err(failed)?;
@@ -130,8 +132,9 @@ impl<'a> Attempt<'a> {
         };
         self.warn_on_error("copy the times", futimens(data, &times).map_err(io::Error::from));
 
-        // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it does,
-        // as with root squash, the mover stays the owner and needs the owner's permission to read the copy.
+        // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it
+        // does, as with root squash, the mover stays the owner and needs the owner's permission to read the
+        // copy.
         let mode = (attributes.mode & 0o1777) | OWNER_READ;
         self.warn_on_error("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
         self.warn_on_error("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
@@ -205,8 +208,8 @@ impl<'a> Attempt<'a> {
         let entry = transfer(self.posix, bin, self.fid, path)?;
         if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
             tracing::warn!(
-                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file that was \
-                 lost with an MDT, and stays until you delete it",
+                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file \
+                 that was lost with an MDT, and stays until you delete it",
                 self.fid,
                 entry.display()
             );

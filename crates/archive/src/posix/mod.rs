@@ -39,7 +39,8 @@ const WRITE_TEST_FILE: &str = "write-test";
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
-/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise v1.
+/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise
+/// v1.
 const V2_FLAG: &str = "format-v2";
 /// Part of the format: all movers must stage a FID in the same directory.
 const STAGING_DIRECTORIES: u32 = 16;
@@ -49,7 +50,8 @@ const UPGRADE_BATCH_SIZE: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// The format of new copies, if not the one that the marker records. Existing copies are found in either format.
+    /// The format of new copies, if not the one that the marker records. Existing copies are found in either
+    /// format.
     pub format: Option<Format>,
     /// Give copies the mode, owner and times of their files.
     pub attributes: bool,
@@ -552,7 +554,8 @@ impl Destination for Posix {
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
-        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page cache.
+        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page
+        // cache.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
         // The search for holes cannot tell a truncated end from a hole.

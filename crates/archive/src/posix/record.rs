@@ -14,8 +14,8 @@ const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 /// One microsecond, which survives more protocols than a nanosecond.
 const MARK_NANOS: i64 = 1000;
 
-/// Returns the fraction of a second for the mtime of a new copy. It marks the copy as ours even if the record is lost.
-/// The milliseconds tell the copies of one file apart for [`Identity::describes`].
+/// Returns the fraction of a second for the mtime of a new copy. It marks the copy as ours even if the record
+/// is lost. The milliseconds tell the copies of one file apart for [`Identity::describes`].
 pub fn marked_fraction(generation: Generation) -> i64 {
     (generation.0 % 997) as i64 * NANOS_PER_MILLISECOND + MARK_NANOS
 }

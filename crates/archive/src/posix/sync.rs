@@ -38,8 +38,8 @@ impl Syncer {
         })
     }
 
-    /// Makes the name `path` durable. That includes all directories up to the root, because whoever created an
-    /// existing one may not have synced it yet.
+    /// Makes the name `path` durable. That includes all directories up to the root, because whoever created
+    /// an existing one may not have synced it yet.
     pub fn sync_parents(&self, root: &Path, path: &Path) -> io::Result<()> {
         if *self.kind.lock() == FileSystemKind::Nfs {
             return Ok(());

@@ -45,8 +45,8 @@ impl Posix {
         Ok(entry)
     }
 
-    /// Like [`Self::move_to`], for a copy that is about to be replaced. It stays at `path` until then, unless the
-    /// file system has no hard links.
+    /// Like [`Self::move_to`], for a copy that is about to be replaced. It stays at `path` until then, unless
+    /// the file system has no hard links.
     pub(super) fn save_in(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
         self.add_entry(bin, fid, path, link_or_rename)
     }
@@ -66,7 +66,8 @@ impl Posix {
                 return Ok(None);
             }
 
-            // The directory is synced first. Otherwise a power loss could leave the copy in an unreachable one.
+            // The directory is synced first. Otherwise a power loss could leave the copy in an unreachable
+            // one.
             let added = tree::create_parents(&self.root.join(MARKER), &entry)
                 .and_then(|_| self.sync_parents(&entry))
                 .and_then(|()| transfer(path, &entry));
@@ -127,7 +128,8 @@ impl Posix {
             return Ok(());
         }
 
-        // Unlike a rename, a link never replaces a copy. If it is not possible, restores go on using the trash.
+        // Unlike a rename, a link never replaces a copy. If it is not possible, restores go on using the
+        // trash.
         let entry = self.path_of(copy);
         self.create_parents(&path)?;
         match fs::hard_link(&entry, &path) {

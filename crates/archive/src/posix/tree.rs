@@ -104,8 +104,8 @@ pub fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
 }
 
-/// Returns whether a directory was missing. Never creates `root` itself, which is missing if the archive is not
-/// mounted.
+/// Returns whether a directory was missing. Never creates `root` itself, which is missing if the archive is
+/// not mounted.
 pub fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
     let parents = parents(root, path);
     let [parent, .., _root] = parents[..] else { return Ok(false) };
@@ -124,8 +124,8 @@ pub fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
 
 /// Runs `read`, and again with read permission for the owner if it was refused for lack of that.
 ///
-/// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and earlier
-/// movers give a copy the exact mode of its file, even if that forbids reading.
+/// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and
+/// earlier movers give a copy the exact mode of its file, even if that forbids reading.
 pub fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let refusal = match read() {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => error,

@@ -1,8 +1,8 @@
 //! Gives the copy of one file to another file.
 //!
-//! A FID does not identify a file, because a new file system repeats the FIDs of the old one. A rebind therefore works
-//! on one version: it finds out which one is meant, checks that the new file has no data, and makes that file refer to
-//! the version. Copies with other data stay outside the trash.
+//! A FID does not identify a file, because a new file system repeats the FIDs of the old one. A rebind
+//! therefore works on one version: it finds out which one is meant, checks that the new file has no data, and
+//! makes that file refer to the version. Copies with other data stay outside the trash.
 
 mod rules;
 
@@ -17,8 +17,8 @@ use crate::{
 /// What the caller of a rebind knows about the two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebindMode {
-    /// The old file was the last one with its FID. The new file is empty, and the caller will turn it into a released
-    /// one with the mtime of the copy.
+    /// The old file was the last one with its FID. The new file is empty, and the caller will turn it into a
+    /// released one with the mtime of the copy.
     Undelete,
     /// An administrator has named the FIDs. Any file that has had the old one can be meant.
     Command,
@@ -39,8 +39,9 @@ pub struct Rebind<'a> {
 }
 
 impl Archive {
-    /// Plans and runs a rebind in [`RebindMode::Undelete`]. If the copies alone do not show which one is right, and the
-    /// deleted file had a reference, this takes the copies that a restore of that file would have tried.
+    /// Plans and runs a rebind in [`RebindMode::Undelete`]. If the copies alone do not show which one is
+    /// right, and the deleted file had a reference, this takes the copies that a restore of that file would
+    /// have tried.
     pub fn rebind_deleted_file(
         &self,
         old: Fid,
@@ -77,7 +78,8 @@ impl Archive {
                     let copy = CopyInfo { version: candidate.version, ..candidate.copy.clone() };
                     sources.push(FoundCopy::current(index, copy));
                 }
-                // A restore would accept this copy although it is another version, so the reference does not decide.
+                // A restore would accept this copy although it is another version, so the reference does not
+                // decide.
                 Ok(candidate) => {
                     let message =
                         format!("the copy {} may be later than the reference", candidate.copy.location);
@@ -109,7 +111,8 @@ impl Archive {
         let mut copies = self.without_damaged_records(copies, control)?;
         let target = self.inspect_target(new, control)?;
 
-        // A read can recall a copy from tape, so it happens only if that copy has to be told from another one.
+        // A read can recall a copy from tape, so it happens only if that copy has to be told from another
+        // one.
         if copies.len() > 1 || target.has_own_version() || self.has_copy_in_trash(new)? {
             copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
         }
@@ -157,7 +160,8 @@ impl Archive {
         if copies.is_empty() { Err(overall_error(&current)) } else { Ok(copies) }
     }
 
-    /// Each archive has its own generation. If two records of one generation differ, a read shows which one is damaged.
+    /// Each archive has its own generation. If two records of one generation differ, a read shows which one
+    /// is damaged.
     fn without_damaged_records(&self, copies: Vec<FoundCopy>, control: &Control) -> Result<Vec<FoundCopy>> {
         let mut intact = Vec::new();
         let mut damage = None;
@@ -229,7 +233,8 @@ impl Rebind<'_> {
         let destinations = archive.destinations();
         archive.check_writable()?;
 
-        // The reference comes first. No request is running, so nothing else protects the new copies in the trash.
+        // The reference comes first. No request is running, so nothing else protects the new copies in the
+        // trash.
         archive.files().set_reference(new, self.reference)?;
         for source in &self.sources {
             let is_in_place = old == new && source.is_current;
@@ -255,8 +260,8 @@ impl Rebind<'_> {
             return Ok(false);
         }
 
-        // Any copy suits a file that expects nothing. An imported file needs its copy, but an empty placeholder has
-        // only inherited that of an earlier file.
+        // Any copy suits a file that expects nothing. An imported file needs its copy, but an empty
+        // placeholder has only inherited that of an earlier file.
         let expects_nothing = file.expected.size.is_none() && file.expected.reference.is_none();
         if expects_nothing && files.residence(self.old)?.is_none_or(|residence| residence.is_empty) {
             return Ok(false);

@@ -76,7 +76,8 @@ impl Target {
     }
 }
 
-/// Returns the copies of the version that is meant. `copies` are those of the old FID, and `old_file` has it now.
+/// Returns the copies of the version that is meant. `copies` are those of the old FID, and `old_file` has it
+/// now.
 pub fn choose_version<'a>(
     copies: &'a [FoundCopy],
     old_file: Option<&LivingFile>,
@@ -139,7 +140,8 @@ pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
     if sources.is_empty() { Err(overall_error(&judgements)) } else { Ok(sources) }
 }
 
-/// Fails if the old file suggests that another tool's copy is damaged, and the new file cannot show its right length.
+/// Fails if the old file suggests that another tool's copy is damaged, and the new file cannot show its right
+/// length.
 pub fn check_length(sources: &[FoundCopy], old_file: Option<&LivingFile>, target: &Target) -> Result<()> {
     let Some(old_size) = old_file.and_then(|file| file.expected.size) else { return Ok(()) };
     if target.expected().size.is_some() {
@@ -149,8 +151,8 @@ pub fn check_length(sources: &[FoundCopy], old_file: Option<&LivingFile>, target
     for FoundCopy { copy, is_current, .. } in sources {
         if *is_current && copy.version.is_none() && copy.attributes.size != old_size {
             return Err(refusal(format!(
-                "the copy {} has {} bytes, but the old file has {old_size}; if the copy is right, name a placeholder \
-                 of its size",
+                "the copy {} has {} bytes, but the old file has {old_size}; if the copy is right, name a \
+                 placeholder of its size",
                 copy.location, copy.attributes.size
             )));
         }
@@ -220,8 +222,8 @@ pub fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) ->
         }
     };
 
-    // A reference needs the mtime that the released file has. With any other one, a copy that has the file's mtime
-    // and no record would pass for a later archive by another tool, and be restored unchecked.
+    // A reference needs the mtime that the released file has. With any other one, a copy that has the file's
+    // mtime and no record would pass for a later archive by another tool, and be restored unchecked.
     let mtime = match target.file {
         Some(file) if file.copy_state == CopyState::Current => file.expected.mtime.unwrap_or(version.mtime),
         _ => version.mtime,
@@ -235,8 +237,8 @@ fn ambiguous(candidates: &[&FoundCopy]) -> Error {
         format!("{} ({size} bytes, mtime {mtime})", found.copy.location)
     };
     refusal(format!(
-        "the old FID has copies that may belong to different files or versions: {}; name a placeholder with the size \
-         and the mtime of the right one, or delete the others",
+        "the old FID has copies that may belong to different files or versions: {}; name a placeholder with \
+         the size and the mtime of the right one, or delete the others",
         candidates.iter().map(describe).collect::<Vec<_>>().join(", ")
     ))
 }

@@ -3,8 +3,9 @@
 use super::*;
 
 pub(crate) const ACTIVE: &str = "fid=[0x200005223:0x1cce:0x0] dfid=[0x200005223:0x1ccf:0x0] \
-        compound/cookie=0x0/0x617d23ef action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 \
-        data=[] canceled=0 uuid=3185ca0b-2d34-47f6-b156-d6f9ee127a08 done=0";
+                                 compound/cookie=0x0/0x617d23ef action=ARCHIVE archive#=1 flags=0x0 \
+                                 extent=0x0-0xffffffffffffffff gid=0x0 data=[] canceled=0 \
+                                 uuid=3185ca0b-2d34-47f6-b156-d6f9ee127a08 done=0";
 pub(crate) const LOGGED: &str = "lrh=[type=10680000 len=144 idx=1/7] fid=[0x200000402:0xc:0x0] \
         dfid=[0x200000402:0xc:0x0] compound/cookie=0x0/0x6b00d4c3 action=ARCHIVE archive#=1 flags=0x0 \
         extent=0x0-0xffffffffffffffff gid=0x0 datalen=7 status=WAITING data=[7461673D66]";

@@ -1,9 +1,9 @@
 //! A daemon's claim on a file system, encoded in a file name.
 //!
-//! The name holds the whole claim, so creating it is atomic, needs no OST, and `ls` shows which daemon is serving:
-//! `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d,client=UUID`. Daemons of different versions read each
-//! other's claims, so these keys must stay.
-//! Unknown keys are ignored, and unknown values are read in the way that makes a conflict more likely.
+//! The name holds the whole claim, so creating it is atomic, needs no OST, and `ls` shows which daemon is
+//! serving: `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d,client=UUID`. Daemons of different
+//! versions read each other's claims, so these keys must stay. Unknown keys are ignored, and unknown values
+//! are read in the way that makes a conflict more likely.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -82,7 +82,8 @@ impl Claim {
         self.client.as_deref()
     }
 
-    /// Returns whether both daemons use the same client mount. Without UUIDs, that is assumed within one boot of a host.
+    /// Returns whether both daemons use the same client mount. Without UUIDs, that is assumed within one boot
+    /// of a host.
     pub(super) fn shares_mount_with(&self, other: &Self) -> bool {
         match (&self.client, &other.client) {
             (Some(own), Some(other)) => own == other,

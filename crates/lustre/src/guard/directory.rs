@@ -22,7 +22,8 @@ const OPEN_CLAIM: OFlags =
 /// Whether the daemon behind a claim is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Liveness {
-    /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts the client.
+    /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts
+    /// the client.
     Locked,
     /// There is no lock that both daemons can see.
     Unknown,
@@ -71,8 +72,8 @@ impl Claims {
             return;
         }
 
-        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be taken for
-        // that of another one.
+        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be
+        // taken for that of another one.
         let is_ignored_on_own_mount = claim.is_peer_of(&self.own) || claim.client().is_none();
         if claim.shares_mount_with(&self.own) && is_ignored_on_own_mount {
             return;
@@ -204,13 +205,14 @@ pub(super) fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
     }
 }
 
-/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected: they could stop
-/// the daemon with a forged claim.
+/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected:
+/// they could stop the daemon with a forged claim.
 pub(crate) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     open_trusted_directory(mount, GUARD_DIRECTORY, Mode::from_raw_mode(0o755))
 }
 
-/// Opens a directory in the file system's root, or creates it with `mode`. Fails if other users can write to it.
+/// Opens a directory in the file system's root, or creates it with `mode`. Fails if other users can write to
+/// it.
 pub fn open_trusted_directory(mount: &Mount, name: &str, mode: Mode) -> io::Result<OwnedFd> {
     let directory = match open_existing(mount, name) {
         Err(Errno::NOENT) => create_on_first_mdt(mount, name, mode)?,

@@ -14,9 +14,9 @@
 //!   each other's locks (mount options `noflock` and `localflock`), it deletes the other claim after
 //!   `RESPONSE_TIMEOUT` and serves.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
-//! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim while
-//!   it is a standby too, so a takeover needs no access to the directory. That access could block until Lustre
-//!   has evicted the failed peer.
+//! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim
+//!   while it is a standby too, so a takeover needs no access to the directory. That access could block until
+//!   Lustre has evicted the failed peer.
 
 mod claim;
 mod directory;
@@ -102,8 +102,8 @@ impl Guard {
         Ok(Self { stop, ended, leaves_claim })
     }
 
-    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from that
-    /// claim that the MDTs may have sent requests that no daemon has read.
+    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from
+    /// that claim that the MDTs may have sent requests that no daemon has read.
     pub fn leave_claim(&self) {
         self.leaves_claim.store(true, Ordering::Release);
     }
@@ -177,7 +177,8 @@ impl ClaimHolder {
 
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
     fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
-        // The claim comes before the listing, so that two daemons that start together cannot both miss each other.
+        // The claim comes before the listing, so that two daemons that start together cannot both miss each
+        // other.
         self.claims.publish()?;
         let mut published_at = Instant::now();
 
@@ -213,8 +214,8 @@ impl ClaimHolder {
         }
     }
 
-    /// Withdraws the claim for a random time. The other daemon may also be starting and waiting for this one, and
-    /// one of them must go first. Breaks if this daemon is stopping.
+    /// Withdraws the claim for a random time. The other daemon may also be starting and waiting for this one,
+    /// and one of them must go first. Breaks if this daemon is stopping.
     fn back_off(&mut self) -> io::Result<ControlFlow<()>> {
         self.claims.withdraw()?;
         if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {

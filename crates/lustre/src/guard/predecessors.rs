@@ -1,10 +1,12 @@
 //! The stored list of the daemons that did not stop cleanly, and whose copytool registration may still exist.
 //!
-//! Up to Lustre 2.17.0, an MDT can send requests to the mount of a dead daemon for as long as that mount exists
-//! (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only the next one.
+//! Up to Lustre 2.17.0, an MDT can send requests to the mount of a dead daemon for as long as that mount
+//! exists (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only
+//! the next one.
 //!
-//! Each entry is an empty file named like a claim. The files have their own directory, because a change waits for the
-//! eviction of a silent client that has listed it. In the claims' directory, that would block the failover's checks.
+//! Each entry is an empty file named like a claim. The files have their own directory, because a change waits
+//! for the eviction of a silent client that has listed it. In the claims' directory, that would block the
+//! failover's checks.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -21,8 +23,8 @@ use crate::mount::Mount;
 pub struct StoredPredecessor(Claim);
 
 impl StoredPredecessor {
-    /// Returns `None` if `uuid` cannot be that of a client mount. `archive_ids` are those of the daemon that adopts
-    /// the predecessor's requests.
+    /// Returns `None` if `uuid` cannot be that of a client mount. `archive_ids` are those of the daemon that
+    /// adopts the predecessor's requests.
     pub fn new(uuid: &str, host: &str, archive_ids: &[u32]) -> Option<Self> {
         let mut claim = Claim::new(host, 0, archive_ids, String::new());
         claim.set_client(Some(uuid.to_owned()));
@@ -38,7 +40,8 @@ impl StoredPredecessor {
         self.0.host()
     }
 
-    /// Returns the stored predecessors of a daemon that serves `archive_ids`. Files with other names are ignored.
+    /// Returns the stored predecessors of a daemon that serves `archive_ids`. Files with other names are
+    /// ignored.
     pub fn list(mount: &Mount, archive_ids: &[u32]) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for entry in Dir::read_from(open_directory(mount)?)? {

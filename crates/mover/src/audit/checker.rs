@@ -152,7 +152,8 @@ impl Checker {
     }
 }
 
-/// An unavailable destination stops the audit. One copy on a bad sector must not, or no audit could get past it.
+/// An unavailable destination stops the audit. One copy on a bad sector must not, or no audit could get past
+/// it.
 fn separate_unreadable_copies(archive: &Archive, findings: &mut [Finding]) {
     for (index, finding) in findings.iter_mut().enumerate() {
         if let Err(Error::Unavailable(message)) = &finding.result

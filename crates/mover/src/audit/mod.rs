@@ -1,6 +1,7 @@
 //! `ctool copy verify` and `ctool copy list`.
 //!
-//! The audit starts from the files in Lustre and not from the archive, because only they reveal a missing copy.
+//! The audit starts from the files in Lustre and not from the archive, because only they reveal a missing
+//! copy.
 
 mod checker;
 mod checkpoint;

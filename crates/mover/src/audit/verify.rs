@@ -1,4 +1,5 @@
-//! `ctool copy verify`: checks files in parallel, and reports and records the results in the order of the walk.
+//! `ctool copy verify`: checks files in parallel, and reports and records the results in the order of the
+//! walk.
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;

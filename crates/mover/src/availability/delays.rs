@@ -1,4 +1,5 @@
-//! The requests that temporary errors have delayed for long enough to raise an alert. Pure: no I/O and no clock.
+//! The requests that temporary errors have delayed for long enough to raise an alert. Pure: no I/O and no
+//! clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

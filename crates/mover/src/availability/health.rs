@@ -2,7 +2,8 @@
 //!
 //! Only the probes decide. The duration of another call proves nothing: it may be a recall from tape.
 //!
-//! A probe only reads, unless a request has stalled while writing. A suspended disk still answers from the cache.
+//! A probe only reads, unless a request has stalled while writing. A suspended disk still answers from the
+//! cache.
 
 use std::time::Duration;
 
@@ -122,8 +123,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
 
     /// Returns the argument for a probe, if one is due.
     pub fn due_probe(&self, now: Mono) -> Option<Adopt> {
-        // A call on a mount that was detached and replaced never returns, so only a new probe can find the new
-        // mount. Each probe that hangs costs a thread, so the intervals grow.
+        // A call on a mount that was detached and replaced never returns, so only a new probe can find the
+        // new mount. Each probe that hangs costs a thread, so the intervals grow.
         if let Some(latest) = self.probes.last() {
             let interval = HEALTHY_PROBE_INTERVAL * self.probes.len() as u32;
             if now.since(latest.started_at) < interval {

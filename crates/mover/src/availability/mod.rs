@@ -1,7 +1,7 @@
 //! Tracks which destinations are available, adopts new ones, and deletes the leftovers of crashes.
 //!
-//! Every call to a destination can hang, and a thread cannot be taken out of such a call. Each probe therefore
-//! has its own thread, and no lock is held during a call.
+//! Every call to a destination can hang, and a thread cannot be taken out of such a call. Each probe
+//! therefore has its own thread, and no lock is held during a call.
 
 mod delays;
 mod health;

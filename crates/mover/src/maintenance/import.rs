@@ -42,7 +42,8 @@ pub fn import(
     let metadata =
         path.metadata().with_context(|| format!("cannot import {}", path.display())).map_err(user_failure)?;
 
-    // An archive that seems empty is normally not adopted, because it may be unmounted. Here the source exists in it.
+    // An archive that seems empty is normally not adopted, because it may be unmounted. Here the source
+    // exists in it.
     if !options.dry_run {
         let opened = locations.open(archive, &mount).map_err(user_failure)?;
         opened.adopt_destination(0, Adopt::EvenIfEmpty).map_err(system_failure)?;

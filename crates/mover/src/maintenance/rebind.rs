@@ -92,8 +92,8 @@ fn read_pairs(operands: &[PathBuf]) -> Result<Vec<(Fid, Fid)>> {
 
 /// Plans a rebind to a file that stays released and unchanged until the plan is complete.
 ///
-/// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would then fetch
-/// the rebound copy, and the file's next archive would replace it.
+/// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would
+/// then fetch the rebound copy, and the file's next archive would replace it.
 fn plan<'a>(
     archive: &'a Archive,
     files: &LustreFiles,
@@ -111,8 +111,8 @@ fn plan<'a>(
     Ok(rebind)
 }
 
-/// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new FIDs
-/// overlap after a reformat.
+/// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new
+/// FIDs overlap after a reformat.
 fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), OrderError> {
     let mut new_fids = HashSet::new();
     for &(old, new) in pairs {

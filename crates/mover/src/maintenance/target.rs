@@ -18,7 +18,8 @@ pub fn create_directories(path: &Path) -> io::Result<OwnedFd> {
     descend(openat(CWD, "/", FLAGS, Mode::empty())?, path, 0)
 }
 
-/// Opens `path` one name at a time, starting at `directory`. The kernel follows no link, so each one can be checked.
+/// Opens `path` one name at a time, starting at `directory`. The kernel follows no link, so each one can be
+/// checked.
 fn descend(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result<OwnedFd> {
     if link_depth > MAX_LINK_DEPTH {
         return Err(Errno::LOOP.into());

@@ -62,8 +62,8 @@ impl CoordinatorLink {
         }
     }
 
-    /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator has
-    /// taken away.
+    /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator
+    /// has taken away.
     pub fn exchange(&mut self) -> Vec<RequestKey> {
         if let Some(connection) = &mut self.connection {
             let result = connection.receive(&mut self.buffer, |event| {

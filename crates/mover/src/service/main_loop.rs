@@ -1,5 +1,5 @@
-//! The thread that holds the connection. It never calls Lustre or an archive, so that lease renewals and cancels
-//! continue while one of them hangs.
+//! The thread that holds the connection. It never calls Lustre or an archive, so that lease renewals and
+//! cancels continue while one of them hangs.
 
 use std::io;
 use std::sync::Arc;

@@ -52,7 +52,8 @@ pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Pa
         archives.push(ServedArchive::new(location.clone(), archive, lease.clock));
     }
 
-    // This comes after the checks above, so that their errors still set the exit code of the foreground process.
+    // This comes after the checks above, so that their errors still set the exit code of the foreground
+    // process.
     if options.daemon && !process::is_background_process() {
         return process::start_in_background();
     }
@@ -103,7 +104,8 @@ fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConf
     }
 }
 
-/// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses data.
+/// Implements `--dry-run`. `lhsmtool_posix` instead reports requests as done without copying, which loses
+/// data.
 fn check_destinations(locations: &Locations, mount: &Mount) -> Result<(), Failure> {
     for location in &locations.archives {
         let archive = locations.open(location, mount).map_err(user_failure)?;

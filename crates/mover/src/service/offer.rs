@@ -1,5 +1,5 @@
-//! Decides for which archive ids the mover requests work. Requests for an unavailable archive stay queued in the
-//! coordinator or go to other movers, instead of failing here.
+//! Decides for which archive ids the mover requests work. Requests for an unavailable archive stay queued in
+//! the coordinator or go to other movers, instead of failing here.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! The requests that this mover holds. Only one request per file runs at a time: the coordinator can dispatch the
-//! next one while a stopped attempt is still in a system call. The exception is an attempt that is stuck in an
-//! unavailable destination, because its call may never return.
+//! The requests that this mover holds. Only one request per file runs at a time: the coordinator can dispatch
+//! the next one while a stopped attempt is still in a system call. The exception is an attempt that is stuck
+//! in an unavailable destination, because its call may never return.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -54,8 +54,8 @@ impl Requests {
         Some(attempt)
     }
 
-    /// Returns whether the coordinator expects the result. That of a revoked attempt could be mistaken for the
-    /// result of a later attempt at the same request.
+    /// Returns whether the coordinator expects the result. That of a revoked attempt could be mistaken for
+    /// the result of a later attempt at the same request.
     pub fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
         let fid = attempt.item.fid;
         // An abandoned attempt may have a successor by now.
@@ -88,8 +88,8 @@ impl Requests {
             .collect()
     }
 
-    /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the requests
-    /// that must go back to the coordinator.
+    /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the
+    /// requests that must go back to the coordinator.
     pub fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
         let stalled: Vec<_> = self
             .running

@@ -25,8 +25,8 @@ pub enum FailureReport {
     Return,
     /// Report only to the coordinator. It tries other movers, and then raises the lost-data alert.
     Withhold { status: i32 },
-    /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with the
-    /// same cookie at any moment, and a completion would then fail that delivery.
+    /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with
+    /// the same cookie at any moment, and a completion would then fail that delivery.
     Forgotten,
     /// Report the failure to the MDT, and then to the coordinator.
     ToMdt { mdt_errno: i32, status: i32 },
@@ -40,7 +40,8 @@ pub fn decide(action: Action, error: &Error, context: FailureContext) -> Failure
         return FailureReport::Return;
     }
 
-    // A failure that reaches the MDT fails the user's read, so a restore avoids that where the coordinator allows it.
+    // A failure that reaches the MDT fails the user's read, so a restore avoids that where the coordinator
+    // allows it.
     let status = coordinator_status(error, context);
     if action == Action::Restore && coordinator_completes {
         let is_forgotten =
@@ -78,8 +79,8 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
 /// Returns the errno for the MDT. See `hsm_cdt_request_completed` in mdt_coordinator.c.
 fn mdt_errno(action: Action, status: i32, context: FailureContext) -> i32 {
     if action == Action::Archive && context.has_current_copy {
-        // Any other error marks the file dirty, although its copy is intact. A released file could then not be
-        // restored.
+        // Any other error marks the file dirty, although its copy is intact. A released file could then not
+        // be restored.
         EALREADY
     } else if status == ECANCELED && context.mdt_reply != ECANCELED {
         // An operator's cancel has no record on the MDT, so ECANCELED would show the request as succeeded.

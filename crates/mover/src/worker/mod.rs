@@ -208,8 +208,8 @@ impl<'a> Worker<'a> {
         self.shared.events.request(self.attempt, RequestStep::Running);
     }
 
-    /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the work
-    /// is done and the MDT accepts only one completion.
+    /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the
+    /// work is done and the MDT accepts only one completion.
     fn prepare_success(&self) -> Result<()> {
         *self.attempt.reported_bytes.lock() = None;
         self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);

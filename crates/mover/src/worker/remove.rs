@@ -1,4 +1,5 @@
-//! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its REMOVE.
+//! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its
+//! REMOVE.
 
 use std::fs::File;
 
@@ -63,8 +64,8 @@ impl Worker<'_> {
         }
         attributes::mark_lost(file).or_cannot("protect the file from a release")?;
 
-        // An eviction of this client closes the file, so it can have been released after all. With the flag, Lustre
-        // would refuse to restore it.
+        // An eviction of this client closes the file, so it can have been released after all. With the flag,
+        // Lustre would refuse to restore it.
         if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
             attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
             return Err(is_only_data());

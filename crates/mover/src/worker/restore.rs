@@ -21,9 +21,9 @@ impl Worker<'_> {
         volatile.finish().or_cannot("sync the restored data")?;
         self.prepare_success()?;
 
-        // A restarted MDT may have given the cookie to the restore of another file, which would get this data. A
-        // progress report binds that restore to our file's FID, so that the MDT rejects the completion
-        // (`mdt_hsm_update_request_state`). The report's own result does not matter.
+        // A restarted MDT may have given the cookie to the restore of another file, which would get this
+        // data. A progress report binds that restore to our file's FID, so that the MDT rejects the
+        // completion (`mdt_hsm_update_request_state`). The report's own result does not matter.
         if self.shared.lease.clock.now().mono.since(started_at) >= MIN_MDT_RESTART_TIME {
             let _ = self.query_mdt();
         }

@@ -1,4 +1,5 @@
-//! An alert in the status: the common alert, and the fields that the engine had before it in the same JSON object.
+//! An alert in the status: the common alert, and the fields that the engine had before it in the same JSON
+//! object.
 
 use std::ops::Deref;
 

@@ -92,7 +92,8 @@ impl std::fmt::Display for AlertKind {
 pub struct StartTimes(BTreeMap<AlertId, i64>);
 
 impl StartTimes {
-    /// Gives each alert of `status` the start time that it had in earlier calls, and forgets the alerts that have ended.
+    /// Gives each alert of `status` the start time that it had in earlier calls, and forgets the alerts that
+    /// have ended.
     pub fn apply_to(&mut self, status: &mut Status) {
         if status.has_all_alerts() {
             self.0.retain(|id, _| status.alerts.iter().any(|alert| alert.common.id == *id));
@@ -317,7 +318,8 @@ fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
 }
 
 fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
-    // Failed files are deferred, so a later run that attempts nothing does not show that the fault has passed.
+    // Failed files are deferred, so a later run that attempts nothing does not show that the fault has
+    // passed.
     let mut runs = rule.state.history.iter();
     let run = runs.find(|run| run.done.files > 0 || run.failed > 0)?;
     let is_outdated = rule.state.last.as_ref()?.started.since(run.ended?) > MAX_DEFERRAL;

@@ -40,11 +40,9 @@ fn assert_alert(status: &Status, expected: &str) {
     let status = Status { alerts: find(status), ..status.clone() };
     assert_eq!(serde_json::from_str::<Status>(&serde_json::to_string(&status).unwrap()).unwrap(), status);
     let Some((kind, text)) = expected.split_once(": ") else { return assert_eq!(status.alerts, []) };
-    assert!(
-        matches!(&status.alerts[..], [alert] if alert.kind.to_string() == kind && alert.message.contains(text)),
-        "{expected}: {:?}",
-        status.alerts
-    );
+    let [alert] = &status.alerts[..] else { panic!("{expected}: {:?}", status.alerts) };
+    assert_eq!(alert.kind.to_string(), kind);
+    assert!(alert.message.contains(text), "{expected}: {alert:?}");
     assert!(include_str!("../../../../docs/policy/alerts.md").contains(&format!("| `{kind}` |")));
 }
 

@@ -4,7 +4,8 @@ use std::fmt::{self, Display};
 
 use super::Truth;
 
-/// Build expressions with [`Self::all`], [`Self::any`] and `!`, which fold constants and flatten nested lists.
+/// Build expressions with [`Self::all`], [`Self::any`] and `!`, which fold constants and flatten nested
+/// lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expression<T> {
     Constant(bool),

@@ -46,7 +46,8 @@ where
             }
         }
 
-        // An item did not match. Let the last star consume one more item, and try the rest of the pattern again.
+        // An item did not match. Let the last star consume one more item, and try the rest of the pattern
+        // again.
         let Some((after_star, unconsumed)) = &mut last_star else { return false };
         unconsumed.next();
         pattern = after_star;

@@ -86,8 +86,8 @@ pub struct Context<'a> {
     pub accounts: &'a dyn Accounts,
 }
 
-/// `Display` gives the canonical text, which parses to the same condition. Approvals of rules are stored in this
-/// form, so it must not change between versions.
+/// `Display` gives the canonical text, which parses to the same condition. Approvals of rules are stored in
+/// this form, so it must not change between versions.
 pub type Condition = Expression<Predicate>;
 
 impl Condition {
@@ -113,7 +113,8 @@ impl Condition {
         self.leaves().into_iter().any(|predicate| matches!(predicate, Predicate::Age(FileTime::Access, ..)))
     }
 
-    /// Returns the times after `now` at which the result can change if the file stays as it is, earliest first.
+    /// Returns the times after `now` at which the result can change if the file stays as it is, earliest
+    /// first.
     pub fn changes_after(&self, file: &Attributes, now: Timestamp) -> Vec<Timestamp> {
         let changes = self.leaves().into_iter().filter_map(|predicate| predicate.changes_at(file));
         let mut times: Vec<_> = changes.filter(|time| *time > now).collect();

@@ -1,7 +1,7 @@
 //! Reads typed values from YAML nodes, and collects the errors.
 //!
-//! An invalid value records an error and reads as `None`. The caller continues with a default in order to find
-//! more errors; [`super::parse`] then discards the result.
+//! An invalid value records an error and reads as `None`. The caller continues with a default in order to
+//! find more errors; [`super::parse`] then discards the result.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -143,7 +143,8 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
     }
     if matches!(kind, Kind::Release | Kind::Migrate) && !rule.has("when") && !rule.has("watermark") {
         rule.error(format!(
-            "this rule would {action} every file; add `when` or `watermark`, or `when: true` if that is intended"
+            "this rule would {action} every file; add `when` or `watermark`, or `when: true` if that is \
+             intended"
         ));
     }
 }
@@ -174,7 +175,8 @@ fn action(rule: Field<'_>, kind: Kind) -> Option<Action> {
     })
 }
 
-/// Returns the pool to fill. A watermark must name another pool, because moving files within one frees no space.
+/// Returns the pool to fill. A watermark must name another pool, because moving files within one frees no
+/// space.
 fn migration_pool(rule: Field<'_>) -> Option<String> {
     let pool = rule.required("pool", "the pool that the files move to")?.parse(parse_pool_name)?;
     if let Some(watermark) = rule.get("watermark")

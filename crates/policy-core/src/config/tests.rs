@@ -152,7 +152,8 @@ fn invalid_rules_are_rejected() {
 
 #[test]
 fn all_errors_are_reported_without_secrets() {
-    let text = "postgres_url_file: postgres://a:secret@h\nexclude:\n- a\n- b\nrules:\n- name: a\n  action: x\n  when: y";
+    let text = "postgres_url_file: postgres://a:secret@h\nexclude:\n- a\n- b\nrules:\n- name: a\n  action: \
+                x\n  when: y";
     let errors = parse_with_header(text).unwrap_err();
     assert_eq!(Vec::from_iter(errors.iter().map(|error| error.line)), [3, 5, 6, 9, 10]);
     assert!(!errors[0].message.contains("secret"));

@@ -62,7 +62,8 @@ fn of_setting(config: &Config, key: &str) -> Option<String> {
             "without a changelog, new files are found only when you run `ctool policy scan`"
         }
         "keep_deleted" if config.keep_deleted < longest_grace(&config.policy) => {
-            "this is shorter than a grace period, so an undeleted tree can lack symbolic links and empty files"
+            "this is shorter than a grace period, so an undeleted tree can lack symbolic links and empty \
+             files"
         }
         _ => return None,
     };
@@ -93,7 +94,8 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
     messages
 }
 
-/// A remove rule acts only on certain knowledge, and less is known about a deleted file than about a living one.
+/// A remove rule acts only on certain knowledge, and less is known about a deleted file than about a living
+/// one.
 fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
     let policy = &config.policy;
     let is_scan_only = config.changelog_user == ChangelogUser::None;

@@ -152,7 +152,8 @@ fn an_unproven_deletion_counts_only_if_the_policy_rules_out_a_move_to_another_md
         ("migrate_hsm_allowed: false", Due),
     ] {
         let text = format!(
-            "mount: /mnt\nchangelog_user: none\n{setting}\nrules: [{{name: expire, action: remove, grace: 1h}}]"
+            "mount: /mnt\nchangelog_user: none\n{setting}\nrules: [{{name: expire, action: remove, grace: \
+             1h}}]"
         );
         let parsed = config::parse(&text, &NoAccounts).unwrap();
         assert_eq!(parsed.warnings.is_empty(), expected == Due, "{setting}");

@@ -1,4 +1,5 @@
-//! Creates and corrects the records of deleted files. Their paths are preliminary until [`super::locate`] has run.
+//! Creates and corrects the records of deleted files. Their paths are preliminary until [`super::locate`] has
+//! run.
 
 use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
@@ -27,8 +28,8 @@ pub(super) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Replaces the rows of vanished files with records. Returns the changes of the files that could not be recorded,
-    /// with the errors.
+    /// Replaces the rows of vanished files with records. Returns the changes of the files that could not be
+    /// recorded, with the errors.
     pub(super) fn record<'c>(
         &self,
         files: Vec<Vanished<'c>>,
@@ -196,7 +197,8 @@ fn initial_state(
         return Ok(CopyState::Absent);
     }
 
-    // Without its changelog record, a move to another MDT looks like a deletion next to an identical new file.
+    // Without its changelog record, a move to another MDT looks like a deletion next to an identical new
+    // file.
     let successor = path.map(|path| file_system.entry_at(path)).transpose()?.flatten().filter(|entry| {
         let new = &entry.attributes;
         new.hsm.may_have_copy() && new.size == old.size && new.mtime == old.mtime
@@ -204,8 +206,8 @@ fn initial_state(
     Ok(successor.map_or(CopyState::Kept, |entry| CopyState::Migrated(entry.fid)))
 }
 
-/// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again, it
-/// needs a new record with a new grace period.
+/// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again,
+/// it needs a new record with a new grace period.
 fn forget_earlier_deletion(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
     if let Some(earlier) = earlier
         && matches!(earlier.copy, CopyState::Absent | CopyState::Kept)

@@ -12,7 +12,8 @@ use crate::time::{RecordTime, Timestamp};
 
 /// Former names are deleted only this often, because that takes a pass over all of them.
 const RETENTION: Duration = Duration::from_secs(600);
-/// A file or directory that cannot be read needs them later. The limit keeps a lasting fault from filling the index.
+/// A file or directory that cannot be read needs them later. The limit keeps a lasting fault from filling the
+/// index.
 const RETENTION_DURING_ERRORS: Duration = Duration::from_secs(86_400);
 
 /// The former names of some files, each list with the oldest first.
@@ -52,7 +53,8 @@ impl Indexer {
     /// Deletes the former names that no deletion can need any more.
     pub(super) fn forget_old_names(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         let Some((cutoff, reached_at)) = self.state.next_names_cutoff else {
-            // A cutoff in the future would leave later deletions without paths, so two clocks must agree on it.
+            // A cutoff in the future would leave later deletions without paths, so two clocks must agree on
+            // it.
             let now = RecordTime::from(Timestamp::from(ports.clock.now()));
             let latest = cursors.0.values().map(|cursor| cursor.read_until).max();
             let cutoff = latest.unwrap_or_default().min(now);

@@ -1,7 +1,7 @@
 //! Determines the path that a name had when it was unlinked.
 //!
-//! The unlink record has the name and the directory. At that moment, each directory above had the first name that
-//! it has lost since. If it has lost none, it had its present name.
+//! The unlink record has the name and the directory. At that moment, each directory above had the first name
+//! that it has lost since. If it has lost none, it had its present name.
 
 use std::collections::BTreeSet;
 
@@ -58,8 +58,8 @@ impl Changelogs {
                 Self::All => true,
             };
 
-            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it is
-            // known to have lost records.
+            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it
+            // is known to have lost records.
             let may_be_idle = match cursor.complete_since {
                 Some(_) => cursor.last_gap.is_none(),
                 None => !cursor.user_lost,
@@ -78,10 +78,11 @@ pub(super) struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// Walks from the unlinked name up to the root, with the name that each directory had at the time of `unlink`.
+    /// Walks from the unlinked name up to the root, with the name that each directory had at the time of
+    /// `unlink`.
     pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
-        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore leads
-        // through a directory of that MDT.
+        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore
+        // leads through a directory of that MDT.
         let mut mdts = BTreeSet::from([unlink.mdt]);
         let mut has_guessed_stripe = false;
 
@@ -96,7 +97,8 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
-            // A rename that the first pass did not have can be later than its lookups, so they must be repeated.
+            // A rename that the first pass did not have can be later than its lookups, so they must be
+            // repeated.
             let former = self.names.at(link.parent, unlink.until);
             if former != self.confirmed_names.at(link.parent, unlink.until) {
                 return Ok(Resolution::Needs(link.parent));
@@ -110,7 +112,8 @@ impl Resolver<'_> {
                     let depends_on = if has_guessed_stripe { Changelogs::All } else { Changelogs::Of(mdts) };
                     return Ok(Resolution::Found(join(&steps, depends_on)));
                 }
-                // The directory has since moved to another MDT with its entries, and had another FID at that time.
+                // The directory has since moved to another MDT with its entries, and had another FID at that
+                // time.
                 (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
                     link.parent = former.lost.link.parent;
                     continue;
@@ -145,8 +148,8 @@ impl Resolver<'_> {
         Ok(Resolution::Unknown)
     }
 
-    /// The stripes of a directory are deleted without records. The index has the directory itself as the parent of
-    /// `child`, provided that it has indexed this very name.
+    /// The stripes of a directory are deleted without records. The index has the directory itself as the
+    /// parent of `child`, provided that it has indexed this very name.
     fn owner_of_deleted_stripe(&self, child: Fid, link: &Link) -> Result<Option<Fid>> {
         let indexed = match self.index.row(child)? {
             Some(row) => Link { parent: row.entry.parent, name: row.entry.name },

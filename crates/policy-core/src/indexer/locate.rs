@@ -1,9 +1,9 @@
 //! Gives the records of deleted files their final paths, and records deleted hard links.
 //!
-//! A directory can be renamed at any moment, and the record of that rename arrives later, possibly from another
-//! MDT. Each group of files therefore takes two passes. The first looks up the present places of the directories.
-//! The second runs when all changelogs have been read beyond those lookups, so that every earlier rename is known.
-//! If such a rename changes a path, the file takes both passes again.
+//! A directory can be renamed at any moment, and the record of that rename arrives later, possibly from
+//! another MDT. Each group of files therefore takes two passes. The first looks up the present places of the
+//! directories. The second runs when all changelogs have been read beyond those lookups, so that every
+//! earlier rename is known. If such a rename changes a path, the file takes both passes again.
 
 use std::collections::BTreeSet;
 
@@ -98,7 +98,8 @@ impl Indexer {
 
         let mut directories = Directories::default();
         while !unresolved.is_empty() {
-            // Follow each path as far as the known directories allow, and collect the first unknown one of each.
+            // Follow each path as far as the known directories allow, and collect the first unknown one of
+            // each.
             let resolver =
                 Resolver { names, confirmed_names: names, directories: &directories, index: ports.index };
             let mut needed = BTreeSet::new();
@@ -152,8 +153,8 @@ impl Indexer {
         self.commit(ports, transaction)
     }
 
-    /// The second pass for one file: records its deleted hard links, and completes its own record. `record` is `None`
-    /// if the file still has other names.
+    /// The second pass for one file: records its deleted hard links, and completes its own record. `record`
+    /// is `None` if the file still has other names.
     fn finish_file(
         &self,
         fid: Fid,
@@ -168,8 +169,8 @@ impl Indexer {
             _ => (None, names),
         };
 
-        // An unlink that the first pass did not have can be later than its lookups. For a hard link, that unlink has
-        // queued the file again.
+        // An unlink that the first pass did not have can be later than its lookups. For a hard link, that
+        // unlink has queued the file again.
         let confirmed = pass.resolver.confirmed_names.of(fid);
         if last.is_some() && last != confirmed.last() {
             return Ok(Some(Retry::NewRecord));
@@ -186,7 +187,8 @@ impl Indexer {
         }
         self.record_other_names(fid, record.as_ref(), other_names, pass, transaction)?;
 
-        // Without a record of the unlink, nothing proves that the file was deleted and not moved to another MDT.
+        // Without a record of the unlink, nothing proves that the file was deleted and not moved to another
+        // MDT.
         let Some(mut record) = record.filter(|record| record.evidence == Evidence::Pending) else {
             return Ok(None);
         };

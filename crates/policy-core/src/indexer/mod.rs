@@ -1,7 +1,7 @@
 //! Keeps the index current.
 //!
-//! The indexer commits each reading of Lustre before it starts the next, so an old reading can never replace a
-//! newer one. The only other writer of rows is undelete, which also queues each of them to be read again.
+//! The indexer commits each reading of Lustre before it starts the next, so an old reading can never replace
+//! a newer one. The only other writer of rows is undelete, which also queues each of them to be read again.
 
 mod deletions;
 mod former_names;
@@ -58,8 +58,8 @@ pub struct Indexer {
 }
 
 impl Indexer {
-    /// Fails if the index belongs to another file system. No other worker may start before this has succeeded:
-    /// all indexed files would appear deleted, and their copies may be the only data left.
+    /// Fails if the index belongs to another file system. No other worker may start before this has
+    /// succeeded: all indexed files would appear deleted, and their copies may be the only data left.
     pub fn new(settings: Settings, ports: Ports<'_>) -> Result<Self> {
         let mut state: IndexerState = documents::load(ports.index, IndexerState::KEY)?;
         state.check_file_system(&settings.file_system)?;
@@ -151,9 +151,10 @@ impl IndexerState {
             return Ok(());
         }
         Err(Error::Index(format!(
-            "the index belongs to the file system with the identity {0}, but the mounted one has {identity}; mount \
-             the right file system; if its directory .coordinatool-policy was deleted, keep the index and run \
-             `ln -sfn {0} MOUNT/.coordinatool-policy/identity`; only a new file system needs a new index",
+            "the index belongs to the file system with the identity {0}, but the mounted one has \
+             {identity}; mount the right file system; if its directory .coordinatool-policy was deleted, \
+             keep the index and run `ln -sfn {0} MOUNT/.coordinatool-policy/identity`; only a new file \
+             system needs a new index",
             self.file_system
         )))
     }

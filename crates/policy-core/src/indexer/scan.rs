@@ -1,5 +1,5 @@
-//! Scans. A scan lists every directory, and then *sweeps* the index: it looks up each row that it has not seen.
-//! Its progress is in the index, so it continues after a restart.
+//! Scans. A scan lists every directory, and then *sweeps* the index: it looks up each row that it has not
+//! seen. Its progress is in the index, so it continues after a restart.
 
 use super::rows::NewRows;
 use super::{Indexer, Ports};

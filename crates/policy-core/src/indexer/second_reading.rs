@@ -1,8 +1,8 @@
 //! Reads changed directories a second time.
 //!
-//! A new access ACL leaves only a CTIME record, and the MDT omits that if the file has had any record since the
-//! changelog was last cleared (`mdd_changelog_data_store`). An ACL that is set just after `mkdir` would stay unknown
-//! until the next scan. Files need no second reading: the records of their archive cause one.
+//! A new access ACL leaves only a CTIME record, and the MDT omits that if the file has had any record since
+//! the changelog was last cleared (`mdd_changelog_data_store`). An ACL that is set just after `mkdir` would
+//! stay unknown until the next scan. Files need no second reading: the records of their archive cause one.
 
 use std::collections::VecDeque;
 use std::time::Duration;

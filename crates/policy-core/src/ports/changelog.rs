@@ -69,7 +69,8 @@ pub enum NameLoss {
     DirectoryRemoved,
     /// The name now leads to a new FID on another MDT.
     Migrated,
-    /// The other half of a migration: the file did not exist yet, and the parent of the link is its earlier FID.
+    /// The other half of a migration: the file did not exist yet, and the parent of the link is its earlier
+    /// FID.
     Predecessor,
 }
 
@@ -101,7 +102,8 @@ pub enum Change {
     /// The mode, the group or an ACL has changed.
     AccessChanged(Fid),
     OwnerChanged(Fid),
-    /// An unlink without the last-link flag. Lustre before 2.17 also omits the flag for an open file (LU-18860).
+    /// An unlink without the last-link flag. Lustre before 2.17 also omits the flag for an open file
+    /// (LU-18860).
     Unlinked(Fid),
     LastLinkRemoved {
         fid: Fid,

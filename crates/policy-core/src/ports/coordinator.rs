@@ -38,7 +38,8 @@ pub struct FileRequests {
     pub archiving: bool,
     /// A remove request is queued or running.
     pub removing: bool,
-    /// A remove request may have deleted the copy without the MDT's knowledge, and no archive has succeeded since.
+    /// A remove request may have deleted the copy without the MDT's knowledge, and no archive has succeeded
+    /// since.
     pub copy_in_doubt: bool,
     /// The latest archive or remove request in the daemon's history.
     pub last: Option<Completion>,

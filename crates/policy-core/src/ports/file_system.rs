@@ -11,15 +11,16 @@ use crate::layout::{MirrorId, Ost};
 pub trait FileSystem {
     fn root(&self) -> Fid;
 
-    /// Lists directories, and passes their entries to `sink` in bounded batches. A deleted directory counts as
-    /// empty. A directory fails if any of its entries is unreadable. The outer error is that of `sink`.
+    /// Lists directories, and passes their entries to `sink` in bounded batches. A deleted directory counts
+    /// as empty. A directory fails if any of its entries is unreadable. The outer error is that of `sink`.
     fn list(
         &self,
         directories: &[Fid],
         sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
     ) -> Result<Vec<Result<()>>>;
 
-    /// Reads entries from the MDTs. As in [`Self::list`], the size can be the MDT's estimate, unless that is zero.
+    /// Reads entries from the MDTs. As in [`Self::list`], the size can be the MDT's estimate, unless that is
+    /// zero.
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>>;
 
     /// Reads everything that a rule can test, including the extended attributes `xattrs`.

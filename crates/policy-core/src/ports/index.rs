@@ -13,8 +13,8 @@ pub const PAGE_ROWS: usize = 4096;
 
 /// One connection to the index. Paged calls choose their own page size; only an empty page ends a listing.
 pub trait Index {
-    /// Applies all changes or none, and returns when they are durable. Fails with [`super::Error::Superseded`]
-    /// if another engine has taken over the index.
+    /// Applies all changes or none, and returns when they are durable. Fails with
+    /// [`super::Error::Superseded`] if another engine has taken over the index.
     fn commit(&self, transaction: &Transaction) -> Result<()>;
 
     /// Returns one result per FID.

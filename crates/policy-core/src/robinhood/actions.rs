@@ -84,8 +84,8 @@ impl Invocation<'_> {
         Ok(Request { archive_id, hints: hints.join(",") })
     }
 
-    /// Accepts only a plain `lfs hsm_*` command for the policy's own file, because the rule will not run it. A command
-    /// receives only the parameters that it names.
+    /// Accepts only a plain `lfs hsm_*` command for the policy's own file, because the rule will not run it.
+    /// A command receives only the parameters that it names.
     fn of_command(&self, command: &str, kind: Kind) -> Result<Request> {
         let mut words = split_words(command).ok_or_else(|| self.unsupported_command(kind))?.into_iter();
         let is_lfs = matches!(words.next().as_deref(), Some("lfs" | "/bin/lfs" | "/usr/bin/lfs"));

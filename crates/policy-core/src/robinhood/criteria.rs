@@ -36,7 +36,8 @@ pub(super) fn translate(expression: &Expression<Term>, kind: Kind, site: &Site<'
     }
 }
 
-/// Translates an `Ignore` of `FS_Scan`. It hides the files that match, and all files below a matching directory.
+/// Translates an `Ignore` of `FS_Scan`. It hides the files that match, and all files below a matching
+/// directory.
 pub(super) fn unscanned(ignore: &Item, site: &Site<'_>) -> Result<Formula> {
     let translator = Translator { site, kind: None, status: None };
     if let Expression::Leaf(term) = ignore.expression()?
@@ -82,12 +83,15 @@ impl Translator<'_> {
             // For a regular file, robinhood finds no match with any operator.
             "dircount" => Ok(Formula::Constant(false)),
             "rm_time" => Err(term.place.error(
-                "`rm_time` is supported only as `rm_time > AGE` in a remove rule's condition, joined by `and`",
+                "`rm_time` is supported only as `rm_time > AGE` in a remove rule's condition, joined by \
+                 `and`",
             )),
             "last_access" if self.site.last_access_only_atime => {
                 Err(term.place.error("`last_access` is not supported with `last_access_only_atime`"))
             }
-            name if ORDERED_CRITERIA.contains(&name) => ordered(name, operator, value).ok_or_else(|| unsupported(term)),
+            name if ORDERED_CRITERIA.contains(&name) => {
+                ordered(name, operator, value).ok_or_else(|| unsupported(term))
+            }
             name if operator == "==" => self.equality(term, name, value),
             name if operator == "!=" => Ok(!self.equality(term, name, value)?),
             _ => Err(unsupported(term)),
@@ -131,7 +135,8 @@ impl Translator<'_> {
         Some(if values::boolean(value)? { is_set } else { !is_set })
     }
 
-    /// Returns the comparison for the files below a directory that matches the term, or `None` if none exists.
+    /// Returns the comparison for the files below a directory that matches the term, or `None` if none
+    /// exists.
     fn below_directory(&self, term: &Term) -> Result<Expression<Option<String>>> {
         let (name, operator, value) = comparison(term)?;
         let pattern = match (name.as_str(), operator) {
@@ -148,8 +153,8 @@ impl Translator<'_> {
         Ok(Expression::Leaf(pattern.map(|pattern| format!("path under {}", quoted(&pattern)))))
     }
 
-    /// Translates a path pattern (`process_any_level_condition` and `TestPathRegexp`). Returns `None` if no pattern of
-    /// ours matches the same files.
+    /// Translates a path pattern (`process_any_level_condition` and `TestPathRegexp`). Returns `None` if no
+    /// pattern of ours matches the same files.
     fn path(&self, pattern: &str) -> Option<String> {
         let mut names: Vec<_> = pattern.strip_suffix('/').unwrap_or(pattern).split('/').collect();
 

@@ -1,7 +1,7 @@
 //! Converts the HSM policies of robinhood 3 into a policy file.
 //!
-//! A policy is converted completely or not at all, because dropping a part such as an `ignore` would widen it.
-//! Comments cite the sources of robinhood 3.2.0.
+//! A policy is converted completely or not at all, because dropping a part such as an `ignore` would widen
+//! it. Comments cite the sources of robinhood 3.2.0.
 
 mod actions;
 mod classes;
@@ -104,8 +104,8 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
         return Err(excess.place.error(format!("more than {MAX_RULES} policies are defined")));
     }
 
-    // A policy that cannot be converted does not prevent the others. Each success checks the whole file again, so its
-    // warnings replace the earlier ones.
+    // A policy that cannot be converted does not prevent the others. Each success checks the whole file
+    // again, so its warnings replace the earlier ones.
     for definition in file.all("define_policy") {
         let name = definition.id()?.to_owned();
         match import.add_policy(definition, &site) {

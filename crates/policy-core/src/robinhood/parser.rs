@@ -1,7 +1,8 @@
 //! Builds the syntax tree (`conf_yacc.y`).
 //!
-//! Robinhood's grammar declares no precedence, and `bison -v` shows that every conflict is resolved by a shift.
-//! So `a and b or c` means `a and (b or c)`, and in a set of classes, `not a inter b` means `not (a inter b)`.
+//! Robinhood's grammar declares no precedence, and `bison -v` shows that every conflict is resolved by a
+//! shift. So `a and b or c` means `a and (b or c)`, and in a set of classes, `not a inter b` means
+//! `not (a inter b)`.
 
 use std::path::Path;
 

@@ -1,8 +1,8 @@
 //! Converts one policy into rules.
 //!
 //! In robinhood, the first rule whose *class* matches decides about a file, even if its condition is false
-//! (`policy_case` in `policy_matching.c`). Each converted condition therefore excludes all earlier classes. Rules
-//! with the same request are merged, so that they keep sharing the caps and the order of one run.
+//! (`policy_case` in `policy_matching.c`). Each converted condition therefore excludes all earlier classes.
+//! Rules with the same request are merged, so that they keep sharing the caps and the order of one run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -218,7 +218,8 @@ impl Policy<'_> {
 
         let mut groups: Vec<Group> = Vec::new();
         let mut in_no_earlier_class = Formula::Constant(true);
-        // Neighboring cases that differ only in their class share one condition, which keeps the result short.
+        // Neighboring cases that differ only in their class share one condition, which keeps the result
+        // short.
         for alike in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
             let Case { condition, settings, .. } = &alike[0];
             let class = Formula::any(alike.iter().map(|case| case.class.clone()));
@@ -340,7 +341,9 @@ fn remove_condition(condition: Formula, request: &Request, rule: &Item) -> Resul
 
 fn archive_settings(request: &Request, notes: &mut Notes) -> Vec<String> {
     notes.insert(
-        "`quiet: 1min` only keeps files from being archived while they are written; prefer `quiet` to a test of `last_modified`".to_owned(),
+        "`quiet: 1min` only keeps files from being archived while they are written; prefer `quiet` to a \
+         test of `last_modified`"
+            .to_owned(),
     );
     let mut lines = vec!["quiet: 1min".to_owned()];
     if request.archive_id != 0 {

@@ -58,8 +58,8 @@ impl<'a> Site<'a> {
         if let Some(scan) = self.file.block("FS_Scan")? {
             scan.allow_only(SCAN_KEYS)?;
             if scan.all("Ignore").next().is_some() {
-                let note = "`Ignore` in `FS_Scan` became `exclude`, so those files are never archived; robinhood \
-                            archived them if it found them in a changelog";
+                let note = "`Ignore` in `FS_Scan` became `exclude`, so those files are never archived; \
+                            robinhood archived them if it found them in a changelog";
                 notes.push(note.to_owned());
             }
             let interval = scan.parse("scan_interval", values::duration)?;

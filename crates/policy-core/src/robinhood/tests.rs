@@ -111,7 +111,8 @@ fn a_short_option_can_be_joined_to_its_value() {
 #[test]
 fn the_time_since_deletion_becomes_the_grace_period() {
     let config = converted(
-        "drop_rules { rule default { condition { size > 5 and rm_time >= 2w } action_params { archive_id = 3; } } }",
+        "drop_rules { rule default { condition { size > 5 and rm_time >= 2w } action_params { archive_id = \
+         3; } } }",
     );
     assert_eq!(config.policy.rules[0].action, Action::Remove { grace: 14 * DAY });
     assert_eq!(config.policy.rules[0].when.to_string(), "size > 5 and archive_id == 3");

@@ -62,7 +62,8 @@ pub(super) fn check_parameters(parameters: &Block, notes: &mut Notes) -> Result<
 
 pub(super) struct Watermark {
     pub line: String,
-    /// Robinhood takes only the files whose layout names the trigger's pool (`set_target_filter` in `policy_run.c`).
+    /// Robinhood takes only the files whose layout names the trigger's pool (`set_target_filter` in
+    /// `policy_run.c`).
     pub files: Formula,
 }
 
@@ -158,7 +159,8 @@ fn limits(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) ->
     Ok(limits)
 }
 
-/// Both blocks can have a cap. The lower one applies, and zero means none (`set_limits` in `policy_triggers.c`).
+/// Both blocks can have a cap. The lower one applies, and zero means none (`set_limits` in
+/// `policy_triggers.c`).
 fn lower_cap(
     trigger: &Block,
     parameters: &Block,
@@ -169,7 +171,8 @@ fn lower_cap(
     Ok(caps.into_iter().flatten().filter(|cap| *cap > 0).min())
 }
 
-/// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from robinhood's.
+/// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from
+/// robinhood's.
 fn max_files(cap: Option<u64>, notes: &mut Notes) -> Option<String> {
     let Some(files) = cap else {
         notes.insert(format!(

@@ -120,13 +120,15 @@ impl Runner {
             runner.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
         }
 
-        // The candidates of an interrupted run were only in memory. A rule that deletes nothing selects them again now.
+        // The candidates of an interrupted run were only in memory. A rule that deletes nothing selects them
+        // again now.
         if runner.state.current.is_some() && !rule.action.is_destructive() {
             runner.next_run = now.mono;
         }
         runner.end_run(rule, RunEnd::Interrupted, now.into());
 
-        // The schedule, the measurements and the deferred files of another definition do not apply to this one.
+        // The schedule, the measurements and the deferred files of another definition do not apply to this
+        // one.
         let mut transaction = Transaction::default();
         let definition = policy.definition(rule);
         if runner.state.definition != definition {
@@ -304,8 +306,8 @@ impl Runner {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         Ok(match &context.decider.rule.action {
             Action::Remove { .. } => !indexer.is_complete(&Cursors::load(index, &self.mdts)?),
-            // Other rules can work with a partial index. A first scan that is short should finish first, though,
-            // or their first run would find nothing.
+            // Other rules can work with a partial index. A first scan that is short should finish first,
+            // though, or their first run would find nothing.
             _ => indexer.completed_scan.is_none() && indexer.uptime.0 < context.decider.rule.every.as_secs(),
         })
     }
@@ -332,8 +334,8 @@ impl Runner {
         }
     }
 
-    /// Starts the run of `ctool policy run`. It overrides every wait: that for OSTs that have freed no space, that
-    /// after a clock jump, and that of deferred files.
+    /// Starts the run of `ctool policy run`. It overrides every wait: that for OSTs that have freed no space,
+    /// that after a clock jump, and that of deferred files.
     fn start_requested_run(
         &mut self,
         context: &Context<'_>,
@@ -386,7 +388,8 @@ impl Runner {
         report.end = Some(end);
         report.ended = Some(now);
 
-        // After a long run, the next one would be due at once. Wait a full interval, so that the fault can pass.
+        // After a long run, the next one would be due at once. Wait a full interval, so that the fault can
+        // pass.
         if end == RunEnd::TooManyErrors {
             self.next_run = self.last_step.mono + rule.every;
             self.state.next_run = now.plus(rule.every);

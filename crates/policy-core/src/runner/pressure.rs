@@ -54,7 +54,8 @@ impl Group {
         self.is_below_watermark() || freed >= self.expected - self.expected / TOLERANCE_DIVISOR
     }
 
-    /// A usage that rises is no proof: users may write faster than the rule frees space, and then need the rule most.
+    /// A usage that rises is no proof: users may write faster than the rule frees space, and then need the
+    /// rule most.
     fn has_freed_nothing(&self) -> bool {
         !self.is_below_watermark()
             && self.expected > self.capacity / PRECISION_DIVISOR
@@ -68,7 +69,8 @@ impl Pressure {
     pub fn measure(watermark: &Watermark, osts: &[Ost], full_before: &BTreeSet<OstIndex>) -> Result<Self> {
         let mut pressure = Self::default();
         for members in groups(watermark, osts)? {
-            // A group that was full stays so until it reaches the low watermark, even if that takes several runs.
+            // A group that was full stays so until it reaches the low watermark, even if that takes several
+            // runs.
             let Usage { used, one_percent } = Usage::of(&members);
             let excess = (used - watermark.low_percent * one_percent) as u64;
             let was_full = members.iter().any(|ost| full_before.contains(&ost.index));
@@ -170,8 +172,8 @@ impl Pressure {
         unfreed.map(describe).collect()
     }
 
-    /// Keeps the run away from the groups in which an earlier run had no effect. Drops the entries of `unfreed` that
-    /// no longer apply.
+    /// Keeps the run away from the groups in which an earlier run had no effect. Drops the entries of
+    /// `unfreed` that no longer apply.
     pub(super) fn skip_unfreed_groups(&mut self, unfreed: &mut Vec<UnfreedSpace>, now: Timestamp) {
         unfreed.retain_mut(|space| {
             let Some(group) = self.groups.iter_mut().find(|group| group.osts == space.osts) else {
@@ -244,7 +246,8 @@ fn shares(file: &Attributes, bytes: u64) -> impl Iterator<Item = (OstIndex, u64)
 mod tests {
     use super::*;
 
-    /// Measures two OSTs of 100 bytes against the watermarks 85 % and 80 %. The second is in the pool `flash`.
+    /// Measures two OSTs of 100 bytes against the watermarks 85 % and 80 %. The second is in the pool
+    /// `flash`.
     fn excess(used: [u64; 2], pool: Option<&str>, per_ost: bool, full_before: &[u32]) -> Result<Vec<u64>> {
         let osts = [(0, "disk"), (1, "flash")].map(|(index, pool)| Ost {
             index: OstIndex(index as u32),

@@ -56,8 +56,8 @@ pub(super) fn living_files(
     Ok(due)
 }
 
-/// A watermark rule takes the least recently used files first. Reads leave no changelog record, so the index can rank
-/// a file too early. After one skip, its row is as current as the MDT can make it.
+/// A watermark rule takes the least recently used files first. Reads leave no changelog record, so the index
+/// can rank a file too early. After one skip, its row is as current as the MDT can make it.
 fn is_ranked_too_early(rule: &Rule, candidate: &Candidate, file: &Details) -> bool {
     rule.action.watermark().is_some()
         && candidate.attempts == 0

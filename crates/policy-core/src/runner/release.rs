@@ -1,5 +1,5 @@
-//! Releases files. Lustre itself checks that the data has not changed since it was archived, but it checks neither
-//! the copy nor pending remove requests (`mdt_hsm_release`).
+//! Releases files. Lustre itself checks that the data has not changed since it was archived, but it checks
+//! neither the copy nor pending remove requests (`mdt_hsm_release`).
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::documents::Blocked;
 use crate::file::Details;
 use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 
-/// If the archives take longer to answer, the files are inspected again: a user may have protected one meanwhile.
+/// If the archives take longer to answer, the files are inspected again: a user may have protected one
+/// meanwhile.
 const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
 type Inspected = (Candidate, Details);
@@ -39,7 +40,8 @@ pub(super) fn release(
                 released.push(file);
             }
             Ok(Outcome::InUse) => results.skip(&candidate, "the file is in use"),
-            // A new mirror, or a migration before Lustre 2.16, changes the data version without setting `dirty`.
+            // A new mirror, or a migration before Lustre 2.16, changes the data version without setting
+            // `dirty`.
             Ok(Outcome::NotPermitted) => {
                 archive_again(context, &candidate, "the data version differs from the archived one", results);
             }
@@ -51,7 +53,8 @@ pub(super) fn release(
     Ok(released)
 }
 
-/// Returns the files that may be released: their copies exist, and no request is about to replace or remove them.
+/// Returns the files that may be released: their copies exist, and no request is about to replace or remove
+/// them.
 fn with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
@@ -75,7 +78,8 @@ fn with_safe_copies(
             archive_again(context, &candidate, "a remove request may have deleted the copy", results);
         } else {
             match check {
-                // The engine cannot read the archives of other copytools, so it relies on Lustre's flags there.
+                // The engine cannot read the archives of other copytools, so it relies on Lustre's flags
+                // there.
                 Ok(CopyCheck::Good | CopyCheck::NotSupported) => safe.push((candidate, file)),
                 Ok(CopyCheck::Bad(problem)) => archive_again(context, &candidate, &problem, results),
                 Err(error) => results.fail(&candidate, error),
@@ -104,8 +108,8 @@ fn check_copies(
     Ok(checked)
 }
 
-/// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault stops
-/// the run before it has affected many files.
+/// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault
+/// stops the run before it has affected many files.
 fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut StepResults<'_>) {
     let ports = context.ports;
     let entry = match ports.file_system.look_up(&[file.fid]).pop() {

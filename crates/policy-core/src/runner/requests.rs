@@ -61,7 +61,8 @@ impl Requests {
         }
 
         let now = context.ports.clock.now().mono;
-        // Submitting continues if a later request was delivered: the MDT drops requests that it considers done.
+        // Submitting continues if a later request was delivered: the MDT drops requests that it considers
+        // done.
         if self.0.last().is_some_and(|last| last.is_overdue(now)) {
             return Err(Blocked::Undelivered);
         }
@@ -87,7 +88,8 @@ impl Requests {
         Ok(capacity.min(own_slots.saturating_sub(undelivered)))
     }
 
-    /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none yet.
+    /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none
+    /// yet.
     pub(super) fn submit(
         &mut self,
         context: &Context<'_>,
@@ -97,8 +99,8 @@ impl Requests {
     ) -> Result<()> {
         let ports = context.ports;
 
-        // The daemon is queried first. Otherwise a request that completes in between would go unnoticed, and the
-        // run would wait for a duplicate that the MDT has silently dropped.
+        // The daemon is queried first. Otherwise a request that completes in between would go unnoticed, and
+        // the run would wait for a duplicate that the MDT has silently dropped.
         let fids = fids_of(batch);
         let mut states: BTreeMap<_, _> = fids.iter().zip(ports.coordinator.requests(&fids)?).collect();
 
@@ -209,7 +211,8 @@ fn record_result(
     Ok(())
 }
 
-/// The MDT ignores the archive request of a file whose copy is lost, unless it is dirty (`hsm_action_is_needed`).
+/// The MDT ignores the archive request of a file whose copy is lost, unless it is dirty
+/// (`hsm_action_is_needed`).
 fn mark_dirty_if_lost(context: &Context<'_>, file: &Details) -> Result<()> {
     if file.attributes.hsm.state() == HsmState::Lost { context.mark_dirty(file.fid) } else { Ok(()) }
 }

@@ -71,8 +71,8 @@ impl Run {
         Some(Settling::new(pressure, end_if_full, context.ports.clock.now().mono))
     }
 
-    /// One slow request must not keep new files from being archived, so the wait is limited. The next run selects
-    /// the same files again, and takes over their requests.
+    /// One slow request must not keep new files from being archived, so the wait is limited. The next run
+    /// selects the same files again, and takes over their requests.
     fn wait_for_requests(&mut self, context: &Context<'_>) -> Progress {
         const MIN_WAIT: Duration = Duration::from_secs(900);
         let now = context.ports.clock.now().mono;
@@ -109,7 +109,8 @@ impl Run {
         Ok(Progress::Busy)
     }
 
-    /// Releases or relocates the next batch. These actions need no mover, so they are complete when this returns.
+    /// Releases or relocates the next batch. These actions need no mover, so they are complete when this
+    /// returns.
     fn operate(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
         let rule = context.decider.rule;
         let is_release = matches!(rule.action, Action::Release { .. });
@@ -150,8 +151,8 @@ impl Run {
         self.candidates.iter().take(count).copied().collect()
     }
 
-    /// Returns the next batch, and the number of candidates that it uses up. A watermark run passes over files
-    /// whose OSTs have enough space by now, and takes no more files than it needs.
+    /// Returns the next batch, and the number of candidates that it uses up. A watermark run passes over
+    /// files whose OSTs have enough space by now, and takes no more files than it needs.
     fn next_useful_candidates(&self, context: &Context<'_>) -> Result<(Vec<Candidate>, usize)> {
         let next = self.next_candidates(context.decider.rule.limits.parallel);
         let count = next.len();
@@ -165,7 +166,8 @@ impl Run {
                 continue;
             };
 
-            // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this file.
+            // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this
+            // file.
             if !after_batch.needs_space_of(&file) {
                 return Ok((batch, position));
             }

@@ -1,8 +1,8 @@
 //! Checks each file again after its release, and restores it if a user has protected it in the meantime.
 //!
-//! Lustre cannot make a release depend on a path or an extended attribute, so a user can always move a file between
-//! the last check and the release. The files are stored in the index before their release, so that the second check
-//! also follows a crash.
+//! Lustre cannot make a release depend on a path or an extended attribute, so a user can always move a file
+//! between the last check and the release. The files are stored in the index before their release, so that
+//! the second check also follows a crash.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -68,13 +68,14 @@ fn restore_if_protected(
 ) -> Result<()> {
     let Lookup::Found(mut file) = lookup else { return Ok(()) };
 
-    // A release itself changes what a rule can test, such as the pool. Testing the rule on an otherwise unchanged file
-    // could therefore restore every file.
+    // A release itself changes what a rule can test, such as the pool. Testing the rule on an otherwise
+    // unchanged file could therefore restore every file.
     if !file.attributes.hsm.has(HS_RELEASED) || hash_protections(&file) == release.protections {
         return Ok(());
     }
 
-    // Judge the file as if it were not released. Its former layout is unknown, and any doubt leads to a restore.
+    // Judge the file as if it were not released. Its former layout is unknown, and any doubt leads to a
+    // restore.
     file.attributes.hsm.flags &= !HS_RELEASED;
     file.attributes.layout = None;
     if context.decider.inspected(&file) == Verdict::Due {
@@ -88,8 +89,8 @@ fn restore_if_protected(
     Ok(())
 }
 
-/// Covers the properties with which a user can protect a file, and which a release leaves unchanged. Another build
-/// may compute another hash, which can only cause a needless restore.
+/// Covers the properties with which a user can protect a file, and which a release leaves unchanged. Another
+/// build may compute another hash, which can only cause a needless restore.
 fn hash_protections(file: &Details) -> u64 {
     let mut hasher = DefaultHasher::new();
     (&file.paths, &file.xattrs).hash(&mut hasher);

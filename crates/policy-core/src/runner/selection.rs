@@ -90,8 +90,8 @@ impl Selection {
             Table::Deleted => self.read_deleted(decider, index, &mut found)?,
         };
 
-        // A remove rule takes only deleted files. It counts the living ones for `max_share`, and stops counting when
-        // that share no longer limits the run.
+        // A remove rule takes only deleted files. It counts the living ones for `max_share`, and stops
+        // counting when that share no longer limits the run.
         if matches!(decider.rule.action, Action::Remove { .. }) && self.table == Table::Living {
             let limits = &decider.rule.limits;
             match last_fid {
@@ -138,7 +138,8 @@ impl Selection {
                 self.indexed_files += 1;
             }
 
-            // An unknown verdict also makes a candidate: the check in Lustre before the action has all attributes.
+            // An unknown verdict also makes a candidate: the check in Lustre before the action has all
+            // attributes.
             let verdict = decider.indexed(&row.entry, &mut self.paths, index)?;
             match verdict {
                 Verdict::Due | Verdict::Unknown => {}
@@ -152,7 +153,8 @@ impl Selection {
                 continue;
             }
 
-            // Rules that free space start with the least recently used file, and the others with the oldest change.
+            // Rules that free space start with the least recently used file, and the others with the oldest
+            // change.
             let since = match decider.rule.action {
                 Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
                 _ => row.lacks_copy_since.unwrap_or(file.ctime),
@@ -223,7 +225,8 @@ impl Selection {
         let max_files = self.max_files(limits);
         let mut candidates = self.oldest.into_sorted(limits.max_files);
 
-        // The file that reaches `max_bytes` is included. Otherwise a larger file than that would never be taken.
+        // The file that reaches `max_bytes` is included. Otherwise a larger file than that would never be
+        // taken.
         let mut amount = Amount::default();
         for candidate in candidates.iter().take(max_files) {
             amount.add_file(candidate.size);
@@ -241,8 +244,8 @@ impl Selection {
             RunEnd::Completed
         };
 
-        // A watermark run reports only the amount that it needs. It keeps the other candidates, to replace those that
-        // it has to skip.
+        // A watermark run reports only the amount that it needs. It keeps the other candidates, to replace
+        // those that it has to skip.
         if let Some(pressure) = &self.pressure {
             amount = Amount::default();
             take_until_relieved(pressure.clone(), &candidates, index, |file| amount.add_file(file.size))?;

@@ -1,5 +1,5 @@
-//! The end of a watermark run. OSTs destroy objects in the background, so the run waits for their numbers before it
-//! reports a result.
+//! The end of a watermark run. OSTs destroy objects in the background, so the run waits for their numbers
+//! before it reports a result.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::pressure::Pressure;
 use crate::documents::RunEnd;
 use crate::layout::Ost;
 
-/// The wait ends when the usage has not reached a new low for this long. An OST frees an object after the MDT's
-/// commit and its own, which take about five seconds each.
+/// The wait ends when the usage has not reached a new low for this long. An OST frees an object after the
+/// MDT's commit and its own, which take about five seconds each.
 const QUIET_TIME: Duration = Duration::from_secs(60);
 /// Other OSTs can become full during the wait.
 const MAX_WAIT: Duration = Duration::from_secs(300);

@@ -1,8 +1,8 @@
 //! Follows one archive or remove request to its result.
 //!
-//! Lustre returns no handle for a request, so the engine queries the HSM daemon by FID. A request that the daemon
-//! neither lists nor has in its history may be waiting in the MDT. But the MDT may also have dropped it, or the
-//! daemon may have completed it between two queries and then restarted.
+//! Lustre returns no handle for a request, so the engine queries the HSM daemon by FID. A request that the
+//! daemon neither lists nor has in its history may be waiting in the MDT. But the MDT may also have dropped
+//! it, or the daemon may have completed it between two queries and then restarted.
 
 use std::time::Duration;
 
@@ -72,8 +72,9 @@ impl SubmittedRequest {
         matches!(self.delivery, Delivery::Awaited { since } if now.since(since) > DELIVERY_TIME)
     }
 
-    /// Returns `None` while the request is unfinished. `check_file` derives the result from the file's state. It
-    /// costs a call to the MDT, so it is used only after a failure, or if the daemon should have the request by now.
+    /// Returns `None` while the request is unfinished. `check_file` derives the result from the file's state.
+    /// It costs a call to the MDT, so it is used only after a failure, or if the daemon should have the
+    /// request by now.
     pub(super) fn update(
         &mut self,
         state: FileRequests,
@@ -113,7 +114,8 @@ impl SubmittedRequest {
             self.become_uncertain(now);
         }
 
-        // The daemon has no trace of the request. Check the file from time to time, and once more before giving up.
+        // The daemon has no trace of the request. Check the file from time to time, and once more before
+        // giving up.
         let timeout_outcome = self.timeout_outcome(now);
         if timeout_outcome.is_none() && now < self.next_file_check {
             return None;
@@ -122,7 +124,8 @@ impl SubmittedRequest {
         check_file().or(timeout_outcome)
     }
 
-    /// Returns the outcome of a request that the daemon does not list, or `None` if it can still appear there.
+    /// Returns the outcome of a request that the daemon does not list, or `None` if it can still appear
+    /// there.
     fn timeout_outcome(&self, now: Mono) -> Option<RequestOutcome> {
         match self.delivery {
             Delivery::Awaited { since } if now.since(since) >= DELIVERY_TIMEOUT => {

@@ -148,7 +148,8 @@ impl Status {
 
         let mut headline = Usage::load(index)?.map(|usage| usage.headline);
         if let Some(headline) = &mut headline {
-            // A changelog gap is noticed only after it has begun, so it can also affect a survey that seemed complete.
+            // A changelog gap is noticed only after it has begun, so it can also affect a survey that seemed
+            // complete.
             headline.complete &= index_status.complete;
         }
 
@@ -166,7 +167,8 @@ impl Status {
         Ok(status.with_alerts())
     }
 
-    /// Returns whether an alert that this status lacks has ended. Without the index, most alerts cannot be found.
+    /// Returns whether an alert that this status lacks has ended. Without the index, most alerts cannot be
+    /// found.
     pub fn has_all_alerts(&self) -> bool {
         self.index.is_some() || self.engine.standby.is_some()
     }

@@ -1,7 +1,7 @@
 //! Drops the old records of deleted files that have no copy.
 //!
-//! An undelete of a tree also needs its directories, symlinks and empty files. These are kept while a file of the same
-//! deleted tree has a copy, unless no such file was deleted at about the same time.
+//! An undelete of a tree also needs its directories, symlinks and empty files. These are kept while a file of
+//! the same deleted tree has a copy, unless no such file was deleted at about the same time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -106,7 +106,8 @@ impl Expiry {
         index.commit(&Transaction { expire_deleted, ..Transaction::default() })
     }
 
-    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of them.
+    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of
+    /// them.
     fn outside_trees_with_copies(&self, files: &[&Deleted], index: &dyn Index) -> Result<Vec<Fid>> {
         // Each element is a file, and the directory above it that is tested next.
         let unknown = files.iter().filter(|file| !self.directories_with_copies.contains(&file.fid));

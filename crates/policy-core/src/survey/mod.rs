@@ -1,4 +1,5 @@
-//! Passes over the whole index from time to time, to sum up its files and to expire old records of deleted files.
+//! Passes over the whole index from time to time, to sum up its files and to expire old records of deleted
+//! files.
 
 mod expiry;
 mod usage;
@@ -142,8 +143,8 @@ impl Pass {
             }
             headline.covered.add_file(entry.fid, file.size, since);
 
-            // A rule with a condition on an age covers a file only long after it was written, so the file must have
-            // been covered at the deadline too.
+            // A rule with a condition on an age covers a file only long after it was written, so the file
+            // must have been covered at the deadline too.
             if let Some(deadline) = deadline
                 && since <= deadline
                 && is_covered(&config.policy, entry, deadline, &mut self.paths, index)?

@@ -1,8 +1,8 @@
 //! The journal is a sequence of frames. A frame has three little-endian 32-bit numbers and a payload: the
 //! payload's length, the CRC-32 of that length, and the CRC-32 of the payload.
 //!
-//! The first payload is the [`Header`] in JSON. Each other one is a list of byte strings: the columns of a deleted
-//! file's record, or only the FID if the record no longer exists. The last frame of a FID counts.
+//! The first payload is the [`Header`] in JSON. Each other one is a list of byte strings: the columns of a
+//! deleted file's record, or only the FID if the record no longer exists. The last frame of a FID counts.
 
 use std::io::Read;
 

@@ -1,8 +1,8 @@
 //! A copy of the records of deleted files outside the index's disk, because a scan cannot rebuild them.
 //!
-//! Each transaction that changes a record also queues its FID in the index, even in `ctool undelete` while the
-//! engine is down. A thread appends the queued records to the journal. A full or hung Lustre therefore delays
-//! no commit and costs no memory, and a crash loses no change.
+//! Each transaction that changes a record also queues its FID in the index, even in `ctool undelete` while
+//! the engine is down. A thread appends the queued records to the journal. A full or hung Lustre therefore
+//! delays no commit and costs no memory, and a crash loses no change.
 
 pub mod format;
 mod writer;
@@ -45,8 +45,8 @@ struct Health {
 }
 
 impl Journal {
-    /// Recovers the records that a new or restored index lacks, and starts the thread. No worker may run before
-    /// this has succeeded. `file_system` is the identity of the mounted file system.
+    /// Recovers the records that a new or restored index lacks, and starts the thread. No worker may run
+    /// before this has succeeded. `file_system` is the identity of the mounted file system.
     pub fn start(database: Database, directory: &Path, file_system: &str) -> ports::Result<Self> {
         let path = directory.join(FILE_NAME);
         let failure = |error| match error {

@@ -1,8 +1,8 @@
 //! Recovers records from the journal, appends to it, and rewrites it.
 //!
-//! Before the journal changes, the index stores the [`Extent`] that the journal will have. A journal beyond the
-//! stored extents thus has records that the index lacks: the index is new, or comes from a backup. Such a journal
-//! is never overwritten before its records have been recovered.
+//! Before the journal changes, the index stores the [`Extent`] that the journal will have. A journal beyond
+//! the stored extents thus has records that the index lacks: the index is new, or comes from a backup. Such a
+//! journal is never overwritten before its records have been recovered.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -179,7 +179,8 @@ impl Writer {
         Ok(documents::commit(&self.database, DOCUMENT_KEY, &Document { extents }, Transaction::default())?)
     }
 
-    /// The uptimes of another index have no meaning in this one, so the grace periods start again at `uptime`.
+    /// The uptimes of another index have no meaning in this one, so the grace periods start again at
+    /// `uptime`.
     fn replay(&self, mut file: File, uptime: Uptime) -> Result {
         io::Seek::rewind(&mut file)?;
         let (_, mut reader) = Reader::open(BufReader::new(file))?;
@@ -201,7 +202,8 @@ impl Writer {
         }
     }
 
-    /// Appends the queued records. Returns the new extent, or `None` if the file no longer has the `expected` one.
+    /// Appends the queued records. Returns the new extent, or `None` if the file no longer has the `expected`
+    /// one.
     fn append(&mut self, expected: Extent) -> Result<Option<(Extent, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
@@ -222,8 +224,8 @@ impl Writer {
         }
         let extent = Extent { bytes: expected.bytes + bytes.len() as u64, ..expected };
 
-        // The index stores the new extent first, so that it never seems older than the journal. The FIDs leave the
-        // queue last, so that a crash loses none.
+        // The index stores the new extent first, so that it never seems older than the journal. The FIDs
+        // leave the queue last, so that a crash loses none.
         if !batches.is_empty() {
             self.store_extents(vec![extent])?;
             file.write_all_at(&bytes, expected.bytes)?;

@@ -18,7 +18,8 @@ pub use self::url::{InvalidUrl, Url};
 use crate::backend::{Backend, Connection, Error, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Both ends probe an idle connection at this interval, and close it after [`PEER_TIMEOUT`] without an answer.
+/// Both ends probe an idle connection at this interval, and close it after [`PEER_TIMEOUT`] without an
+/// answer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,7 +45,8 @@ impl Server {
         let Url { mut config, root_certificates } =
             Url::parse(&files::read_secret(url_file)?).map_err(|error| FileError::new(url_file, error))?;
 
-        // A server that has failed must be noticed soon, and among several hosts only the writable one is of use.
+        // A server that has failed must be noticed soon, and among several hosts only the writable one is of
+        // use.
         let connect_timeout = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
         config
             .application_name("coordinatool-policy")

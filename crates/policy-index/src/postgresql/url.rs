@@ -39,7 +39,8 @@ impl Url {
             return Err(InvalidUrl::Syntax);
         }
 
-        // With a second `@`, a part of the password would be taken for a host or an option, and appear in the log.
+        // With a second `@`, a part of the password would be taken for a host or an option, and appear in the
+        // log.
         let (address, query) = text.split_once('?').unwrap_or((text, ""));
         if address.matches('@').count() > 1 || query.contains('@') {
             return Err(InvalidUrl::UnescapedCharacter);
@@ -59,8 +60,8 @@ impl Url {
     }
 }
 
-/// The options of a URL. The client library knows neither `sslrootcert` nor the modes that verify a certificate, so it
-/// gets only the others.
+/// The options of a URL. The client library knows neither `sslrootcert` nor the modes that verify a
+/// certificate, so it gets only the others.
 #[derive(Default)]
 struct Options<'a> {
     ssl_mode: Option<SslMode>,

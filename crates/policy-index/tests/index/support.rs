@@ -17,7 +17,8 @@ pub fn fid(number: u32) -> Fid {
     Fid::new(0x2_0000_0401, number, 0)
 }
 
-/// Sets every field of format 1. The optional ones vary, so that a reused buffer would show its previous value.
+/// Sets every field of format 1. The optional ones vary, so that a reused buffer would show its previous
+/// value.
 pub fn row(number: u32, parent: u32) -> Row {
     let has = |bit: u32| number & (1 << bit) != 0;
     let mirror = |id: u32| Mirror {

@@ -36,8 +36,9 @@ impl Acl {
         Some(Self(entries))
     }
 
-    /// Returns the mode bits that a file can keep without this ACL, so that no user gains access. With an ACL, the
-    /// mode's group bits are only the mask, and an entry can deny a user or group the access that others have.
+    /// Returns the mode bits that a file can keep without this ACL, so that no user gains access. With an
+    /// ACL, the mode's group bits are only the mask, and an entry can deny a user or group the access that
+    /// others have.
     pub fn mode_limit(&self) -> u16 {
         let mut limit = 0o7777;
         for entry in &self.0 {

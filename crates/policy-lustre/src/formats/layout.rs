@@ -75,8 +75,8 @@ fn parse_component(entry: &[u8], layout: &[u8]) -> Option<Component> {
     })
 }
 
-/// Parses a `lov_user_md`: a header, in version 3 a pool name, and one entry per object. `flags` are those of its
-/// component.
+/// Parses a `lov_user_md`: a header, in version 3 a pool name, and one entry per object. `flags` are those of
+/// its component.
 fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
     let pool_bytes = match u32_at(bytes, 0)? {
         LOV_MAGIC_V1 => 0,

@@ -1,7 +1,8 @@
-//! Parsers for Lustre's binary structures. They do no I/O, and return `None` for input that they do not understand.
+//! Parsers for Lustre's binary structures. They do no I/O, and return `None` for input that they do not
+//! understand.
 //!
-//! The offsets are those of lustre_user.h and lustre_idl.h from Lustre 2.12 to 2.17. Extended attributes have a fixed
-//! byte order. The client converts all other structures to that of the host.
+//! The offsets are those of lustre_user.h and lustre_idl.h from Lustre 2.12 to 2.17. Extended attributes have
+//! a fixed byte order. The client converts all other structures to that of the host.
 
 pub mod acl;
 pub mod changelog;

@@ -1,4 +1,5 @@
-//! Parses captures from Lustre 2.17.57 on x86-64. The expected values are those that `lfs` and `stat` printed.
+//! Parses captures from Lustre 2.17.57 on x86-64. The expected values are those that `lfs` and `stat`
+//! printed.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};

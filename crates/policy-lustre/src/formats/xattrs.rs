@@ -21,8 +21,8 @@ pub fn project(bytes: &[u8]) -> Option<u32> {
     text(bytes)?.parse().ok()
 }
 
-/// Parses `struct link_ea_header`, which has the byte order of the MDS, and its big-endian entries. The MDT omits
-/// the names that do not fit in 4096 bytes. In a striped directory, the parent is the FID of a stripe.
+/// Parses `struct link_ea_header`, which has the byte order of the MDS, and its big-endian entries. The MDT
+/// omits the names that do not fit in 4096 bytes. In a striped directory, the parent is the FID of a stripe.
 pub fn links(bytes: &[u8]) -> Option<Vec<Link>> {
     let magic = bytes_at(bytes, 0)?;
     let decode =

@@ -112,7 +112,8 @@ impl Destinations {
 
     /// Checks that every destination of the file's archive has a good copy, before the file is released.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
-        // Without a destination, another copytool serves the archive, unless its `destination` line is mistyped.
+        // Without a destination, another copytool serves the archive, unless its `destination` line is
+        // mistyped.
         let id = file.attributes.hsm.archive;
         if self.matching(id).next().is_none() {
             let Some(place) = &self.unknown_line else { return Ok(CopyCheck::NotSupported) };
@@ -136,7 +137,8 @@ impl Destinations {
             problems.extend(findings.into_iter().filter_map(|finding| finding.result.err()));
         }
 
-        // A bad copy makes the engine archive the file again. An unavailable destination is no reason for that.
+        // A bad copy makes the engine archive the file again. An unavailable destination is no reason for
+        // that.
         let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         if problems.iter().all(archive::Error::is_loss) {
             Ok(CopyCheck::Bad(text))

@@ -184,7 +184,8 @@ impl Auditor<'_> {
         }
     }
 
-    /// Reports the copy of `fid` if no living or deleted file needs it. `ids` are the archives that use the destination.
+    /// Reports the copy of `fid` if no living or deleted file needs it. `ids` are the archives that use the
+    /// destination.
     fn orphan(
         &self,
         fid: Fid,

@@ -187,7 +187,8 @@ impl<'a> AwaitedRun<'a> {
             };
         }
 
-        // A run that takes longer than `every` is followed by the next one at once, so the start time identifies ours.
+        // A run that takes longer than `every` is followed by the next one at once, so the start time
+        // identifies ours.
         if let Some(current) = &state.current
             && *self.started.get_or_insert(current.started) == current.started
         {

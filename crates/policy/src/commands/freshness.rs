@@ -73,7 +73,8 @@ pub fn wait_until_settled(site: &Site) -> Result<()> {
 
     let started = Instant::now();
     let mut indexer = site.indexer()?;
-    // A reader can learn of a later uptime only after this moment, and reads to the end of its log after that.
+    // A reader can learn of a later uptime only after this moment, and reads to the end of its log after
+    // that.
     let uptime = indexer.uptime;
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));

@@ -130,7 +130,8 @@ impl Site {
     }
 }
 
-/// Orders the deleted versions of a path. One whose undelete was interrupted comes last, so that it is completed.
+/// Orders the deleted versions of a path. One whose undelete was interrupted comes last, so that it is
+/// completed.
 pub fn recency(file: &Deleted) -> impl Ord + use<> {
     let is_interrupted = matches!(file.copy, CopyState::Undeleting(_));
     (
@@ -180,8 +181,8 @@ fn relative_to(mount: &Path, path: &Path) -> coordinatool_base::error::Result<Ve
         .ok_or_else(|| format!("it is not below {}, the `mount` of the policy file", shown(mount)).into())
 }
 
-/// Follows the links in the part of `absolute` that exists, except in its last `kept_names` names. Returns `None` if
-/// the result is not below `root`.
+/// Follows the links in the part of `absolute` that exists, except in its last `kept_names` names. Returns
+/// `None` if the result is not below `root`.
 fn resolve_below(root: &Path, absolute: &Path, kept_names: usize) -> Option<Vec<u8>> {
     let mut ancestors = absolute.ancestors().skip(kept_names);
     let (existing, mut resolved) =

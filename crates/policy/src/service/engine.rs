@@ -96,8 +96,8 @@ impl Engine {
     }
 }
 
-/// Gives asynchronous code access to the index. Calls run one at a time, so a database that hangs occupies only
-/// one thread.
+/// Gives asynchronous code access to the index. Calls run one at a time, so a database that hangs occupies
+/// only one thread.
 pub struct IndexCalls {
     turn: Arc<tokio::sync::Mutex<()>>,
     timeout: Duration,

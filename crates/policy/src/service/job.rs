@@ -188,8 +188,8 @@ fn runner_ports<'a>(engine: &'a Engine, term: &'a Term, clients: &'a Clients) ->
     }
 }
 
-/// Each pass starts at the oldest record that any changelog user keeps (LU-15481). If another user is far behind,
-/// a pass takes long, and passes without a pause would keep the MDT busy.
+/// Each pass starts at the oldest record that any changelog user keeps (LU-15481). If another user is far
+/// behind, a pass takes long, and passes without a pause would keep the MDT busy.
 fn reader_delay(search_time: Duration) -> Duration {
     (search_time * READER_IDLE_FACTOR).clamp(IDLE_DELAY, MAX_READER_DELAY)
 }

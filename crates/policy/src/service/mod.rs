@@ -1,8 +1,8 @@
 //! The running engine.
 //!
-//! The main thread handles signals and the [`api`]. After the start it never waits for Lustre or the index, so the
-//! status stays available when they hang. The [`supervisor`] thread makes this engine the active one, and runs a
-//! [`worker`] thread for each [`job`].
+//! The main thread handles signals and the [`api`]. After the start it never waits for Lustre or the index,
+//! so the status stays available when they hang. The [`supervisor`] thread makes this engine the active one,
+//! and runs a [`worker`] thread for each [`job`].
 
 mod api;
 mod engine;

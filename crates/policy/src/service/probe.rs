@@ -32,7 +32,8 @@ impl Probe {
             return Ok(());
         }
 
-        // The reader notices a wrong user only from records that are written after it has reached the end of the log.
+        // The reader notices a wrong user only from records that are written after it has reached the end of
+        // the log.
         let cursor: Cursor = documents::load(index, &Cursor::key(self.mdt))?;
         if cursor.drained == self.drained_at_start {
             return Ok(());
@@ -68,8 +69,8 @@ impl Probe {
     }
 }
 
-/// The first record of a changelog makes the engine scan again. Causing records before the first read spares a new
-/// engine that second scan.
+/// The first record of a changelog makes the engine scan again. Causing records before the first read spares
+/// a new engine that second scan.
 pub fn prepare_first_read(engine: &Engine, index: &dyn Index, mdt: MdtIndex) -> Result<()> {
     let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
     if cursor.user.is_empty()

@@ -26,8 +26,8 @@ impl Clients {
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
         if releases && archives.matching(ArchiveId::UNSPECIFIED).next().is_none() {
             tracing::warn!(
-                "copies are not checked before a release; if you use coordinatool-mover, add its `destination` \
-                 lines to coordinatool.conf on this host"
+                "copies are not checked before a release; if you use coordinatool-mover, add its \
+                 `destination` lines to coordinatool.conf on this host"
             );
         }
         Ok(Self { daemon: DaemonClient::new(config, lustre.fsname())?, archives })

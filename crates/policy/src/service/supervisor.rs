@@ -20,7 +20,8 @@ const NAME: &str = "engine";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An engine that cannot read its index for this long releases its claim, because a standby may be able to.
 const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
-/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by itself.
+/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by
+/// itself.
 const RULES_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct Reload;

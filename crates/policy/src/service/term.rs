@@ -32,7 +32,8 @@ pub enum StartOutcome {
 }
 
 impl Term {
-    /// The claim comes first, so that a standby cannot take the index from an engine that is reconnecting to it.
+    /// The claim comes first, so that a standby cannot take the index from an engine that is reconnecting to
+    /// it.
     pub fn try_start(engine: &Engine) -> Result<StartOutcome> {
         let config = engine.config();
         let lustre = &engine.lustre;

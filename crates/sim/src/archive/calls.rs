@@ -1,7 +1,7 @@
 //! The faults of a single call to Lustre or a destination.
 //!
-//! A caller freezes by running other events inside its call. A call that times out can take effect at any later time,
-//! which also gives the orders that nesting cannot produce.
+//! A caller freezes by running other events inside its call. A call that times out can take effect at any
+//! later time, which also gives the orders that nesting cannot produce.
 
 use std::time::{Duration, SystemTime};
 

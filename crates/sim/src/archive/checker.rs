@@ -155,7 +155,8 @@ impl World {
         }
     }
 
-    /// Excuses the loss of these bytes, unless the destination has another copy of them that the product must use.
+    /// Excuses the loss of these bytes, unless the destination has another copy of them that the product must
+    /// use.
     pub fn note_destroyed_copy(&mut self, index: usize, fid: Fid, bytes: Vec<u8>) {
         self.checker.tampered.insert(fid);
 

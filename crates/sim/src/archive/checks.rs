@@ -5,9 +5,11 @@ crate::coverage::checks! {
     RestoredBytesAreRight: Common,
     /// The same holds for another tool's file, unless the simulator has tampered with its copies.
     OtherToolsBytesAreRight: Common,
-    /// A restore without faults succeeds, unless the simulator has destroyed all copies or removed the evidence.
+    /// A restore without faults succeeds, unless the simulator has destroyed all copies or removed the
+    /// evidence.
     RestoreSucceeds: Common,
-    /// Each destination has an intact copy of a file that is released or can be, unless the simulator has destroyed it.
+    /// Each destination has an intact copy of a file that is released or can be, unless the simulator has
+    /// destroyed it.
     NeededCopyExists: Common,
     /// A rebind to a file whose data is in Lustre fails, because the next archive would replace the copy.
     RebindNeedsPlaceholder: Common,

@@ -60,7 +60,8 @@ impl Port {
         Ok(StoredCopy { is_first_archive, ..StoredCopy::new(new.fid, bytes, record) })
     }
 
-    /// Only the restored data is in a real file. An archive reads the model, so that users can change it meanwhile.
+    /// Only the restored data is in a real file. An archive reads the model, so that users can change it
+    /// meanwhile.
     fn read_source(&self, new: &NewCopy<'_>) -> Result<Vec<u8>> {
         let is_repair = self.site.world().callers.last().is_some_and(|caller| caller.task == Task::Restore);
         if is_repair {

@@ -60,7 +60,8 @@ enum Transfer {
     Rename,
 }
 
-/// The entry gets its name and time before the call, and takes whichever copy is current when the call arrives.
+/// The entry gets its name and time before the call, and takes whichever copy is current when the call
+/// arrives.
 fn add_to_trash(port: &Port, fid: Fid, transfer: Transfer) -> Result<bool> {
     let (time, random) = {
         let mut world = port.site.world();

@@ -70,7 +70,8 @@ impl World {
         let references: Vec<_> = xattrs.values().filter_map(|value| reference::decode(value).ok()).collect();
         let [(owner, reference)] = references[..] else { return };
 
-        // A running archive may be about to replace the reference, and an MDT from a backup brings back another one.
+        // A running archive may be about to replace the reference, and an MDT from a backup brings back
+        // another one.
         let may_lose_reference =
             !self.is_idle() || self.scenario.restores_mdt || self.scenario.has_other_tools();
         let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };
@@ -121,7 +122,8 @@ impl World {
         self.log_storage(index);
     }
 
-    /// All other changes are synced before their calls return, and `calls.rs` interrupts the calls themselves.
+    /// All other changes are synced before their calls return, and `calls.rs` interrupts the calls
+    /// themselves.
     fn lose_power(&mut self, index: usize) {
         let storage = &mut self.storages[index];
         storage.staged.clear();

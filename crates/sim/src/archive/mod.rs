@@ -1,7 +1,8 @@
-//! The archive simulator: movers, users and administrators on one Lustre file system with one or two destinations.
+//! The archive simulator: movers, users and administrators on one Lustre file system with one or two
+//! destinations.
 //!
-//! It runs the shipped archive, references, trash and rebind. Lustre, the destinations and the mover's workers are
-//! models, and each model names the files that it follows.
+//! It runs the shipped archive, references, trash and rebind. Lustre, the destinations and the mover's
+//! workers are models, and each model names the files that it follows.
 
 mod administrator;
 mod bucket;

@@ -155,7 +155,8 @@ impl Site {
 }
 
 impl World {
-    /// Returns the file for the next caller. Creating one for each mover would take a third of the time of a seed.
+    /// Returns the file for the next caller. Creating one for each mover would take a third of the time of a
+    /// seed.
     fn volatile_file(&mut self) -> std::io::Result<Arc<File>> {
         while self.volatile_files.len() <= self.callers.len() {
             self.volatile_files.push(Arc::new(memfd_create("volatile", MemfdFlags::CLOEXEC)?.into()));
@@ -279,7 +280,8 @@ impl Worker<'_> {
         if is_active { Ok(()) } else { Err(Error::Cancelled) }
     }
 
-    /// Succeeds if the MDT has accepted the completion, even if its reply is lost. The checker must see its effect.
+    /// Succeeds if the MDT has accepted the completion, even if its reply is lost. The checker must see its
+    /// effect.
     fn complete(&self, effect: impl FnOnce(&mut LustreFile)) -> Result<()> {
         let mut is_accepted = false;
         let reply = self.file.call("complete the request", |file| {

@@ -1,4 +1,5 @@
-//! The choices that hold for a whole seed. Most seeds have only some kinds of faults, so that their effects add up.
+//! The choices that hold for a whole seed. Most seeds have only some kinds of faults, so that their effects
+//! add up.
 
 use super::storage::Kind;
 use crate::lustre_version::LustreVersion;
@@ -19,8 +20,8 @@ const LATE_CALLS: [&str; 4] =
 
 /// What users do to mtimes.
 ///
-/// The mtime is the only evidence for another tool's copy without a record, so the last two would deceive a restore in a
-/// seed with such copies. See "Limits" in `docs/hsm/archive-format.md`.
+/// The mtime is the only evidence for another tool's copy without a record, so the last two would deceive a
+/// restore in a seed with such copies. See "Limits" in `docs/hsm/archive-format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mtimes {
     /// A write sets a new mtime or keeps the old one. A released file can get a new one.
@@ -99,7 +100,8 @@ impl Scenario {
             Mtimes::Reused
         };
 
-        // Only the clocks order the previous mover's copies against a reference. The manual requires that they agree.
+        // Only the clocks order the previous mover's copies against a reference. The manual requires that
+        // they agree.
         Self {
             has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover,
             mtimes,

@@ -59,7 +59,8 @@ impl Site {
         let fid = record.fid;
         let is_deleted = !self.namespace.inodes.contains_key(&fid) && !self.has_successor(fid);
 
-        // A file that had no reference when it was last read can have only one version, unless it was written since.
+        // A file that had no reference when it was last read can have only one version, unless it was written
+        // since.
         if is_deleted
             && record.attributes.reference.is_some()
             && fid.oid.is_multiple_of(3)

@@ -47,8 +47,8 @@ impl Site {
         inode.map_or(ArchiveId(1), |inode| inode.attributes.hsm.archive)
     }
 
-    /// Returns the cookie, or `None` if the MDT drops the request as unnecessary. Follows `hsm_action_is_needed` and
-    /// `mdt_hsm_is_action_compat`.
+    /// Returns the cookie, or `None` if the MDT drops the request as unnecessary. Follows
+    /// `hsm_action_is_needed` and `mdt_hsm_is_action_compat`.
     pub fn request(&mut self, kind: RequestKind, fid: Fid, archive: ArchiveId) -> Result<Option<u64>> {
         let archive = self.archive_for(fid, archive);
         let (is_needed, is_permitted) = match (kind, self.namespace.inodes.get(&fid)) {

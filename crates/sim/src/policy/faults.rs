@@ -44,7 +44,8 @@ impl World {
 
     pub fn stop_faults(&self) {
         self.site().stop_faults();
-        // Without faults, each rule runs only once a day. Files that are always skipped would fill a small cap.
+        // Without faults, each rule runs only once a day. Files that are always skipped would fill a small
+        // cap.
         if self.site().rules.limits.max_bytes != u64::MAX {
             self.site().rules.limits.max_files = 1000;
             self.site().rules.limits.max_bytes = u64::MAX;
@@ -159,7 +160,8 @@ impl Site {
     }
 
     fn crash_mdt(&mut self, mdt: usize, lost_records: u64) {
-        // A real crash also loses the records' changes, so it matters only if the engine has read the records.
+        // A real crash also loses the records' changes, so it matters only if the engine has read the
+        // records.
         if self.logs[mdt].records.last().is_some_and(|last| last.is_committed) {
             self.note(format_args!("MDT {mdt} loses {lost_records} records"));
             self.report.rollbacks += 1;

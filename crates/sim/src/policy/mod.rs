@@ -1,7 +1,8 @@
 //! The policy simulator: the shipped readers, indexer, runners and undelete, on ports that are in memory.
 //!
-//! The workers are blocking code, so the simulator interrupts them from inside their ports. Any call can first let
-//! users, movers, faults and other workers act, and can fail or crash before or after it takes effect.
+//! The workers are blocking code, so the simulator interrupts them from inside their ports. Any call can
+//! first let users, movers, faults and other workers act, and can fail or crash before or after it takes
+//! effect.
 
 mod actions;
 mod archives;

@@ -28,8 +28,8 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Another changelog user keeps all records in the logs.
     pub has_other_reader: bool,
-    /// The last-link flag is also set for open files, as from Lustre 2.17 (`mdd_unlink` in mdd/mdd_dir.c). Half of
-    /// the seeds of the later versions lack this, and so cover 2.16.
+    /// The last-link flag is also set for open files, as from Lustre 2.17 (`mdd_unlink` in mdd/mdd_dir.c).
+    /// Half of the seeds of the later versions lack this, and so cover 2.16.
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,

@@ -18,7 +18,8 @@ use super::thread::Thread;
 use super::world::World;
 
 impl World {
-    /// Alternately reads a record and undeletes it. The record can be outdated by then, as it is in a large tree.
+    /// Alternately reads a record and undeletes it. The record can be outdated by then, as it is in a large
+    /// tree.
     pub fn undelete_something(&self) {
         // Only one undelete runs at a time.
         let Ok(mut selected) = self.undelete_selection.try_borrow_mut() else { return };

@@ -14,8 +14,8 @@ use crate::lustre_version::LustreVersion;
 
 /// The number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;
-/// After the faults, the engine gets this many days to finish, with one run per rule and day. A day ends every deferral.
-/// A large site whose runs stop at the first error releases only about ten files per run.
+/// After the faults, the engine gets this many days to finish, with one run per rule and day. A day ends
+/// every deferral. A large site whose runs stop at the first error releases only about ten files per run.
 const MAX_SETTLING_DAYS: u32 = 60;
 const DAY_MS: u64 = 86_400_000;
 const MAX_BUSY_STEPS: u32 = 2000;

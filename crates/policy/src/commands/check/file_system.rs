@@ -51,7 +51,8 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
     if !remote_mdts.is_empty() {
         findings.unchecked.push(format!(
             "the parameters of {}, which only an MDS can read; verify changelog_users, changelog_mask, \
-             migrate_hsm_allowed and hsm.remove_archive_on_last_unlink there, as docs/policy/lustre.md describes",
+             migrate_hsm_allowed and hsm.remove_archive_on_last_unlink there, as docs/policy/lustre.md \
+             describes",
             remote_mdts.join(", ")
         ));
     }

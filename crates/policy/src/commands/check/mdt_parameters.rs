@@ -1,4 +1,5 @@
-//! Checks the parameters of an MDT on which the policy depends. `lctl` can read them only on the MDT's server.
+//! Checks the parameters of an MDT on which the policy depends. `lctl` can read them only on the MDT's
+//! server.
 
 use std::process::{Command, Stdio};
 

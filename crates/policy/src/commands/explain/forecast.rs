@@ -6,8 +6,8 @@ use coordinatool_policy_core::decision::{Decider, Verdict};
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::time::Timestamp;
 
-/// Returns the present verdict, except that [`Verdict::NotBefore`] is the first time at which the file is due,
-/// for whatever reason. `decide` returns the verdict at the time of its argument.
+/// Returns the present verdict, except that [`Verdict::NotBefore`] is the first time at which the file is
+/// due, for whatever reason. `decide` returns the verdict at the time of its argument.
 pub fn forecast(decider: Decider<'_>, file: &Attributes, decide: impl Fn(Decider<'_>) -> Verdict) -> Verdict {
     let Decider { policy, now, .. } = decider;
     let conditions = policy.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]);

@@ -20,7 +20,8 @@ pub enum Error {
     #[error("it has too many symbolic links")]
     Loop,
     #[error(
-        "it is not below the `mount` of the policy file (undelete does not follow the symbolic links of users)"
+        "it is not below the `mount` of the policy file (undelete does not follow the symbolic links of \
+         users)"
     )]
     OutsideMount,
 }
@@ -30,7 +31,8 @@ pub fn relative_to(mount: &Path, path: &Path) -> Result<Vec<u8>, Error> {
     let root = mount.canonicalize()?;
     let absolute = std::path::absolute(path)?;
 
-    // Like `find`, follow a link at the end only if a slash comes after it, or if it leads into the file system.
+    // Like `find`, follow a link at the end only if a slash comes after it, or if it leads into the file
+    // system.
     let mut links = 0;
     let mut resolved = resolve(&absolute, &mut links)?;
     if !path.as_os_str().as_bytes().ends_with(b"/")

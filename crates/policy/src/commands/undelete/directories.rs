@@ -1,8 +1,8 @@
 //! Recreates directories, and decides whether an existing directory may receive a deleted file.
 //!
-//! The record of a recreated directory is in the state `Undeleting` until its times are set, so that a repeated
-//! command recognizes the directory. The record then stays as long as deleted files below it remain, because it
-//! proves who owned their directory.
+//! The record of a recreated directory is in the state `Undeleting` until its times are set, so that a
+//! repeated command recognizes the directory. The record then stays as long as deleted files below it remain,
+//! because it proves who owned their directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,7 +108,8 @@ impl<'a> Directories<'a> {
         }
 
         let message = format!(
-            "{} is not the original directory, and belongs to {} instead of {}; choose another place with --to",
+            "{} is not the original directory, and belongs to {} instead of {}; choose another place with \
+             --to",
             self.site.absolute(path),
             self.names.user(owner),
             self.names.user(former_owner.unwrap_or(child_owner)),
@@ -149,7 +150,8 @@ impl<'a> Directories<'a> {
         Ok(Some(Directory { fid: entry.fid, owner: entry.attributes.uid, record }))
     }
 
-    /// Recreates a directory and its missing parents. Without an `original`, only `child_owner` gets access to it.
+    /// Recreates a directory and its missing parents. Without an `original`, only `child_owner` gets access
+    /// to it.
     fn create(
         &mut self,
         path: &[u8],
@@ -220,7 +222,8 @@ impl<'a> Directories<'a> {
         Original { parent: Fid::default(), attributes, record: None }
     }
 
-    /// Finishes the directories that no path after `position` can be in, or all if it is `None`. Returns the errors.
+    /// Finishes the directories that no path after `position` can be in, or all if it is `None`. Returns the
+    /// errors.
     pub fn finish_before(&mut self, position: Option<&[u8]>) -> Vec<ports::Error> {
         let mut errors = Vec::new();
         for (path, directory) in std::mem::take(&mut self.open).into_iter().rev() {

@@ -46,7 +46,8 @@ impl Files<'_> {
             VersionOutcome::WrongLength(problem) => Outcome::Failed(problem),
             VersionOutcome::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
                 Outcome::Failed(format!(
-                    "{refusal}, although it was archived; check that mdt.*.hsm.remove_archive_on_last_unlink is 0"
+                    "{refusal}, although it was archived; check that \
+                     mdt.*.hsm.remove_archive_on_last_unlink is 0"
                 ))
             }
             VersionOutcome::Refused(refusal) => Outcome::Failed(refusal.to_string()),
@@ -157,8 +158,8 @@ impl Files<'_> {
     }
 }
 
-/// An earlier file of the same name stands in for the newest one only if it was in the same directory, and had the
-/// same owner as far as that is known.
+/// An earlier file of the same name stands in for the newest one only if it was in the same directory, and
+/// had the same owner as far as that is known.
 fn is_version_of(older: &Deleted, newest: &Deleted) -> bool {
     let is_owner_unknown = older.accuracy.max(newest.accuracy) == Accuracy::NeverRead;
     older.attributes.file_type == FileType::File

@@ -155,7 +155,8 @@ fn newest_versions(
     })
 }
 
-/// Takes the further records with the path of `newest`. Returns the newest of all, and the others, newest first.
+/// Takes the further records with the path of `newest`. Returns the newest of all, and the others, newest
+/// first.
 fn take_versions(mut newest: Deleted, records: &mut Peekable<Records<'_>>) -> (Deleted, Vec<Deleted>) {
     let mut older = Vec::new();
     while let Some(Ok(mut other)) =
@@ -204,7 +205,8 @@ fn recreate(
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
         recreate_batch(&batch, &mut directories, &recreator, &mut report);
 
-        // A directory gets its times when no later path can be in it. After the last batch, that is true for all.
+        // A directory gets its times when no later path can be in it. After the last batch, that is true for
+        // all.
         let position = batch.last().map(|item| item.target.as_slice());
         for error in directories.finish_before(position) {
             warn(&error.to_string());

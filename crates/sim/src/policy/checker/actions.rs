@@ -243,8 +243,8 @@ impl Site {
             return;
         }
 
-        // The successor of a stalled engine may have made the second check already. If the stalled engine then
-        // also crashes, nobody knows of the release.
+        // The successor of a stalled engine may have made the second check already. If the stalled engine
+        // then also crashes, nobody knows of the release.
         if engine == self.claimant {
             self.report.raced_releases += 1;
             self.ledger.protected_releases.insert(fid);

@@ -147,8 +147,8 @@ impl Site {
         );
     }
 
-    /// Returns why the copy of a deleted file may stay in the archive. A reason in the engine's record counts only
-    /// if the true history confirms it.
+    /// Returns why the copy of a deleted file may stay in the archive. A reason in the engine's record counts
+    /// only if the true history confirms it.
     pub(super) fn reason_to_keep(&self, record: &Deleted) -> Option<KeepReason> {
         let history = &self.ledger.history;
         let deletion = history.deletions.get(&record.fid)?;

@@ -20,14 +20,16 @@ pub struct Purge {
 }
 
 impl Site {
-    /// A file whose deletion the MDT has lost counts as a new one: its copy is unknown until it has a row again.
+    /// A file whose deletion the MDT has lost counts as a new one: its copy is unknown until it has a row
+    /// again.
     pub fn observe_dropped_record(&mut self, fid: Fid) {
         if self.namespace.inodes.get(&fid).is_some_and(|inode| !inode.links.is_empty()) {
             self.ledger.known_copies.remove(&fid);
         }
     }
 
-    /// Records that a file is about to lose `link`, its last name, or to lose its FID in a move to another MDT.
+    /// Records that a file is about to lose `link`, its last name, or to lose its FID in a move to another
+    /// MDT.
     pub fn record_deletion(&mut self, fid: Fid, link: &Link) {
         self.record_last_state(fid, link);
 

@@ -1,7 +1,8 @@
 //! Checks each call against the true state of the site. The checker calls no decision of the engine.
 //!
-//! Lustre cannot make an action depend on a path, an extended attribute or a copy. An action is therefore checked
-//! against the truth at the worker's last query *in the same step*. Without such a query, it is a violation.
+//! Lustre cannot make an action depend on a path, an extended attribute or a copy. An action is therefore
+//! checked against the truth at the worker's last query *in the same step*. Without such a query, it is a
+//! violation.
 
 mod actions;
 mod convergence;

@@ -26,8 +26,8 @@ impl Site {
 
     /// Takes note of a record that a worker has read from the index.
     pub fn observe_record(&self, watch: &mut Watch, record: &Deleted) {
-        // The names of a file share its mode and data. An undelete of a hard link therefore brings back the file as it
-        // was last, which can be long after it lost this name, and under another FID.
+        // The names of a file share its mode and data. An undelete of a hard link therefore brings back the
+        // file as it was last, which can be long after it lost this name, and under another FID.
         let leads_to_other_record =
             matches!(record.copy, CopyState::OtherName(_) | CopyState::Undeleted(_) | CopyState::Migrated(_));
         if watch.step.is_undelete && watch.step.recreated.is_none() && !leads_to_other_record {
@@ -36,8 +36,8 @@ impl Site {
         }
     }
 
-    /// Returns a deleted file as it was last, if its record could reflect that: the changelogs have lost nothing,
-    /// and the indexer has applied all their records about the file.
+    /// Returns a deleted file as it was last, if its record could reflect that: the changelogs have lost
+    /// nothing, and the indexer has applied all their records about the file.
     fn knowable_last_state(&self, record: &Deleted) -> Option<Inode> {
         if self.scenario.scan_only || self.logs.iter().any(|log| log.was_disturbed) {
             return None;
