@@ -241,31 +241,19 @@ fn in_parallel(
     control: &Control,
     process: Processor<'_>,
 ) -> Result<()> {
-    let failure = OnceLock::new();
-    let run_stream = |_memory: Reservation, before_chunk: &mut dyn FnMut()| {
-        let Ok(mut buffer) = sys::Buffer::new(buffer_bytes) else {
-            let message = format!("cannot allocate {buffer_bytes} bytes");
-            failure.get_or_init(|| Error::other(Errno::NOMEM, message));
-            return;
-        };
-        while failure.get().is_none() {
-            let Some(range) = chunks.lock().next() else { break };
-            before_chunk();
-            if let Err(error) = process(range, buffer.as_mut_slice()) {
-                failure.get_or_init(|| error);
-            }
-        }
-    };
+    let pass = SharedPass { chunks, buffer_bytes, process, failure: OnceLock::new() };
 
+    // The calling thread is the first stream. It waits for its memory, while the others start only if some is
+    // free.
     let memory = control.reserve(buffer_bytes)?;
     thread::scope(|scope| {
         // Other requests can free memory at any time, so try to add streams before every chunk.
         let mut added_streams = Vec::new();
-        run_stream(memory, &mut || {
+        pass.run_stream(memory, &mut || {
             while (added_streams.len() as u64) + 1 < streams
                 && let Some(memory) = control.try_reserve(buffer_bytes)
                 && let Ok(stream) =
-                    thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ()))
+                    thread::Builder::new().spawn_scoped(scope, || pass.run_stream(memory, &mut || ()))
             {
                 added_streams.push(stream);
             }
@@ -276,7 +264,35 @@ fn in_parallel(
             stream.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
     });
-    failure.into_inner().map_or(Ok(()), Err)
+    pass.failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// The state that the streams of one file share.
+struct SharedPass<'a, 'file, 'process> {
+    chunks: &'a Mutex<Chunks<'file>>,
+    buffer_bytes: usize,
+    process: Processor<'process>,
+    /// The first error of any stream.
+    failure: OnceLock<Error>,
+}
+
+impl SharedPass<'_, '_, '_> {
+    /// Processes chunks until none is left, or until a stream has failed.
+    fn run_stream(&self, _memory: Reservation, before_chunk: &mut dyn FnMut()) {
+        let Ok(mut buffer) = sys::Buffer::new(self.buffer_bytes) else {
+            let message = format!("cannot allocate {} bytes", self.buffer_bytes);
+            self.failure.get_or_init(|| Error::other(Errno::NOMEM, message));
+            return;
+        };
+
+        while self.failure.get().is_none() {
+            let Some(range) = self.chunks.lock().next() else { break };
+            before_chunk();
+            if let Err(error) = (self.process)(range, buffer.as_mut_slice()) {
+                self.failure.get_or_init(|| error);
+            }
+        }
+    }
 }
 
 /// Reads the chunks of one file, from any number of threads.

@@ -120,12 +120,9 @@ impl Drop for Guard {
 /// Returns an id for this boot and PID namespace. If they cannot be read, the id is empty and matches no
 /// other daemon.
 fn machine_id() -> String {
-    let read = || -> io::Result<String> {
-        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let namespace = std::fs::read_link("/proc/self/ns/pid")?;
-        Ok(format!("{:08x}", crc32fast::hash(format!("{boot}{}", namespace.display()).as_bytes())))
-    };
-    read().unwrap_or_default()
+    let Ok(boot) = std::fs::read_to_string("/proc/sys/kernel/random/boot_id") else { return String::new() };
+    let Ok(namespace) = std::fs::read_link("/proc/self/ns/pid") else { return String::new() };
+    format!("{:08x}", crc32fast::hash(format!("{boot}{}", namespace.display()).as_bytes()))
 }
 
 /// Returns whether the error prevents writing a claim until an administrator intervenes. The daemon then

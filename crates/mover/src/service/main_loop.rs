@@ -82,11 +82,13 @@ impl<'a> MainLoop<'a> {
                 self.handle(now, message);
             }
             self.return_stuck_requests(now);
+
             self.exchange(now);
             self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {
                 self.start_worker(&attempt);
             }
+
             if now >= next_tick || self.link.needs_report() {
                 next_tick = now + TICK;
                 self.report(now);
@@ -103,12 +105,14 @@ impl<'a> MainLoop<'a> {
             self.lease_lost_at = None;
             return;
         }
+
         let lost_at = *self.lease_lost_at.get_or_insert_with(|| {
             tracing::warn!(
                 "this mover's lease has expired; its requests stop unless the coordinator renews it"
             );
             now
         });
+
         // A REMOVE does not wait for a renewal, because a coordinator that has lost its assignments in a
         // failover would accept the claim even if another mover has run the request.
         let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;

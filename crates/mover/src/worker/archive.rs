@@ -38,18 +38,26 @@ impl Worker<'_> {
     /// Writes the copies, and makes the file refer to them.
     fn store(&self, archive: &Archive, file: &File, data_version: u64, was_archived: bool) -> Result<()> {
         let fid = self.item.fid;
-        let unchanged = || {
-            if attributes::data_version(file).or_cannot("read the data version")? != data_version {
-                return Err(Error::Changed);
-            }
-            self.check_assigned()
-        };
 
         store_and_refer(file, fid, |reference| {
             let metadata = Metadata { was_archived, reference, ..self.metadata(file)? };
             self.begin_transfer(&metadata, archive.destinations().len());
-            archive.store(fid, file, &metadata, &unchanged, &self.attempt.control)
+            archive.store(
+                fid,
+                file,
+                &metadata,
+                &|| self.check_unchanged(file, data_version),
+                &self.attempt.control,
+            )
         })
+    }
+
+    /// Runs before a copy is published. The copy of a file that has changed meanwhile may mix two versions.
+    fn check_unchanged(&self, file: &File, data_version: u64) -> Result<()> {
+        if attributes::data_version(file).or_cannot("read the data version")? != data_version {
+            return Err(Error::Changed);
+        }
+        self.check_assigned()
     }
 
     fn metadata(&self, file: &File) -> Result<Metadata> {

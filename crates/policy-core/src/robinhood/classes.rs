@@ -41,11 +41,7 @@ impl<'a> Classes<'a> {
 
     fn expand(&self, class: &Item, depth: usize) -> Result<Expression<Term>> {
         let block = class.block()?;
-        let is_known = |item: &Item| {
-            item.is_any(&["definition", "report"])
-                || item.name.to_ascii_lowercase().ends_with("_action_params")
-        };
-        if let Some(unknown) = block.items.iter().find(|item| !is_known(item)) {
+        if let Some(unknown) = block.items.iter().find(|item| !is_class_key(item)) {
             return Err(unknown.unsupported());
         }
         block.required("definition")?.expression()?.substitute(&|term| {
@@ -70,4 +66,8 @@ impl<'a> Classes<'a> {
         }
         Ok(())
     }
+}
+
+fn is_class_key(item: &Item) -> bool {
+    item.is_any(&["definition", "report"]) || item.name.to_ascii_lowercase().ends_with("_action_params")
 }

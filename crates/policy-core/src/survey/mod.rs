@@ -179,14 +179,23 @@ fn is_covered(
     if entry.attributes.hsm.has(HS_NOARCHIVE) {
         return Ok(false);
     }
-    let best_verdict = |path| {
-        let file = FileView { name: Some(&entry.name), path, ..FileView::indexed(entry) };
-        let rules = policy.rules.iter().filter(|rule| matches!(rule.action, Action::Archive { .. }));
-        rules.map(|rule| Decider { policy, rule, now }.selects(&file)).max()
-    };
-    let verdict = match best_verdict(None) {
-        Some(Verdict::Unknown) => best_verdict(paths.of(entry, index)?),
+
+    // The path is built only if the name alone does not decide, because that needs queries.
+    let verdict = match best_archive_verdict(policy, entry, None, now) {
+        Some(Verdict::Unknown) => best_archive_verdict(policy, entry, paths.of(entry, index)?, now),
         verdict => verdict,
     };
     Ok(verdict >= Some(Verdict::Unknown))
+}
+
+/// Returns `None` if the policy has no archive rule.
+fn best_archive_verdict(
+    policy: &Policy,
+    entry: &Entry,
+    path: Option<&[u8]>,
+    now: Timestamp,
+) -> Option<Verdict> {
+    let file = FileView { name: Some(&entry.name), path, ..FileView::indexed(entry) };
+    let rules = policy.rules.iter().filter(|rule| matches!(rule.action, Action::Archive { .. }));
+    rules.map(|rule| Decider { policy, rule, now }.selects(&file)).max()
 }

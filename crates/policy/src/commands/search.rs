@@ -174,20 +174,16 @@ impl Search<'_> {
     }
 
     fn test_each_name(&mut self, file: &Details) {
-        let Details { fid, attributes, paths, xattrs, .. } = file;
-        let under = |path| {
-            (
-                self.query.condition.evaluate(&FileView::at(path, attributes, Some(xattrs)), self.site.now),
-                path,
-            )
-        };
+        let Details { fid, attributes, paths, .. } = file;
+        // A file with several names matches if any name below the top does.
         let best = match paths {
             Some(paths) => {
                 let inside = paths.iter().filter(|path| is_at_or_below(path, &self.query.top));
-                inside.map(|path| under(Some(path.as_slice()))).max()
+                inside.map(|path| (self.evaluate(file, Some(path)), Some(path.as_slice()))).max()
             }
-            None => Some(under(None)),
+            None => Some((self.evaluate(file, None), None)),
         };
+
         match best {
             Some((Truth::True, path @ Some(_))) => {
                 (self.sink)(Match { fid: *fid, path, attributes, deleted: None })
@@ -195,6 +191,11 @@ impl Search<'_> {
             Some((Truth::False, _)) | None => {}
             Some((_, path)) => self.give_up(*fid, path, UNKNOWN_ATTRIBUTE),
         }
+    }
+
+    fn evaluate(&self, file: &Details, path: Option<&[u8]>) -> Truth {
+        let view = FileView::at(path, &file.attributes, Some(&file.xattrs));
+        self.query.condition.evaluate(&view, self.site.now)
     }
 
     fn test_deleted(&mut self, files: impl Iterator<Item = ports::Result<Deleted>>) -> Result<()> {

@@ -13,6 +13,21 @@ struct Entry {
     step: Option<(Instant, Duration)>,
 }
 
+impl Entry {
+    /// A step that hangs now matters more than the error of an earlier one.
+    fn problem(&self, worker: &str, now: Instant) -> Option<Problem> {
+        if let Some((started, max_time)) = self.step
+            && now - started > max_time
+        {
+            return Some(Problem::WorkerHung {
+                worker: worker.to_owned(),
+                seconds: (now - started).as_secs(),
+            });
+        }
+        Some(Problem::WorkerFailed { worker: worker.to_owned(), error: self.error.clone()? })
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Health(Mutex<BTreeMap<String, Entry>>);
 
@@ -41,13 +56,7 @@ impl Health {
     }
 
     pub fn problems(&self, now: Instant) -> Vec<Problem> {
-        let problem = |(name, entry): (&String, &Entry)| match entry.step {
-            Some((started, max_time)) if now - started > max_time => {
-                Some(Problem::WorkerHung { worker: name.clone(), seconds: (now - started).as_secs() })
-            }
-            _ => entry.error.clone().map(|error| Problem::WorkerFailed { worker: name.clone(), error }),
-        };
-        self.0.lock().iter().filter_map(problem).collect()
+        self.0.lock().iter().filter_map(|(name, entry)| entry.problem(name, now)).collect()
     }
 }
 
