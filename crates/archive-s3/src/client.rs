@@ -33,7 +33,7 @@ const MAX_SMALL_OBJECT_BYTES: u64 = 64 << 10;
 
 /// How long transient failures are retried.
 #[derive(Clone, Copy)]
-pub enum Retry<'a> {
+pub(crate) enum Retry<'a> {
     /// Giving up loses little work, and lets a restore use the other destination.
     Briefly,
     /// For the configured timeout after the first failure, unless the request is cancelled.
@@ -42,30 +42,30 @@ pub enum Retry<'a> {
 
 /// The growing delays between the attempts of a request.
 #[derive(Default)]
-pub struct BackOff(Duration);
+pub(crate) struct BackOff(Duration);
 
 impl BackOff {
-    pub fn next_delay(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let with_jitter = self.0 * (50 + keys::random() % 50) / 100;
         self.0 = (self.0 * 2).clamp(SECOND_RETRY_DELAY, MAX_RETRY_DELAY);
         with_jitter
     }
 }
 
-pub struct Listed {
+pub(crate) struct Listed {
     pub key: String,
     pub size: u64,
     /// In seconds since 1970.
     pub modified: i64,
 }
 
-pub struct Object {
+pub(crate) struct Object {
     pub size: u64,
     pub headers: Headers,
     pub content: Option<Vec<u8>>,
 }
 
-pub struct Client {
+pub(crate) struct Client {
     pub settings: Settings,
     tls: Arc<ClientConfig>,
     credentials: AwsCredentialProvider,
@@ -87,14 +87,14 @@ pub enum OpenError {
 }
 
 impl Client {
-    pub fn new(settings: Settings) -> std::result::Result<Self, OpenError> {
+    pub(crate) fn new(settings: Settings) -> std::result::Result<Self, OpenError> {
         let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
     }
 
     /// Repeats `work` with exponential back-off. `verb` and `key` describe it in messages.
-    pub fn call<T>(
+    pub(crate) fn call<T>(
         &self,
         retry: Retry<'_>,
         verb: &str,
@@ -133,7 +133,7 @@ impl Client {
     }
 
     /// Runs `work` once.
-    pub fn attempt<T>(
+    pub(crate) fn attempt<T>(
         &self,
         control: Option<&Control>,
         work: impl AsyncFnOnce(&Session) -> AttemptResult<T>,
@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// Lists the objects that start with `start` and sort after `after`. Pages are requested as needed.
-    pub fn list<'a>(
+    pub(crate) fn list<'a>(
         &'a self,
         start: &'a str,
         after: Option<String>,
@@ -204,7 +204,7 @@ impl Client {
     }
 
     /// Returns an object without its content.
-    pub fn head(&self, key: &str) -> Result<Object> {
+    pub(crate) fn head(&self, key: &str) -> Result<Object> {
         self.call(Retry::Briefly, "look up", key, async |session| {
             let found = session.head(&self.settings.path(key)).await?;
             Ok(Object { size: found.meta.size, headers: found.attributes, content: None })
@@ -212,7 +212,7 @@ impl Client {
     }
 
     /// Returns a small object with its content.
-    pub fn get(&self, key: &str) -> Result<Option<Object>> {
+    pub(crate) fn get(&self, key: &str) -> Result<Option<Object>> {
         self.call(Retry::Briefly, "read", key, async |session| {
             let Some(found) = if_found(session.store.get(&self.settings.path(key)).await)? else {
                 return Ok(None);
@@ -228,18 +228,18 @@ impl Client {
     }
 
     /// Like [`Self::head`], for an object that may not exist.
-    pub fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
+    pub(crate) fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
         self.call(Retry::Briefly, "look up", key, async |session| {
             let found = if_found(session.head(&self.settings.path(key)).await)?;
             Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
         })
     }
 
-    pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
+    pub(crate) fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
         Ok(self.get(key)?.and_then(|object| object.content))
     }
 
-    pub fn put(&self, retry: Retry<'_>, key: &str, content: &[u8]) -> Result<()> {
+    pub(crate) fn put(&self, retry: Retry<'_>, key: &str, content: &[u8]) -> Result<()> {
         self.put_object(retry, key, &content.to_vec().into(), &Headers::new())
     }
 
@@ -247,7 +247,7 @@ impl Client {
     ///
     /// A retry always sends the data again, because a server can keep the start of a broken upload. A failure
     /// deletes nothing, because another mover may have written the same key since.
-    pub fn put_object(
+    pub(crate) fn put_object(
         &self,
         retry: Retry<'_>,
         key: &str,
@@ -279,7 +279,7 @@ impl Client {
         Ok(digester.finish())
     }
 
-    pub fn delete(&self, key: &str) -> Result<()> {
+    pub(crate) fn delete(&self, key: &str) -> Result<()> {
         if self.settings.old_versions == OldVersions::Delete {
             match versions::delete_all(self, key)? {
                 Versions::Deleted => return Ok(()),

@@ -13,12 +13,12 @@ use crate::metadata;
 const SIDE_OBJECT: &str = "displaced";
 
 /// Returns the name of the object that marks a copy as displaced.
-pub fn mark_of(key: Key) -> String {
+pub(crate) fn mark_of(key: Key) -> String {
     key.side_object(SIDE_OBJECT)
 }
 
 /// Marks the copies that are older than a first archive, and returns the others. `keys` has the oldest first.
-pub fn mark_earlier_copies(client: &Client, keys: &[Key]) -> Result<Vec<Key>> {
+pub(crate) fn mark_earlier_copies(client: &Client, keys: &[Key]) -> Result<Vec<Key>> {
     let Some(first) = latest_first_archive(client, keys)? else { return Ok(keys.to_vec()) };
 
     let mut own_keys = Vec::new();

@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::sparse::{Packing, SUMMARY_BYTES, Summary};
 
 /// Hashes the file that an object holds, and writes it to the target if there is one.
-pub struct Download<'a> {
+pub(crate) struct Download<'a> {
     packing: Packing,
     target: Option<&'a File>,
     control: &'a Control,
@@ -27,7 +27,7 @@ pub struct Download<'a> {
 
 impl<'a> Download<'a> {
     /// `size` is that of the file. An object of another length is packed or damaged.
-    pub fn new(size: u64, target: Option<&'a File>, control: &'a Control) -> Self {
+    pub(crate) fn new(size: u64, target: Option<&'a File>, control: &'a Control) -> Self {
         Self::with_packing(Packing::plain(size), target, control)
     }
 
@@ -35,7 +35,7 @@ impl<'a> Download<'a> {
         Self { hasher: RangeHasher::new(packing.file_size()), packing, target, control }
     }
 
-    pub fn read_memory(mut self, content: &[u8]) -> Result<Checksum> {
+    pub(crate) fn read_memory(mut self, content: &[u8]) -> Result<Checksum> {
         let (length, size) = (content.len() as u64, self.packing.file_size());
         if length != size {
             self.packing = Packing::parse(content)
@@ -49,7 +49,7 @@ impl<'a> Download<'a> {
         Ok(self.hasher.finish())
     }
 
-    pub fn read_object(self, client: &Client, key: &str) -> Result<Checksum> {
+    pub(crate) fn read_object(self, client: &Client, key: &str) -> Result<Checksum> {
         // Most objects are plain, and need no request for a header.
         let error = match self.read_plain(client, key) {
             Err(error @ Error::Damaged(_)) => error,
@@ -141,7 +141,12 @@ fn wrong_length(client: &Client, key: &str, expected: u64) -> Error {
 }
 
 /// Returns the size of the file if the object of `length` bytes is packed.
-pub fn packed_file_size(client: &Client, key: Key, length: u64, headers: &Headers) -> Result<Option<u64>> {
+pub(crate) fn packed_file_size(
+    client: &Client,
+    key: Key,
+    length: u64,
+    headers: &Headers,
+) -> Result<Option<u64>> {
     match metadata::form(length, headers) {
         Form::Packed { file_size } => Ok(Some(file_size)),
         Form::Unknown if length >= SUMMARY_BYTES => {

@@ -10,17 +10,17 @@ use ring::digest::{Context, SHA256};
 
 use crate::xml;
 
-pub const SHA256_HEADER: &str = "x-amz-checksum-sha256";
+pub(crate) const SHA256_HEADER: &str = "x-amz-checksum-sha256";
 
 /// The digests of the body of one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Digests {
+pub(crate) struct Digests {
     pub md5: [u8; 16],
     pub sha256: [u8; 32],
 }
 
 impl Digests {
-    pub fn of(chunks: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+    pub(crate) fn of(chunks: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
         let mut digester = Digester::new();
         for chunk in chunks {
             digester.add(chunk.as_ref());
@@ -29,22 +29,22 @@ impl Digests {
     }
 }
 
-pub struct Digester {
+pub(crate) struct Digester {
     md5: Md5,
     sha256: Context,
 }
 
 impl Digester {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { md5: Md5::new(), sha256: Context::new(&SHA256) }
     }
 
-    pub fn add(&mut self, data: &[u8]) {
+    pub(crate) fn add(&mut self, data: &[u8]) {
         self.md5.update(data);
         self.sha256.update(data);
     }
 
-    pub fn finish(self) -> Digests {
+    pub(crate) fn finish(self) -> Digests {
         let mut sha256 = [0; 32];
         sha256.copy_from_slice(self.sha256.finish().as_ref());
         Digests { md5: self.md5.finalize().into(), sha256 }
@@ -53,7 +53,7 @@ impl Digester {
 
 /// What a server reports about an object or a part that it has stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Receipt {
+pub(crate) struct Receipt {
     /// Usually derived from the MD5 of the data, but not if the object is encrypted with a KMS key.
     pub etag: String,
     /// In base64. Servers report it only if the request had the header [`SHA256_HEADER`].
@@ -61,23 +61,23 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let header = |name| Some(headers.get(name)?.to_str().ok()?.to_owned());
         Some(Self { etag: header("etag")?, sha256: header(SHA256_HEADER) })
     }
 
     /// Reads the response to the completion of an upload, or to the copy of a part.
-    pub fn from_document(body: &[u8]) -> Option<Self> {
+    pub(crate) fn from_document(body: &[u8]) -> Option<Self> {
         Some(Self { etag: xml::element(body, "ETag")?, sha256: xml::element(body, "ChecksumSHA256") })
     }
 
     /// Returns the right receipt for data that was sent in one request.
-    pub fn expected_for(digests: &Digests) -> Self {
+    pub(crate) fn expected_for(digests: &Digests) -> Self {
         Self { etag: hex(&digests.md5), sha256: Some(BASE64_STANDARD.encode(digests.sha256)) }
     }
 
     /// Returns the right receipt for a multipart upload: the digest of the parts' digests, and their number.
-    pub fn expected_for_parts(parts: &[Digests]) -> Self {
+    pub(crate) fn expected_for_parts(parts: &[Digests]) -> Self {
         let sha256 = Digests::of(parts.iter().map(|part| part.sha256)).sha256;
         Self {
             etag: multipart_etag(parts.iter().map(|part| part.md5)),
@@ -87,19 +87,19 @@ impl Receipt {
 
     /// Returns the right receipt for a copy within the server, if the MD5s that the server reported for the
     /// copied parts are those of the source.
-    pub fn expected_for_copy(source_etag: &str, parts: &[Self]) -> Option<Self> {
+    pub(crate) fn expected_for_copy(source_etag: &str, parts: &[Self]) -> Option<Self> {
         let md5s = parts.iter().map(Self::md5).collect::<Option<Vec<_>>>()?;
         let expected = Self { etag: multipart_etag(md5s.into_iter()), sha256: None };
         if is_same_etag(&expected.etag, source_etag) { Some(expected) } else { None }
     }
 
     /// `false` does not mean that the data is damaged, because a server may choose any ETag.
-    pub fn confirms(&self, expected: &Self) -> bool {
+    pub(crate) fn confirms(&self, expected: &Self) -> bool {
         is_same_etag(&self.etag, &expected.etag) || (self.sha256.is_some() && self.sha256 == expected.sha256)
     }
 
     /// Returns the ETag as an MD5, if it has that form.
-    pub fn md5(&self) -> Option<[u8; 16]> {
+    pub(crate) fn md5(&self) -> Option<[u8; 16]> {
         let digits = self.etag.trim_matches('"');
         if digits.len() != 32 {
             return None;

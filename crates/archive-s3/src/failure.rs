@@ -20,10 +20,10 @@ const TRANSIENT_CODES: [&str; 9] = [
 ];
 
 /// The result of one attempt.
-pub type AttemptResult<T> = Result<T, Failure>;
+pub(crate) type AttemptResult<T> = Result<T, Failure>;
 
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// No valid response arrived. The server may have executed the request.
     #[error("{0}")]
     Transport(String),
@@ -45,17 +45,17 @@ impl From<object_store::Error> for Failure {
 }
 
 impl Failure {
-    pub fn transport(cause: impl ToString) -> Self {
+    pub(crate) fn transport(cause: impl ToString) -> Self {
         Self::Transport(one_line(&cause.to_string()))
     }
 
-    pub fn response(status: StatusCode, body: &[u8]) -> Self {
+    pub(crate) fn response(status: StatusCode, body: &[u8]) -> Self {
         let element = |name| one_line(&xml::element(body, name).unwrap_or_default());
         Self::Response { status, code: element("Code"), message: element("Message") }
     }
 
     /// Describes a response that has the status 200, but not the expected document.
-    pub fn unexpected_document(body: &[u8]) -> Self {
+    pub(crate) fn unexpected_document(body: &[u8]) -> Self {
         if xml::element(body, "Code").is_some() {
             return Self::response(StatusCode::OK, body);
         }
@@ -64,22 +64,22 @@ impl Failure {
 
     /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also
     /// come from a gateway that has lost its server, or from the instance metadata service.
-    pub fn is_not_found(&self) -> bool {
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(self.code(), "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion")
     }
 
     /// Returns whether the object ends before the requested range.
-    pub fn is_beyond_the_end(&self) -> bool {
+    pub(crate) fn is_beyond_the_end(&self) -> bool {
         matches!(self, Self::Response { status: StatusCode::RANGE_NOT_SATISFIABLE, .. })
     }
 
     /// Returns whether the server has rejected data that was damaged on the way.
-    pub fn is_digest_mismatch(&self) -> bool {
+    pub(crate) fn is_digest_mismatch(&self) -> bool {
         matches!(self.code(), "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch")
     }
 
     /// Returns whether the same request can succeed a moment later.
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Transport(_) => true,
             Self::Response { status, code, .. } => {
@@ -100,7 +100,7 @@ impl Failure {
     }
 
     /// `operation` completes the sentence "cannot ...". No failed request is evidence of a lost copy.
-    pub fn into_error(self, operation: &str) -> Error {
+    pub(crate) fn into_error(self, operation: &str) -> Error {
         let (status, code) = match &self {
             Self::Local(error) => return error.clone(),
             Self::Response { status, code, .. } if !self.is_transient() => (status.as_u16(), code.as_str()),
@@ -173,7 +173,7 @@ fn configuration_fault(status: u16, code: &str) -> Option<&'static str> {
 }
 
 /// Turns "not found" into `None`.
-pub fn if_found<T>(result: Result<T, impl Into<Failure>>) -> AttemptResult<Option<T>> {
+pub(crate) fn if_found<T>(result: Result<T, impl Into<Failure>>) -> AttemptResult<Option<T>> {
     match result.map_err(Into::into) {
         Err(failure) if failure.is_not_found() => Ok(None),
         result => result.map(Some),

@@ -11,7 +11,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use crate::keys::Key;
 use crate::sparse::Packing;
 
-pub const LAYOUT: &str = "layout";
+pub(crate) const LAYOUT: &str = "layout";
 const PATH: &str = "path";
 /// The size of the file, if its object is packed.
 const SPARSE_SIZE: &str = "sparse-size";
@@ -23,13 +23,13 @@ const MAX_FIELD_BYTES: usize = 800;
 const IN_SIDE_OBJECT: &str = "@";
 const PATH_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-');
 
-pub struct Encoded {
+pub(crate) struct Encoded {
     pub headers: Headers,
     /// The names and unencoded values of the fields that are too long for a header.
     pub side_objects: Vec<(&'static str, Vec<u8>)>,
 }
 
-pub fn encode(
+pub(crate) fn encode(
     metadata: &Metadata,
     packing: &Packing,
     checksum: Checksum,
@@ -77,7 +77,7 @@ pub fn encode(
 
 /// Describes an object of `size` bytes. One that has lost its metadata is still verified, by its key, and
 /// appears as a file that only root can access.
-pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyInfo {
+pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyInfo {
     let mode = field(headers, "mode").and_then(|text| u32::from_str_radix(text, 8).ok());
     let attributes = Attributes {
         size,
@@ -108,7 +108,7 @@ pub fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyI
 }
 
 /// How an object holds its file.
-pub enum Form {
+pub(crate) enum Form {
     Plain,
     Packed {
         file_size: u64,
@@ -118,7 +118,7 @@ pub enum Form {
 }
 
 /// An object of the wrong `length` counts as plain, so that [`decode`] shows the damage.
-pub fn form(length: u64, headers: &Headers) -> Form {
+pub(crate) fn form(length: u64, headers: &Headers) -> Form {
     match (number::<u64>(headers, "size"), number(headers, SPARSE_SIZE)) {
         (None, _) => Form::Unknown,
         (Some(recorded), Some(file_size)) if recorded == length => Form::Packed { file_size },
@@ -126,16 +126,16 @@ pub fn form(length: u64, headers: &Headers) -> Form {
     }
 }
 
-pub fn is_first_archive(headers: &Headers) -> bool {
+pub(crate) fn is_first_archive(headers: &Headers) -> bool {
     field(headers, FIRST_ARCHIVE).is_some()
 }
 
-pub fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {
+pub(crate) fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(field(headers, LAYOUT)?).ok()
 }
 
 /// Returns the names of the fields that are stored in side objects.
-pub fn side_fields(headers: &Headers) -> impl Iterator<Item = &'static str> {
+pub(crate) fn side_fields(headers: &Headers) -> impl Iterator<Item = &'static str> {
     [PATH, LAYOUT].into_iter().filter(|name| field(headers, name) == Some(IN_SIDE_OBJECT))
 }
 

@@ -32,7 +32,7 @@ const COMPLETION_TIMEOUTS: u32 = 20;
 const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
 /// The object that an upload must result in.
-pub struct Intended {
+pub(crate) struct Intended {
     pub length: u64,
     /// Differs from `length` if the object is packed.
     pub file_size: u64,
@@ -44,7 +44,7 @@ pub struct Intended {
 
 /// Where the data of an upload comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Parts {
+pub(crate) enum Parts {
     Sent,
     CopiedInServer,
 }
@@ -58,7 +58,7 @@ enum State {
 }
 
 /// Dropping an open upload aborts it.
-pub struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     client: &'a Client,
     control: &'a Control,
     key: Key,
@@ -70,7 +70,7 @@ pub struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    pub fn begin(
+    pub(crate) fn begin(
         client: &'a Client,
         key: Key,
         headers: &Headers,
@@ -95,7 +95,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Streams a part. Each attempt calls `chunks` for the data.
-    pub fn send_part<C: Iterator<Item = Result<Bytes>>>(
+    pub(crate) fn send_part<C: Iterator<Item = Result<Bytes>>>(
         &self,
         index: usize,
         length: u64,
@@ -127,7 +127,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Copies a range of another object within the server.
-    pub fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
+    pub(crate) fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
         self.renew_record()?;
         let settings = &self.client.settings;
         let source = format!("{}/{}", settings.bucket, settings.encoded_key(&source.to_string()));
@@ -163,7 +163,7 @@ impl<'a> Upload<'a> {
     ///
     /// A server can be silent for minutes while it assembles the parts, and reject a second request
     /// meanwhile. So the mover waits for the object as long as the server responds to lookups.
-    pub fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
+    pub(crate) fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
         let (client, control) = (self.client, self.control);
         let name = self.key.to_string();
         let operation = format!("complete the upload of {}", client.settings.location(&name));
@@ -265,7 +265,7 @@ impl Drop for Upload<'_> {
 }
 
 /// Aborts the uploads that have been inactive for `min_age`, and returns their number.
-pub fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64> {
+pub(crate) fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64> {
     let cutoff = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(min_age);
     let mut count = 0;
     for object in client.list(UPLOADS, None) {

@@ -10,21 +10,21 @@ use coordinatool_archive::{Control, Error, Result};
 /// Limits of S3: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>.
 const MAX_PARTS: u64 = 10_000;
 const MAX_PART_BYTES: u64 = 5 << 30;
-pub const MIN_PART_BYTES: u64 = 16 << 20;
+pub(crate) const MIN_PART_BYTES: u64 = 16 << 20;
 const MAX_STREAMS: usize = 8;
 /// Parts are streamed in chunks of this size, so memory does not depend on the size of a part.
-pub const CHUNK_BYTES: usize = 512 << 10;
+pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// One chunk being read, one queued, and up to two in the connection's buffers.
 const STREAM_MEMORY_BYTES: usize = 4 * CHUNK_BYTES;
 /// A part's digests and ETag, and its entry in the request that completes the upload.
 const PART_MEMORY_BYTES: usize = 500;
 
-pub fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
+pub(crate) fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start, end } = range;
     (0..(end - start).div_ceil(bytes)).map(move |n| start + n * bytes..end.min(start + (n + 1) * bytes))
 }
 
-pub fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
+pub(crate) fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
     let part_bytes = size.div_ceil(MAX_PARTS).max(1).next_multiple_of(MIN_PART_BYTES);
     if part_bytes > MAX_PART_BYTES {
         let message = format!("the file has {size} bytes, but an S3 object holds at most 48.8 TiB");
@@ -34,7 +34,7 @@ pub fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
 }
 
 /// Calls `work` with the index and range of each part, and returns the results in order, or the first error.
-pub fn in_parallel<T: Send + Sync>(
+pub(crate) fn in_parallel<T: Send + Sync>(
     parts: &[Range<u64>],
     control: &Control,
     work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,

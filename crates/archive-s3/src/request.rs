@@ -17,7 +17,7 @@ use crate::settings::{Encryption, Settings};
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 /// A request without its body. It can be sent any number of times.
-pub struct S3Request<'a> {
+pub(crate) struct S3Request<'a> {
     settings: &'a Settings,
     method: Method,
     url: String,
@@ -28,22 +28,22 @@ pub struct S3Request<'a> {
 
 impl<'a> S3Request<'a> {
     /// `query` is empty, or starts with `?`.
-    pub fn to_object(settings: &'a Settings, method: Method, key: &str, query: &str) -> Self {
+    pub(crate) fn to_object(settings: &'a Settings, method: Method, key: &str, query: &str) -> Self {
         Self::to_bucket(settings, method, &format!("/{}{query}", settings.encoded_key(key)))
     }
 
-    pub fn to_bucket(settings: &'a Settings, method: Method, suffix: &str) -> Self {
+    pub(crate) fn to_bucket(settings: &'a Settings, method: Method, suffix: &str) -> Self {
         let url = format!("{}{suffix}", settings.bucket_url());
         Self { settings, method, url, headers: Vec::new(), body_length: 0, body_sha256: None }
     }
 
-    pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
+    pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.push((name.to_owned(), value.into()));
         self
     }
 
     /// Adds the properties of a new object: its metadata, storage class and encryption.
-    pub fn creating(mut self, headers: &Headers) -> Self {
+    pub(crate) fn creating(mut self, headers: &Headers) -> Self {
         for (attribute, value) in headers {
             let name = match attribute {
                 Attribute::Metadata(name) => format!("x-amz-meta-{name}"),
@@ -66,14 +66,14 @@ impl<'a> S3Request<'a> {
 
     /// Announces a body, so that the server can reject one that was damaged on the way. A bucket with Object
     /// Lock accepts no data without `Content-MD5`.
-    pub fn with_body(mut self, length: u64, digests: &Digests) -> Self {
+    pub(crate) fn with_body(mut self, length: u64, digests: &Digests) -> Self {
         self.body_length = length;
         self.body_sha256 = Some(digests.sha256);
         self.header("content-md5", BASE64_STANDARD.encode(digests.md5))
     }
 
     /// Like [`Self::with_body`], for the data of an object or a part.
-    pub fn with_data(self, length: u64, digests: &Digests) -> Self {
+    pub(crate) fn with_data(self, length: u64, digests: &Digests) -> Self {
         let request = self.with_body(length, digests);
         if request.settings.needs_sha256_receipts() {
             request.header(SHA256_HEADER, BASE64_STANDARD.encode(digests.sha256))
@@ -83,7 +83,7 @@ impl<'a> S3Request<'a> {
     }
 
     /// Returns the signed request with an empty body, which the caller replaces.
-    pub async fn sign(&self, session: &Session) -> AttemptResult<HttpRequest> {
+    pub(crate) async fn sign(&self, session: &Session) -> AttemptResult<HttpRequest> {
         let mut builder = Request::builder().method(&self.method).uri(&self.url);
         if !self.method.is_safe() {
             builder = builder.header("content-length", self.body_length);
@@ -99,7 +99,7 @@ impl<'a> S3Request<'a> {
         Ok(request)
     }
 
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         session: &Session,
         body: impl Into<HttpRequestBody>,
@@ -109,7 +109,7 @@ impl<'a> S3Request<'a> {
     }
 
     /// Sends the request, and returns the body of the response.
-    pub async fn fetch(&self, session: &Session, body: Bytes) -> AttemptResult<Bytes> {
+    pub(crate) async fn fetch(&self, session: &Session, body: Bytes) -> AttemptResult<Bytes> {
         let response = self.send(session, body).await?;
         let body = Limited::new(response.into_body(), MAX_DOCUMENT_BYTES).collect().await;
         Ok(body.map_err(Failure::transport)?.to_bytes())
@@ -117,14 +117,14 @@ impl<'a> S3Request<'a> {
 
     /// Sends a request whose receipt is in the body of the response. The server sends the status 200 before
     /// it does the work, so the body can also be an error.
-    pub async fn fetch_receipt(&self, session: &Session, body: Bytes) -> AttemptResult<Receipt> {
+    pub(crate) async fn fetch_receipt(&self, session: &Session, body: Bytes) -> AttemptResult<Receipt> {
         let document = self.fetch(session, body).await?;
         Receipt::from_document(&document).ok_or_else(|| Failure::unexpected_document(&document))
     }
 }
 
 /// Returns the receipt for the data of an object or a part.
-pub fn receipt_of(response: &HttpResponse) -> AttemptResult<Receipt> {
+pub(crate) fn receipt_of(response: &HttpResponse) -> AttemptResult<Receipt> {
     Receipt::from_headers(response.headers())
         .ok_or_else(|| Failure::transport("the response has no ETag; check the endpoint"))
 }

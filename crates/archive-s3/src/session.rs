@@ -20,7 +20,7 @@ use crate::transport::Transport;
 
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub fn store_builder(settings: &Settings, transport: Transport) -> AmazonS3Builder {
+pub(crate) fn store_builder(settings: &Settings, transport: Transport) -> AmazonS3Builder {
     AmazonS3Builder::new()
         .with_bucket_name(&settings.bucket)
         .with_endpoint(&settings.endpoint)
@@ -32,7 +32,7 @@ pub fn store_builder(settings: &Settings, transport: Transport) -> AmazonS3Build
         .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
 }
 
-pub struct Session {
+pub(crate) struct Session {
     pub store: AmazonS3,
     pub transport: Transport,
     runtime: Runtime,
@@ -40,7 +40,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(
+    pub(crate) fn new(
         settings: &Settings,
         tls: &Arc<ClientConfig>,
         keys: &AwsCredentialProvider,
@@ -52,7 +52,7 @@ impl Session {
     }
 
     /// Runs `work` until it finishes, the request is cancelled, or no data has moved for the timeout.
-    pub fn run<T>(
+    pub(crate) fn run<T>(
         &self,
         control: Option<&Control>,
         work: impl Future<Output = AttemptResult<T>>,
@@ -76,7 +76,7 @@ impl Session {
     }
 
     /// Returns the properties of an object.
-    pub async fn head(&self, path: &Path) -> AttemptResult<GetResult> {
+    pub(crate) async fn head(&self, path: &Path) -> AttemptResult<GetResult> {
         let options = GetOptions { head: true, ..Default::default() };
         match self.store.get_opts(path, options).await.map_err(Failure::from) {
             // The response to HEAD has no error document. Only that of a GET tells a missing object from a
@@ -87,14 +87,14 @@ impl Session {
     }
 
     /// Runs blocking work, whose duration does not count against the server's timeout.
-    pub fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
         let result = work();
         self.transport.activity.record();
         result
     }
 
     /// Unlike a drop, this does not wait for a DNS lookup that has timed out.
-    pub fn close(self) {
+    pub(crate) fn close(self) {
         self.runtime.shutdown_background();
     }
 }

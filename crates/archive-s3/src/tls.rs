@@ -22,7 +22,7 @@ pub enum TlsError {
 }
 
 /// Trusts the certificates in the file `ca`, or else those of the system.
-pub fn client_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
+pub(crate) fn client_config(ca: Option<&Path>) -> Result<Arc<ClientConfig>, TlsError> {
     let trusted = match ca {
         Some(path) => CertificateDer::pem_file_iter(path)
             .and_then(Iterator::collect)

@@ -35,18 +35,18 @@ const AGENT: HeaderValue =
 
 /// The time at which data was last sent or received.
 #[derive(Debug, Clone)]
-pub struct Activity(Arc<Mutex<Instant>>);
+pub(crate) struct Activity(Arc<Mutex<Instant>>);
 
 impl Activity {
     fn new() -> Self {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
 
-    pub fn record(&self) {
+    pub(crate) fn record(&self) {
         *self.0.lock() = Instant::now();
     }
 
-    pub fn idle_time(&self) -> Duration {
+    pub(crate) fn idle_time(&self) -> Duration {
         self.0.lock().elapsed()
     }
 
@@ -67,7 +67,7 @@ enum Service {
 }
 
 #[derive(Debug, Clone)]
-pub struct Transport {
+pub(crate) struct Transport {
     service: Service,
     origin: String,
     proxy: Option<String>,
@@ -78,7 +78,7 @@ pub struct Transport {
 
 impl Transport {
     /// For consecutive requests on one runtime, which share a connection.
-    pub fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
+    pub(crate) fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::S3,
             origin: settings.endpoint.clone(),
@@ -91,7 +91,7 @@ impl Transport {
 
     /// Keeps no connection, because it is used on several runtimes. A connection works only while the runtime
     /// that opened it is running.
-    pub fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
+    pub(crate) fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::InstanceMetadata,
             origin: origin.to_owned(),
@@ -103,7 +103,7 @@ impl Transport {
     }
 
     /// Fails unless the response has a status of 2xx.
-    pub async fn send<B>(&self, mut request: Request<B>) -> AttemptResult<HttpResponse>
+    pub(crate) async fn send<B>(&self, mut request: Request<B>) -> AttemptResult<HttpResponse>
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
     {

@@ -9,26 +9,26 @@ use crate::client::{Client, Retry};
 use crate::keys::{self, Key, TRASH};
 
 /// A copy that is in the trash.
-pub struct Entry {
+pub(crate) struct Entry {
     pub key: Key,
     pub since: SystemTime,
 }
 
-pub fn add(client: &Client, key: Key) -> Result<()> {
+pub(crate) fn add(client: &Client, key: Key) -> Result<()> {
     client.put(Retry::Briefly, &format!("{TRASH}{key}"), b"")
 }
 
 /// Makes a copy an ordinary one again, or forgets one that was deleted.
-pub fn remove(client: &Client, key: Key) -> Result<()> {
+pub(crate) fn remove(client: &Client, key: Key) -> Result<()> {
     client.delete(&format!("{TRASH}{key}"))
 }
 
-pub fn entries_of(client: &Client, fid: Fid) -> Result<Vec<Entry>> {
+pub(crate) fn entries_of(client: &Client, fid: Fid) -> Result<Vec<Entry>> {
     list(client, &format!("{TRASH}{}", keys::directory(fid)), None).collect()
 }
 
 /// Lists the entries whose keys sort after `after`, in the order of the copies.
-pub fn entries_after(client: &Client, after: Option<String>) -> impl Iterator<Item = Result<Entry>> {
+pub(crate) fn entries_after(client: &Client, after: Option<String>) -> impl Iterator<Item = Result<Entry>> {
     list(client, TRASH, after.map(|key| format!("{TRASH}{key}")))
 }
 

@@ -21,7 +21,7 @@ use crate::sparse::{MIN_SAVED_BYTES, Packing};
 /// Objects up to this length are read once, into memory, and need a single request.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;
 
-pub fn store(client: &Client, new: &NewCopy<'_>, control: &Control) -> Result<Key> {
+pub(crate) fn store(client: &Client, new: &NewCopy<'_>, control: &Control) -> Result<Key> {
     let source = Source::new(new)?;
     if source.packing.object_length() <= MAX_BUFFERED_BYTES.min(control.memory_bytes() / 4) as u64 {
         store_buffered(client, new, &source, control)
@@ -70,7 +70,7 @@ fn store_in_parts(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, contr
 }
 
 /// Copies an object with its metadata. The data of a large one stays within the server.
-pub fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> Result<()> {
+pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> Result<()> {
     let name = source.to_string();
     let object = client.call(Retry::Transfer(control), "look up", &name, async |session| {
         session.head(&client.settings.path(&name)).await

@@ -10,13 +10,13 @@ use crate::failure::{Failure, if_found};
 use crate::request::S3Request;
 use crate::xml::{self, VERSIONS_PER_PAGE};
 
-pub enum Versions {
+pub(crate) enum Versions {
     Deleted,
     /// The server refuses to delete a version, usually because of Object Lock.
     Protected(Error),
 }
 
-pub fn delete_all(client: &Client, key: &str) -> Result<Versions> {
+pub(crate) fn delete_all(client: &Client, key: &str) -> Result<Versions> {
     let mut previous_page = Vec::new();
     loop {
         let page = list(client, key)?;

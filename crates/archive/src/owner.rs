@@ -12,7 +12,7 @@ const SAMPLE_PAGE_SIZE: usize = 100;
 
 /// When a destination without a recorded owner becomes the property of the file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub(crate) enum Claim {
     /// The caller only reads, and may do that without an owner.
     Never,
     IfItsCopiesMatch,
@@ -22,13 +22,18 @@ pub enum Claim {
 
 /// Remembers that a destination belongs to the file system.
 #[derive(Debug, Default)]
-pub struct Ownership {
+pub(crate) struct Ownership {
     is_verified: AtomicBool,
 }
 
 impl Ownership {
     /// Like [`Self::verify`], but costs nothing after a success.
-    pub fn require(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+    pub(crate) fn require(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        claim: Claim,
+    ) -> Result<()> {
         if self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -38,7 +43,12 @@ impl Ownership {
     }
 
     /// Fails if an available destination belongs to another file system.
-    pub fn verify(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+    pub(crate) fn verify(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        claim: Claim,
+    ) -> Result<()> {
         let owner = destination.owner()?;
         let result = match (owner, files.ensure_id()?) {
             (Some(owner), Some(id)) => compare(destination, owner, id),

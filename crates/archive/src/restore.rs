@@ -107,7 +107,7 @@ impl<'a> Located<'a> {
 impl Candidate {
     /// Reads and checks the copy. It counts as damaged only after a second read, because the fault can lie on
     /// the way.
-    pub fn read(
+    pub(crate) fn read(
         &self,
         destination: &dyn Destination,
         target: Option<&File>,

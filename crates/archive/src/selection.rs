@@ -11,7 +11,7 @@ use crate::{Attributes, Checksum, CopyInfo, Error, Expected, Result, Trashed, Ve
 
 /// A copy that may be restored if its data has the right checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     pub copy: CopyInfo,
     /// From the file's reference, or else from the copy's record.
     pub version: Option<Version>,
@@ -21,17 +21,17 @@ pub struct Candidate {
 
 impl Candidate {
     /// Returns the copy with the version that it must hold, even if its record is lost or damaged.
-    pub fn described_copy(&self) -> CopyInfo {
+    pub(crate) fn described_copy(&self) -> CopyInfo {
         let version = if self.has_matching_record() { self.copy.version } else { self.version };
         CopyInfo { version, ..self.copy.clone() }
     }
 
     /// Returns whether the copy's record has the checksum that its data must have.
-    pub fn has_matching_record(&self) -> bool {
+    pub(crate) fn has_matching_record(&self) -> bool {
         self.copy.version.zip(self.version).is_some_and(|(own, needed)| own.checksum == needed.checksum)
     }
 
-    pub fn check(&self, actual: Checksum) -> Result<()> {
+    pub(crate) fn check(&self, actual: Checksum) -> Result<()> {
         if self.must_equal.is_some_and(|other| other != actual) {
             return Err(conflict(&self.copy));
         }
@@ -46,7 +46,7 @@ impl Candidate {
 }
 
 /// Judges the copy of each destination.
-pub fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Result<Candidate>> {
+pub(crate) fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Result<Candidate>> {
     for copy in copies.iter_mut().flatten() {
         forget_record_if_rewritten(copy, expected);
     }
@@ -58,7 +58,7 @@ pub fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Res
 }
 
 /// Returns whether the trash could hold a better copy than the current one.
-pub fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool {
+pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool {
     // Only a living file has an mtime. The trash does not count for a deleted one.
     if expected.mtime.is_none() {
         return false;
@@ -75,7 +75,7 @@ pub fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool 
 
 /// The copies in the trash that may hold a file's version.
 #[derive(Debug)]
-pub struct Possible<'a> {
+pub(crate) struct Possible<'a> {
     /// The one to restore comes first. It is right only if all have the same content.
     pub copies: Vec<&'a CopyInfo>,
     /// Whether anything shows that one of them is the file's version.
@@ -86,7 +86,7 @@ pub struct Possible<'a> {
 ///
 /// The times of the entries decide nothing. They come from different clocks, and a late request keeps an
 /// early time.
-pub fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Possible<'a> {
+pub(crate) fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Possible<'a> {
     // The same evidence that outdates the reference in a current copy does so in the trash.
     let copies = trashed.iter().map(|one| &one.copy);
     let is_outdated = copies.clone().any(|copy| is_newer_than_reference(copy, expected));
@@ -118,7 +118,11 @@ pub fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Pos
 
 /// Returns the copies in the trash that a restore may use after the `chosen` ones have turned out to be
 /// damaged.
-pub fn spares(chosen: &[Result<CopyInfo>], trashed: &[Trashed], expected: &Expected) -> Vec<Candidate> {
+pub(crate) fn spares(
+    chosen: &[Result<CopyInfo>],
+    trashed: &[Trashed],
+    expected: &Expected,
+) -> Vec<Candidate> {
     let Some(reference) = expected.standing_reference() else { return Vec::new() };
     let in_trash = trashed.iter().map(|one| &one.copy);
 
@@ -136,7 +140,7 @@ pub fn spares(chosen: &[Result<CopyInfo>], trashed: &[Trashed], expected: &Expec
 }
 
 /// Returns whether only a read can show that `copy` does not have the content of `version`.
-pub fn may_hold(copy: &CopyInfo, version: Version) -> bool {
+pub(crate) fn may_hold(copy: &CopyInfo, version: Version) -> bool {
     copy.attributes.size == version.size && copy.version.is_none_or(|own| may_describe(own, version))
 }
 
@@ -144,7 +148,7 @@ pub fn may_hold(copy: &CopyInfo, version: Version) -> bool {
 ///
 /// Each archive has its own generation. A record with that generation and another checksum is therefore
 /// damaged, and only a read shows whether the data is too.
-pub fn may_describe(record: Version, reference: Version) -> bool {
+pub(crate) fn may_describe(record: Version, reference: Version) -> bool {
     record.checksum == reference.checksum || record.generation == reference.generation
 }
 

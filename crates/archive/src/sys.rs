@@ -9,7 +9,7 @@ use rustix::fs::{NFS_SUPER_MAGIC, OFlags, SeekFrom, fcntl_getfl, fcntl_setfl, fs
 use rustix::io::Errno;
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
-pub const HUGE_PAGE_BYTES: usize = 2 << 20;
+pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// `EXT4_SUPER_MAGIC` and `XFS_SUPER_MAGIC` of linux/magic.h.
 const LOCAL_DISK_MAGICS: [u32; 2] = [0xef53, 0x5846_5342];
@@ -18,7 +18,7 @@ const LUSTRE_MAGIC: u32 = 0x0bd0_0bd0;
 
 /// What is known about the cost and the strength of a file system's syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum FileSystemKind {
+pub(crate) enum FileSystemKind {
     /// Direct I/O is fast, and `syncfs` is as strong as `fsync`. FUSE, for example, does not pass `syncfs` to
     /// its server.
     LocalDisk,
@@ -30,7 +30,7 @@ pub enum FileSystemKind {
 }
 
 impl FileSystemKind {
-    pub fn at(path: &Path) -> io::Result<Self> {
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
         match statfs(path) {
             Ok(stat) if LOCAL_DISK_MAGICS.contains(&(stat.f_type as u32)) => Ok(Self::LocalDisk),
             Ok(stat) if stat.f_type == NFS_SUPER_MAGIC => Ok(Self::Nfs),
@@ -41,16 +41,16 @@ impl FileSystemKind {
 }
 
 /// See [`FileSystemKind::LocalDisk`].
-pub fn is_on_local_disk(file: &File) -> bool {
+pub(crate) fn is_on_local_disk(file: &File) -> bool {
     fstatfs(file).is_ok_and(|stat| LOCAL_DISK_MAGICS.contains(&(stat.f_type as u32)))
 }
 
-pub fn is_on_lustre(file: &File) -> bool {
+pub(crate) fn is_on_lustre(file: &File) -> bool {
     fstatfs(file).is_ok_and(|stat| stat.f_type as u32 == LUSTRE_MAGIC)
 }
 
 /// Returns the first offset from `offset` on that the file system does not report as a hole.
-pub fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
+pub(crate) fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
     #[cfg(test)]
     if crate::tests::offline::hides_data_at(offset) {
         return Err(Errno::NXIO);
@@ -58,14 +58,14 @@ pub fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
     seek(file, SeekFrom::Data(offset))
 }
 
-pub fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
+pub(crate) fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
     let mut flags = fcntl_getfl(file)?;
     flags.set(OFlags::DIRECT, enabled);
     Ok(fcntl_setfl(file, flags)?)
 }
 
 /// Reports write-back errors since `file` was opened. `syncfs` reports none before Linux 5.8.
-pub fn check_write_back(file: &File) -> io::Result<()> {
+pub(crate) fn check_write_back(file: &File) -> io::Result<()> {
     // SAFETY: the call takes no pointers, and the descriptor stays open while `file` is borrowed.
     let result = unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WAIT_AFTER) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -73,13 +73,13 @@ pub fn check_write_back(file: &File) -> io::Result<()> {
 
 /// Aligned memory that returns to the kernel when it is dropped. Uses huge pages where they fit: direct I/O
 /// from scattered small pages was measured at half the speed.
-pub struct Buffer {
+pub(crate) struct Buffer {
     mapping: *mut u8,
     bytes: usize,
 }
 
 impl Buffer {
-    pub fn new(bytes: usize) -> io::Result<Self> {
+    pub(crate) fn new(bytes: usize) -> io::Result<Self> {
         let access = ProtFlags::READ | ProtFlags::WRITE;
         // SAFETY: the kernel chooses an unused address. The padding for alignment is never touched.
         let mapping = unsafe {
@@ -92,7 +92,7 @@ impl Buffer {
         Ok(buffer)
     }
 
-    pub fn as_mut_slice(&mut self) -> &mut [u8] {
+    pub(crate) fn as_mut_slice(&mut self) -> &mut [u8] {
         let padding = self.mapping.addr().next_multiple_of(HUGE_PAGE_BYTES) - self.mapping.addr();
         // SAFETY: the range lies within the zero-initialized mapping, and `self` is borrowed exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.mapping.add(padding), self.bytes) }

@@ -105,7 +105,7 @@ struct Pass {
 
 impl Source<'_> {
     /// Copies a Lustre file to the empty file `target`, which the caller then syncs.
-    pub fn copy_to(
+    pub(crate) fn copy_to(
         &self,
         target: &File,
         write_error: ErrorMapper<'_>,
@@ -122,7 +122,7 @@ impl Source<'_> {
     ///
     /// A file system in front of a tape library can report data that is offline as a hole. The holes of a
     /// copy therefore count as zeros only if the result has the `recorded` checksum.
-    pub fn read_copy(
+    pub(crate) fn read_copy(
         &self,
         recorded: Option<Checksum>,
         target: Option<&File>,

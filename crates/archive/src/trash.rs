@@ -22,7 +22,7 @@ pub struct Emptied {
 
 /// What the trash of one destination means for a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InTrash<'a> {
+pub(crate) enum InTrash<'a> {
     NothingBetter,
     Copy(&'a CopyInfo),
     /// Another tool's copy may be the right one. No copy may be restored, in any destination.
@@ -30,7 +30,7 @@ pub enum InTrash<'a> {
 }
 
 /// Looks for the copy that a restore must use, because the current one is missing or wrong.
-pub fn search<'a>(
+pub(crate) fn search<'a>(
     destination: &dyn Destination,
     trashed: &'a [Trashed],
     expected: &Expected,
@@ -68,7 +68,7 @@ fn have_same_content(
     Ok(true)
 }
 
-pub struct Trash<'a> {
+pub(crate) struct Trash<'a> {
     pub destination: &'a dyn Destination,
     pub files: &'a dyn FileSystem,
     pub grace_period: Duration,
@@ -78,7 +78,7 @@ pub struct Trash<'a> {
 
 impl Trash<'_> {
     /// Continues after an error that affects one file, such as a locked object, and returns the first one.
-    pub fn empty(&mut self) -> Result<()> {
+    pub(crate) fn empty(&mut self) -> Result<()> {
         let mut first_error = None;
         self.destination.visit_trash(&mut |fid| match self.empty_file(fid) {
             Err(error @ Error::Unavailable(_)) => Err(error),
@@ -91,7 +91,7 @@ impl Trash<'_> {
         first_error.map_or(Ok(()), Err)
     }
 
-    pub fn empty_file(&mut self, fid: Fid) -> Result<()> {
+    pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
         // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after
         // them.
         let trashed = self.destination.trashed(fid)?;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 /// Why an attempt must stop. A later variant overrides an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StopReason {
+pub(crate) enum StopReason {
     /// The MDT no longer has the request.
     Forgotten,
     /// A user or an operator has cancelled the request.
@@ -24,7 +24,7 @@ pub enum StopReason {
 
 /// The file whose data an attempt copies.
 #[derive(Debug)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     pub path: Option<PathBuf>,
     pub size: u64,
     /// How many times the data is copied.
@@ -32,7 +32,7 @@ pub struct Transfer {
 }
 
 #[derive(Debug)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub item: ActionItem,
     pub control: Control,
     /// The thread of the worker.
@@ -45,7 +45,7 @@ pub struct Attempt {
 }
 
 impl Attempt {
-    pub fn new(item: ActionItem, control: Control) -> Self {
+    pub(crate) fn new(item: ActionItem, control: Control) -> Self {
         Self {
             item,
             control,
@@ -56,18 +56,18 @@ impl Attempt {
         }
     }
 
-    pub fn stop(&self, reason: StopReason) {
+    pub(crate) fn stop(&self, reason: StopReason) {
         let mut stop = self.stop.lock();
         *stop = stop.max(Some(reason));
         self.control.cancel();
     }
 
-    pub fn stop_reason(&self) -> Option<StopReason> {
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         *self.stop.lock()
     }
 
     /// Returns the progress, from 0 to the size of the file.
-    pub fn done_bytes(&self) -> u64 {
+    pub(crate) fn done_bytes(&self) -> u64 {
         self.transfer.get().map_or(0, |file| file.size.min(self.control.transferred_bytes() / file.passes))
     }
 }

@@ -6,7 +6,7 @@ use coordinatool_cli_common::bucket_test::{BucketReport, COMMAND};
 use coordinatool_cli_common::console::print;
 
 /// Runs the test if the program's arguments are [`COMMAND`], a URL and the name of a file system.
-pub fn run_if_requested() -> Option<ExitCode> {
+pub(crate) fn run_if_requested() -> Option<ExitCode> {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let [command, url, fsname] = &arguments[..] else { return None };
     if command != COMMAND {

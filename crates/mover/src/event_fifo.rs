@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::attempt::Attempt;
 
 #[derive(Debug, Clone, Copy)]
-pub enum RequestStep {
+pub(crate) enum RequestStep {
     Start,
     Running,
     /// Holds 0 or a positive errno.
@@ -22,10 +22,10 @@ pub enum RequestStep {
 
 /// Events are dropped while the FIFO is full or has no reader.
 #[derive(Debug)]
-pub struct EventFifo(Option<File>);
+pub(crate) struct EventFifo(Option<File>);
 
 impl EventFifo {
-    pub fn open(path: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn open(path: Option<&Path>) -> io::Result<Self> {
         let Some(path) = path else { return Ok(Self(None)) };
         // Events contain the paths of all users' files.
         match mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR) {
@@ -42,7 +42,7 @@ impl EventFifo {
         Ok(Self(Some(writer)))
     }
 
-    pub fn registration(&self, event_type: &str, mount: &Mount, archive_count: usize) {
+    pub(crate) fn registration(&self, event_type: &str, mount: &Mount, archive_count: usize) {
         self.write(|| {
             json!({
                 "event_type": event_type,
@@ -53,7 +53,7 @@ impl EventFifo {
         });
     }
 
-    pub fn request(&self, attempt: &Attempt, step: RequestStep) {
+    pub(crate) fn request(&self, attempt: &Attempt, step: RequestStep) {
         self.write(|| request_event(attempt, step));
     }
 

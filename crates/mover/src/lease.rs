@@ -8,7 +8,7 @@ use coordinatool_system::clock::Clock;
 use parking_lot::{Condvar, Mutex};
 
 #[derive(Debug, Default)]
-pub struct Lease {
+pub(crate) struct Lease {
     pub clock: Clock,
     /// `None` if the coordinator grants no leases.
     until: Mutex<Option<Mono>>,
@@ -16,21 +16,21 @@ pub struct Lease {
 }
 
 impl Lease {
-    pub fn publish(&self, until: Option<Mono>) {
+    pub(crate) fn publish(&self, until: Option<Mono>) {
         *self.until.lock() = until;
         self.changed.notify_all();
     }
 
-    pub fn is_granted(&self) -> bool {
+    pub(crate) fn is_granted(&self) -> bool {
         self.until.lock().is_some()
     }
 
-    pub fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.wait(Duration::ZERO)
     }
 
     /// Waits until the lease is valid. Returns `false` after the timeout.
-    pub fn wait(&self, timeout: Duration) -> bool {
+    pub(crate) fn wait(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let is_expired = |until: &mut Option<Mono>| until.is_some_and(|until| until <= self.clock.now().mono);
         let mut until = self.until.lock();

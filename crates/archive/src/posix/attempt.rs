@@ -26,7 +26,7 @@ const NEW: &str = ".new";
 /// Movers without a trash stage the earlier copy, and may move it back until this name is deleted.
 const PREVIOUS: &str = ".old";
 
-pub struct Attempt<'a> {
+pub(super) struct Attempt<'a> {
     posix: &'a Posix,
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
@@ -36,7 +36,7 @@ pub struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+    pub(super) fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
@@ -227,7 +227,7 @@ impl Drop for Attempt<'_> {
 }
 
 /// Deletes the staged files of all attempts for `fid`, except the attempt whose stem is `keep`.
-pub fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
+pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
     let staging = posix.staging(fid);
     let prefix = fid.file_name() + "_";
     for name in tree::names(&staging)?.iter().filter(|name| name.starts_with(&prefix)) {

@@ -14,13 +14,13 @@ use crate::{CopyInfo, Error, Fid, Result};
 
 /// What to do with a copy whose checksum record cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DamagedRecord {
+pub(super) enum DamagedRecord {
     Fail,
     /// The copy counts as one without a record, because the file's reference can verify its data.
     Ignore,
 }
 
-pub fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
+pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
     let location = path.display();
     let failed = |error| Error::destination(format_args!("inspect {location}"), error);
     let Some(stat) = if_exists(path.symlink_metadata()).map_err(failed)? else { return Ok(None) };
@@ -56,7 +56,7 @@ pub fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<O
     Ok(Some(CopyInfo { version, retimed, copied_reference, ..without_record(fid, path, &stat) }))
 }
 
-pub fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> CopyInfo {
+pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> CopyInfo {
     CopyInfo {
         fid,
         location: path.display().to_string(),
@@ -78,7 +78,7 @@ fn read_record(copy: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Reads one of the small files beside a copy.
-pub fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
+pub(super) fn read_part(copy: &Path, part: &str, max_bytes: usize) -> io::Result<Option<Vec<u8>>> {
     let Some(file) = if_exists(File::open(with_suffix(copy, part)))? else { return Ok(None) };
     let mut bytes = Vec::with_capacity(record::MAX_BYTES);
     file.take(max_bytes as u64).read_to_end(&mut bytes)?;

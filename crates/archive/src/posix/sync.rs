@@ -18,7 +18,7 @@ const MIN_GROUP_SIZE: usize = 4;
 
 /// Syncs the files below one root.
 #[derive(Debug, Default)]
-pub struct Syncer {
+pub(super) struct Syncer {
     pub kind: Mutex<FileSystemKind>,
     callers: AtomicUsize,
     file_system_syncs: Group,
@@ -28,7 +28,7 @@ pub struct Syncer {
 }
 
 impl Syncer {
-    pub fn sync_files(&self, files: &[File]) -> io::Result<()> {
+    pub(super) fn sync_files(&self, files: &[File]) -> io::Result<()> {
         self.as_caller(|shares_syncfs| match files.first() {
             Some(file) if shares_syncfs => {
                 self.file_system_syncs.join(|| sync_file_system(file))?;
@@ -40,7 +40,7 @@ impl Syncer {
 
     /// Makes the name `path` durable. That includes all directories up to the root, because whoever created
     /// an existing one may not have synced it yet.
-    pub fn sync_parents(&self, root: &Path, path: &Path) -> io::Result<()> {
+    pub(super) fn sync_parents(&self, root: &Path, path: &Path) -> io::Result<()> {
         if *self.kind.lock() == FileSystemKind::Nfs {
             return Ok(());
         }
@@ -58,7 +58,7 @@ impl Syncer {
     }
 
     /// Must be called after directories were created for `path`: one that was durable may have been deleted.
-    pub fn note_new_parents(&self, root: &Path, path: &Path) {
+    pub(super) fn note_new_parents(&self, root: &Path, path: &Path) {
         if let [.., top_directory, _root] = tree::parents(root, path)[..] {
             self.durable_top_directories.lock().remove(top_directory);
         }

@@ -17,7 +17,7 @@ const MAX_DIRECTORY_ATTEMPTS: usize = 10;
 
 /// Where a copy goes that is no longer current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bin {
+pub(super) enum Bin {
     Trash,
     /// For the copy of an earlier file with the same FID. Only an administrator deletes from here.
     Displaced,

@@ -10,12 +10,12 @@ use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::Fid;
 
-pub const DATA: &str = "";
-pub const LAYOUT: &str = ".lov";
-pub const RECORD: &str = ".sum";
+pub(super) const DATA: &str = "";
+pub(super) const LAYOUT: &str = ".lov";
+pub(super) const RECORD: &str = ".sum";
 /// The suffixes of a copy's files, with the data last.
-pub const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
-pub const OWNER_READ: u32 = 0o400;
+pub(super) const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
+pub(super) const OWNER_READ: u32 = 0o400;
 const DIRECTORY_MODE: u32 = 0o700;
 const V1_LEVELS: usize = 6;
 
@@ -61,21 +61,21 @@ impl FromStr for Format {
     }
 }
 
-pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut path = path.to_owned();
     path.as_mut_os_string().push(suffix);
     path
 }
 
 /// Returns a number that makes a name unique among all movers.
-pub fn random() -> io::Result<u64> {
+pub(super) fn random() -> io::Result<u64> {
     let mut bytes = [0; 8];
     getrandom(&mut bytes, GetRandomFlags::empty())?;
     Ok(u64::from_ne_bytes(bytes))
 }
 
 /// Turns the error for a missing file into `None`.
-pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
         result => result.map(Some),
@@ -83,7 +83,7 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Returns the sorted names in a directory, or none if it is missing.
-pub fn names(directory: &Path) -> io::Result<Vec<String>> {
+pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in if_exists(directory.read_dir())?.into_iter().flatten() {
         names.extend(entry?.file_name().into_string());
@@ -92,7 +92,7 @@ pub fn names(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-pub fn create_directory(path: &Path) -> io::Result<()> {
+pub(super) fn create_directory(path: &Path) -> io::Result<()> {
     match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         result => result,
@@ -100,13 +100,13 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the directories from the parent of `path` up to and including `root`.
-pub fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
+pub(super) fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
 }
 
 /// Returns whether a directory was missing. Never creates `root` itself, which is missing if the archive is
 /// not mounted.
-pub fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
+pub(super) fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
     let parents = parents(root, path);
     let [parent, .., _root] = parents[..] else { return Ok(false) };
 
@@ -126,7 +126,7 @@ pub fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
 ///
 /// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and
 /// earlier movers give a copy the exact mode of its file, even if that forbids reading.
-pub fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let refusal = match read() {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => error,
         result => return result,
@@ -141,7 +141,7 @@ pub fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result
 }
 
 /// Deletes the files of a staged copy, the data first.
-pub fn remove_copy(path: &Path) -> io::Result<()> {
+pub(super) fn remove_copy(path: &Path) -> io::Result<()> {
     for part in [DATA, LAYOUT, RECORD] {
         if_exists(fs::remove_file(with_suffix(path, part)))?;
     }
@@ -149,7 +149,7 @@ pub fn remove_copy(path: &Path) -> io::Result<()> {
 }
 
 /// Makes `ROOT/shadow/LUSTRE_PATH` a relative symbolic link to `ROOT/COPY`.
-pub fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::Result<()> {
+pub(super) fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::Result<()> {
     let is_name = |component| matches!(component, Component::Normal(_));
     if lustre_path.file_name().is_none() || !lustre_path.components().all(is_name) {
         return Err(io::Error::other("the file's path is not relative to the root of the file system"));
@@ -173,7 +173,7 @@ pub fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::Result<(
 
 /// Lists the copies of both formats in the order of their paths. If the copy of `after` has been deleted,
 /// its format is unknown, and the list can repeat FIDs. It never skips one.
-pub fn list(root: &Path, after: Option<Fid>, limit: usize) -> io::Result<Vec<Fid>> {
+pub(super) fn list(root: &Path, after: Option<Fid>, limit: usize) -> io::Result<Vec<Fid>> {
     let after = after.map(|fid| {
         let [first, second] = sorted_paths(fid);
         if !root.join(&first).exists() && root.join(&second).exists() { second } else { first }

@@ -11,7 +11,7 @@ use crate::{CopyInfo, CopyState, Error, Expected, Generation, LivingFile, Reside
 
 /// A copy outside the trash.
 #[derive(Debug, Clone)]
-pub struct FoundCopy {
+pub(super) struct FoundCopy {
     /// Of the destination.
     pub index: usize,
     pub copy: CopyInfo,
@@ -21,16 +21,16 @@ pub struct FoundCopy {
 }
 
 impl FoundCopy {
-    pub fn current(index: usize, copy: CopyInfo) -> Self {
+    pub(super) fn current(index: usize, copy: CopyInfo) -> Self {
         Self { index, version: copy.version, copy, is_current: true }
     }
 
-    pub fn other(index: usize, copy: CopyInfo) -> Self {
+    pub(super) fn other(index: usize, copy: CopyInfo) -> Self {
         Self { is_current: false, ..Self::current(index, copy) }
     }
 
     /// From the record.
-    pub fn generation(&self) -> Option<Generation> {
+    pub(super) fn generation(&self) -> Option<Generation> {
         self.copy.version.map(|version| version.generation)
     }
 
@@ -39,7 +39,7 @@ impl FoundCopy {
     }
 
     /// Returns whether both copies come from one archive, and yet their records have different checksums.
-    pub fn has_record_in_conflict_with(&self, other: &Self) -> bool {
+    pub(super) fn has_record_in_conflict_with(&self, other: &Self) -> bool {
         let records = self.copy.version.zip(other.copy.version);
         records.is_some_and(|(own, theirs)| {
             own.generation == theirs.generation && own.checksum != theirs.checksum
@@ -58,7 +58,7 @@ impl FoundCopy {
 
 /// The state of the new FID.
 #[derive(Debug)]
-pub struct Target {
+pub(super) struct Target {
     pub file: Option<LivingFile>,
     pub residence: Option<Residence>,
     /// The current copies, each with its `version`.
@@ -67,7 +67,7 @@ pub struct Target {
 
 impl Target {
     /// Returns whether a restore could find a copy of the placeholder, now or later in the trash.
-    pub fn has_own_version(&self) -> bool {
+    pub(super) fn has_own_version(&self) -> bool {
         !self.copies.is_empty() || self.expected().reference.is_some()
     }
 
@@ -78,7 +78,7 @@ impl Target {
 
 /// Returns the copies of the version that is meant. `copies` are those of the old FID, and `old_file` has it
 /// now.
-pub fn choose_version<'a>(
+pub(super) fn choose_version<'a>(
     copies: &'a [FoundCopy],
     old_file: Option<&LivingFile>,
     target: &Target,
@@ -127,7 +127,7 @@ fn have_same_content(copies: &[&FoundCopy]) -> bool {
 }
 
 /// Returns the first copy of each destination that has the recorded length. Fails if there is none.
-pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
+pub(super) fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
     let mut sources: Vec<FoundCopy> = Vec::new();
     let mut judgements = Vec::new();
     for found in chosen {
@@ -142,7 +142,11 @@ pub fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
 
 /// Fails if the old file suggests that another tool's copy is damaged, and the new file cannot show its right
 /// length.
-pub fn check_length(sources: &[FoundCopy], old_file: Option<&LivingFile>, target: &Target) -> Result<()> {
+pub(super) fn check_length(
+    sources: &[FoundCopy],
+    old_file: Option<&LivingFile>,
+    target: &Target,
+) -> Result<()> {
     let Some(old_size) = old_file.and_then(|file| file.expected.size) else { return Ok(()) };
     if target.expected().size.is_some() {
         return Ok(());
@@ -161,7 +165,7 @@ pub fn check_length(sources: &[FoundCopy], old_file: Option<&LivingFile>, target
 }
 
 /// Fails if the rebind, or the new file's next archive, would discard data.
-pub fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
+pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
     let is_harmless =
         |version: Version| version.is_only_zeros() || sources.iter().any(|source| source.holds(version));
 
@@ -195,7 +199,7 @@ pub fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) ->
 }
 
 /// Returns the destinations in which nothing would replace the copy of the placeholder.
-pub fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usize> {
+pub(super) fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usize> {
     let mut indexes = Vec::new();
     for found in &target.copies {
         let is_replaced = sources.iter().any(|source| source.index == found.index);
@@ -209,7 +213,7 @@ pub fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usiz
 }
 
 /// Returns the reference for the new file. Another tool's copy that was not read gives none.
-pub fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) -> Option<Version> {
+pub(super) fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) -> Option<Version> {
     let recorded = sources.iter().filter_map(|source| source.copy.version).max_by_key(|own| own.generation);
     let version = match recorded {
         Some(version) => version,

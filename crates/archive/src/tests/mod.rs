@@ -1,10 +1,10 @@
 //! Tests of archives in temporary directories.
 
 mod limits;
-pub mod offline;
+pub(crate) mod offline;
 mod one_copy;
 mod owners;
-pub mod power_loss;
+pub(crate) mod power_loss;
 mod rebinds;
 mod references;
 mod trash;

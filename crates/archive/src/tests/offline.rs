@@ -11,7 +11,7 @@ thread_local! {
     static OFFLINE_FROM: Cell<u64> = const { Cell::new(u64::MAX) };
 }
 
-pub fn hides_data_at(offset: u64) -> bool {
+pub(crate) fn hides_data_at(offset: u64) -> bool {
     offset >= OFFLINE_FROM.get()
 }
 

@@ -58,7 +58,7 @@ fn content(path: &Path) -> String {
     format!("{:?}", (fs::read_to_string(path).unwrap(), record_bytes, path.metadata().unwrap().modified()))
 }
 
-pub fn on_fsync(file: &File) {
+pub(crate) fn on_fsync(file: &File) {
     DISK.with_borrow_mut(|disk| {
         let Some(disk) = disk else { return };
         disk.syncs += 1;

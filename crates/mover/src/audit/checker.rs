@@ -26,7 +26,7 @@ use crate::destinations::DestinationOptions;
 /// How often a file is checked if its state changes during each check.
 const MAX_ATTEMPTS: usize = 3;
 
-pub struct Checker {
+pub(super) struct Checker {
     locations: Locations,
     /// Empty for all archive ids.
     selected_ids: Vec<u32>,
@@ -45,7 +45,7 @@ struct Snapshot {
 }
 
 impl Checker {
-    pub fn new(options: &CommonOptions, ids: &[u32], depth: Depth, control: Control) -> Result<Self> {
+    pub(super) fn new(options: &CommonOptions, ids: &[u32], depth: Depth, control: Control) -> Result<Self> {
         let destinations = DestinationOptions {
             hsm_root: options.hsm_root.clone(),
             archive: ids.to_vec(),
@@ -59,7 +59,7 @@ impl Checker {
     }
 
     /// Fails if a destination is invalid.
-    pub fn destination_names(&self, mount: &Mount) -> Result<Vec<String>> {
+    pub(super) fn destination_names(&self, mount: &Mount) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for location in &self.locations.archives {
             let archive = self.locations.open(location, mount)?;
@@ -69,7 +69,7 @@ impl Checker {
     }
 
     /// Skips a file that has been deleted in the meantime.
-    pub fn verify(&self, path: &Path) -> FileReport {
+    pub(super) fn verify(&self, path: &Path) -> FileReport {
         match self.check(path) {
             Ok(report) => report,
             Err(_) if is_deleted(path) => FileReport::new(path, FileState::NotArchived),
@@ -78,7 +78,7 @@ impl Checker {
     }
 
     /// Also reports the earlier copies of a dirty file.
-    pub fn list(&self, path: &Path) -> FileReport {
+    pub(super) fn list(&self, path: &Path) -> FileReport {
         let result = self.check(path).and_then(|mut report| {
             let file = look(path)?;
             if report.state == FileState::NotArchived && file.flags & HS_EXISTS != 0 {
@@ -200,7 +200,7 @@ fn expected(path: &Path, state: &HsmFile) -> coordinatool_archive::Result<Expect
     file_properties::expected_copy(&open(path)?, state.fid, state.size)
 }
 
-pub fn mount_of(path: &Path) -> Result<Mount> {
+pub(super) fn mount_of(path: &Path) -> Result<Mount> {
     let directory = path.ancestors().find(|path| path.is_dir()).unwrap_or(path);
     Ok(Mount::open(directory, None)?)
 }

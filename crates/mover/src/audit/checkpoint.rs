@@ -17,7 +17,7 @@ const MAX_KEPT_PROBLEMS: usize = 1000;
 
 /// The options that a resumed run must repeat, or else it would report success for work that was not done.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub struct Scope {
+pub(super) struct Scope {
     pub paths: Vec<String>,
     pub destinations: Vec<String>,
     pub archive_ids: Vec<u32>,
@@ -25,7 +25,7 @@ pub struct Scope {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Checkpoint {
+pub(super) struct Checkpoint {
     format: u32,
     scope: Scope,
     /// All files up to this path have been checked. It need not be UTF-8.
@@ -47,7 +47,7 @@ enum InvalidCheckpoint {
 
 impl Checkpoint {
     /// Starts from the beginning if there is no file, or an empty one from `mktemp`.
-    pub fn load(path: Option<&Path>, scope: Scope) -> Result<Self> {
+    pub(super) fn load(path: Option<&Path>, scope: Scope) -> Result<Self> {
         match path {
             Some(path) if !super::walk::is_deleted(path) => {
                 Self::read(path, scope).with_context(|| format!("cannot resume from {}", path.display()))
@@ -89,17 +89,17 @@ impl Checkpoint {
         Ok(saved)
     }
 
-    pub fn save(&self, path: &Path) -> Result {
+    pub(super) fn save(&self, path: &Path) -> Result {
         RecordsFile::create(path, json_line(self).as_bytes())
             .map(drop)
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub fn position(&self) -> PathBuf {
+    pub(super) fn position(&self) -> PathBuf {
         OsStr::from_bytes(&self.position).into()
     }
 
-    pub fn advance(&mut self, path: &Path, report: FileReport) {
+    pub(super) fn advance(&mut self, path: &Path, report: FileReport) {
         self.position = path.as_os_str().as_bytes().to_vec();
         self.totals.add(&report);
         if report.state.is_problem() && self.first_problems.len() < MAX_KEPT_PROBLEMS {
@@ -128,7 +128,8 @@ mod tests {
         assert_eq!((saved.position(), saved.totals.files()), ("/l/b".into(), 2));
         assert!(saved.first_problems[0].problem_line().starts_with("LOST: /l/b: /a has no copy"));
         assert!(matches!(parse(sample, true), Err(InvalidCheckpoint::OtherScope(_))));
-        assert!(parse(&sample.replace("\"format\":1", "\"format\":2"), false).unwrap_err().contains("newer"));
+        let newer = sample.replace("\"format\":1", "\"format\":2");
+        assert!(matches!(parse(&newer, false), Err(InvalidCheckpoint::Format(2))));
         assert!(matches!(parse("notes", false), Err(InvalidCheckpoint::Syntax(_))));
     }
 }

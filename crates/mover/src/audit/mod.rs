@@ -28,7 +28,7 @@ struct Arguments {
 }
 
 /// Runs the audit if the program's first argument is `copy`.
-pub fn run_if_requested() -> Option<ExitCode> {
+pub(crate) fn run_if_requested() -> Option<ExitCode> {
     if std::env::args_os().nth(1)? != "copy" {
         return None;
     }

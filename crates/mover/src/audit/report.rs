@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum FileState {
+pub(super) enum FileState {
     Good,
     /// One of two copies is bad.
     Degraded,
@@ -23,7 +23,7 @@ pub enum FileState {
 }
 
 impl FileState {
-    pub fn of(copies: &[CopyReport], released: bool) -> Self {
+    pub(super) fn of(copies: &[CopyReport], released: bool) -> Self {
         let bad = copies.iter().filter(|copy| matches!(copy.state, CopyState::Missing | CopyState::Damaged));
         match bad.count() {
             0 if copies.iter().all(|copy| copy.state == CopyState::Good) => Self::Good,
@@ -34,7 +34,7 @@ impl FileState {
         }
     }
 
-    pub fn is_problem(self) -> bool {
+    pub(super) fn is_problem(self) -> bool {
         !matches!(self, Self::Good | Self::NotArchived)
     }
 
@@ -52,7 +52,7 @@ impl FileState {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum CopyState {
+pub(super) enum CopyState {
     Good,
     Missing,
     Damaged,
@@ -61,7 +61,7 @@ pub enum CopyState {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct CopyReport {
+pub(super) struct CopyReport {
     pub state: CopyState,
     destination: String,
     location: Option<String>,
@@ -95,7 +95,7 @@ impl From<Finding> for CopyReport {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct FileReport {
+pub(super) struct FileReport {
     pub path: String,
     pub state: FileState,
     #[serde(flatten)]
@@ -105,7 +105,7 @@ pub struct FileReport {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct FileFacts {
+pub(super) struct FileFacts {
     pub fid: String,
     pub archive_id: u32,
     pub size: u64,
@@ -113,21 +113,21 @@ pub struct FileFacts {
 }
 
 impl FileReport {
-    pub fn new(path: &Path, state: FileState) -> Self {
+    pub(super) fn new(path: &Path, state: FileState) -> Self {
         Self { path: path.display().to_string(), state, file: None, copies: Vec::new(), error: None }
     }
 
-    pub fn unchecked(path: &Path, error: String) -> Self {
+    pub(super) fn unchecked(path: &Path, error: String) -> Self {
         Self { error: Some(error), ..Self::new(path, FileState::Unchecked) }
     }
 
-    pub fn problem_line(&self) -> String {
+    pub(super) fn problem_line(&self) -> String {
         let errors = self.copies.iter().map(|copy| &copy.error).chain([&self.error]).flatten();
         let errors: Vec<&str> = errors.map(String::as_str).collect();
         format!("{}: {}: {}\n", self.state.label(), self.shown_path(), one_line(&errors.join("; ")))
     }
 
-    pub fn details(&self) -> String {
+    pub(super) fn details(&self) -> String {
         let Some(FileFacts { fid, archive_id, size, released }) = &self.file else {
             return self.problem_line();
         };
@@ -155,7 +155,7 @@ impl FileReport {
 
 /// Numbers of files, except for `bytes`.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Totals {
+pub(super) struct Totals {
     pub good: u64,
     degraded: u64,
     unprotected: u64,
@@ -169,7 +169,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    pub fn add(&mut self, report: &FileReport) {
+    pub(super) fn add(&mut self, report: &FileReport) {
         match report.state {
             FileState::Good => {
                 self.good += 1;
@@ -186,16 +186,16 @@ impl Totals {
         }
     }
 
-    pub fn problems(&self) -> u64 {
+    pub(super) fn problems(&self) -> u64 {
         self.degraded + self.unprotected + self.lost + self.unchecked
     }
 
-    pub fn files(&self) -> u64 {
+    pub(super) fn files(&self) -> u64 {
         self.good + self.skipped + self.problems()
     }
 
     /// Returns a line for the good files, and one with advice for each other state that occurs.
-    pub fn summary(&self, by_checksum: bool) -> String {
+    pub(super) fn summary(&self, by_checksum: bool) -> String {
         let method = if by_checksum { "checksum" } else { "length" };
         let mut text =
             format!("{} good ({}), checked by {method}\n", count(self.good, "file"), size(self.bytes));
@@ -225,6 +225,6 @@ impl Totals {
     }
 }
 
-pub fn json_line(value: &impl Serialize) -> String {
+pub(super) fn json_line(value: &impl Serialize) -> String {
     format!("{}\n", serde_json::json!(value))
 }

@@ -34,7 +34,7 @@ const MAX_PENDING_FILES: usize = 4096;
 /// A file that a worker has taken, and the channel for its result.
 type PendingFile = (PathBuf, Receiver<FileReport>);
 
-pub fn run(options: &VerifyOptions) -> Result<ExitCode> {
+pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let bandwidth = match options.bandwidth.as_deref().map(parse_copytool_option).transpose() {
         Ok(bytes) => bytes.and_then(NonZeroU64::new),
         Err(error) => {

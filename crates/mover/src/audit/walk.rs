@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use coordinatool_base::error::{Context, Result};
 
 /// A regular file, or a directory that cannot be read.
-pub struct Found {
+pub(super) struct Found {
     pub path: PathBuf,
     pub error: Option<io::Error>,
 }
 
 /// Follows no symbolic links. Holds the names of one directory per level in memory.
-pub struct Walk {
+pub(super) struct Walk {
     /// Paths and whether each is a directory. The next one is last.
     pending: Vec<(PathBuf, bool)>,
     after: PathBuf,
@@ -20,7 +20,7 @@ pub struct Walk {
 
 impl Walk {
     /// `roots` come from [`roots`]. Paths up to and including `after` are skipped.
-    pub fn new(roots: &[PathBuf], after: PathBuf) -> Self {
+    pub(super) fn new(roots: &[PathBuf], after: PathBuf) -> Self {
         Self { pending: roots.iter().rev().map(|root| (root.clone(), root.is_dir())).collect(), after }
     }
 
@@ -62,12 +62,12 @@ impl Iterator for Walk {
     }
 }
 
-pub fn is_deleted(path: &Path) -> bool {
+pub(super) fn is_deleted(path: &Path) -> bool {
     matches!(path.try_exists(), Ok(false))
 }
 
 /// Resolves and sorts paths, and drops those that lie inside another one.
-pub fn roots(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
+pub(super) fn roots(paths: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut roots = Vec::new();
     for path in paths {
         roots.push(path.canonicalize().context(path.display())?);

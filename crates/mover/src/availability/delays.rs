@@ -20,22 +20,22 @@ struct Failure {
 
 /// Holds the latest failure of each delayed file.
 #[derive(Debug, Default)]
-pub struct Delays(BTreeMap<Fid, Failure>);
+pub(crate) struct Delays(BTreeMap<Fid, Failure>);
 
 impl Delays {
-    pub fn record_failure(&mut self, now: Mono, fid: Fid, failing_for: Duration, message: String) {
+    pub(crate) fn record_failure(&mut self, now: Mono, fid: Fid, failing_for: Duration, message: String) {
         self.0.retain(|_, failure| now.since(failure.at) < ALERT_LIFETIME);
         if failing_for >= ALERT_DELAY {
             self.0.insert(fid, Failure { at: now, message });
         }
     }
 
-    pub fn record_success(&mut self, fid: Fid) {
+    pub(crate) fn record_success(&mut self, fid: Fid) {
         self.0.remove(&fid);
     }
 
     /// Returns the text of the alert, if there is one.
-    pub fn alert(&self, now: Mono) -> Option<String> {
+    pub(crate) fn alert(&self, now: Mono) -> Option<String> {
         let mut current = self.0.iter().filter(|(_, failure)| now.since(failure.at) < ALERT_LIFETIME);
         let (fid, Failure { message, .. }) = current.next()?;
         let requests = match current.count() {

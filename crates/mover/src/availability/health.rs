@@ -11,7 +11,7 @@ use coordinatool_archive::{Adopt, Error};
 use coordinatool_base::time::Mono;
 
 /// A destination hangs if one call of a probe takes this long.
-pub const HANG_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(15);
 /// The limit for a probe's write, which can queue behind the data of other requests.
 const WRITE_HANG_TIMEOUT: Duration = Duration::from_secs(45);
 /// With [`HANG_TIMEOUT`], this must stay below the minute within which a hang raises an alert.
@@ -19,20 +19,20 @@ const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const UNAVAILABLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(1);
 /// A call that takes this long makes a probe due, and so does each further period of this length.
-pub const SLOW_CALL: Duration = Duration::from_secs(3);
+pub(crate) const SLOW_CALL: Duration = Duration::from_secs(3);
 /// The daemon's permission to adopt an empty destination is outdated after this time.
 const PERMISSION_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Why a destination is unavailable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Problem {
+pub(crate) enum Problem {
     NotProbed,
     Hung,
     Failed(Error),
 }
 
 impl Problem {
-    pub fn message(&self, destination: &str) -> String {
+    pub(crate) fn message(&self, destination: &str) -> String {
         match self {
             Self::NotProbed => format!("the archive {destination} has not responded yet"),
             Self::Hung => format!(
@@ -53,7 +53,7 @@ struct Call<Thread> {
 }
 
 #[derive(Debug)]
-pub struct Health<Thread> {
+pub(crate) struct Health<Thread> {
     probe_result: Result<(), Problem>,
     probed_at: Option<Mono>,
     was_available: bool,
@@ -69,7 +69,7 @@ pub struct Health<Thread> {
 }
 
 impl<Thread: Copy + Eq> Health<Thread> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             probe_result: Err(Problem::NotProbed),
             probed_at: None,
@@ -83,7 +83,7 @@ impl<Thread: Copy + Eq> Health<Thread> {
         }
     }
 
-    pub fn problem(&self, now: Mono) -> Option<Problem> {
+    pub(crate) fn problem(&self, now: Mono) -> Option<Problem> {
         // A probe also calls Lustre, and that time must not count against the destination.
         let mut overdue = self.calls.iter().take_while(|call| now.since(call.started_at) >= HANG_TIMEOUT);
         if overdue
@@ -103,12 +103,12 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     /// Makes the probes write if one of these threads, whose writes have stalled, is inside a call.
-    pub fn note_stalled_writers(&mut self, threads: &[Thread]) {
+    pub(crate) fn note_stalled_writers(&mut self, threads: &[Thread]) {
         self.has_stalled_write |= self.calls.iter().any(|call| threads.contains(&call.thread));
     }
 
     /// Returns whether the probe on `thread` must also write.
-    pub fn begin_write_test(&mut self, thread: Thread) -> bool {
+    pub(crate) fn begin_write_test(&mut self, thread: Thread) -> bool {
         if !self.has_stalled_write || !self.is_probe(thread) {
             return false;
         }
@@ -117,12 +117,12 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     /// Allows one attempt to adopt the destination while it is empty.
-    pub fn permit_adoption(&mut self, now: Mono) {
+    pub(crate) fn permit_adoption(&mut self, now: Mono) {
         self.adoption_permitted_at = Some(now);
     }
 
     /// Returns the argument for a probe, if one is due.
-    pub fn due_probe(&self, now: Mono) -> Option<Adopt> {
+    pub(crate) fn due_probe(&self, now: Mono) -> Option<Adopt> {
         // A call on a mount that was detached and replaced never returns, so only a new probe can find the
         // new mount. Each probe that hangs costs a thread, so the intervals grow.
         if let Some(latest) = self.probes.last() {
@@ -156,14 +156,14 @@ impl<Thread: Copy + Eq> Health<Thread> {
         }
     }
 
-    pub fn begin_probe(&mut self, now: Mono, thread: Thread) {
+    pub(crate) fn begin_probe(&mut self, now: Mono, thread: Thread) {
         self.probes.push(Call { thread, started_at: now });
         self.has_error_since_probe = false;
         self.adoption_permitted_at = None;
     }
 
     /// Ignores the result if a later probe has already returned.
-    pub fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), Error>) {
+    pub(crate) fn end_probe(&mut self, now: Mono, thread: Thread, result: Result<(), Error>) {
         let Some(index) = self.probes.iter().position(|probe| probe.thread == thread) else { return };
 
         if self.writing_probes.contains(&thread) {
@@ -181,7 +181,7 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     /// Refuses the call if the destination is unavailable, unless it is part of a probe.
-    pub fn begin_call(&mut self, now: Mono, thread: Thread) -> Result<(), Problem> {
+    pub(crate) fn begin_call(&mut self, now: Mono, thread: Thread) -> Result<(), Problem> {
         if !self.is_probe(thread)
             && let Some(problem) = self.problem(now)
         {
@@ -192,18 +192,18 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     /// Ends the innermost call of `thread`.
-    pub fn end_call(&mut self, thread: Thread) {
+    pub(crate) fn end_call(&mut self, thread: Thread) {
         if let Some(index) = self.calls.iter().rposition(|call| call.thread == thread) {
             self.calls.remove(index);
         }
     }
 
-    pub fn note_temporary_error(&mut self) {
+    pub(crate) fn note_temporary_error(&mut self) {
         self.has_error_since_probe = true;
     }
 
     /// Returns the threads that are inside a call although the destination is unavailable.
-    pub fn endangered_threads(&self, now: Mono) -> Vec<Thread> {
+    pub(crate) fn endangered_threads(&self, now: Mono) -> Vec<Thread> {
         match self.problem(now) {
             Some(_) => self.calls.iter().map(|call| call.thread).collect(),
             None => Vec::new(),

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use self::delays::Delays;
 use self::health::Health;
-pub use self::health::{HANG_TIMEOUT, SLOW_CALL};
+pub(crate) use self::health::{HANG_TIMEOUT, SLOW_CALL};
 use self::watched::Watched;
 
 const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
@@ -28,7 +28,7 @@ const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Younger leftovers may belong to a running request of another mover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(24 * 3600);
 
-pub struct ServedArchive {
+pub(crate) struct ServedArchive {
     pub location: ArchiveLocation,
     /// Its calls to an unavailable destination fail at once.
     pub archive: Archive,
@@ -39,7 +39,7 @@ pub struct ServedArchive {
 }
 
 impl ServedArchive {
-    pub fn new(location: ArchiveLocation, archive: Archive, clock: Clock) -> Self {
+    pub(crate) fn new(location: ArchiveLocation, archive: Archive, clock: Clock) -> Self {
         let mut all_health = Vec::new();
         let archive = archive.map_destinations(|inner| {
             let health = Arc::new(Mutex::new(Health::new()));
@@ -54,17 +54,17 @@ impl ServedArchive {
     }
 
     /// Returns for each destination whether it is available.
-    pub fn availability(&self) -> impl Iterator<Item = bool> {
+    pub(crate) fn availability(&self) -> impl Iterator<Item = bool> {
         self.health.iter().map(|health| health.lock().problem(self.now()).is_none())
     }
 
     /// Returns whether at least one destination is available, which is enough for restores.
-    pub fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         self.availability().any(|is_available| is_available)
     }
 
     /// Returns the problems for which the daemon raises an alert.
-    pub fn problems(&self) -> Vec<UnavailableDestination> {
+    pub(crate) fn problems(&self) -> Vec<UnavailableDestination> {
         let now = self.now();
         let names = self.archive.destinations().iter().map(|destination| destination.name());
         let mut problems = Vec::new();
@@ -87,7 +87,7 @@ impl ServedArchive {
     }
 
     /// Runs a probe that [`Health::begin_probe`] has recorded for this thread.
-    pub fn probe(&self, index: usize, adopt: Adopt) {
+    pub(crate) fn probe(&self, index: usize, adopt: Adopt) {
         let result = self.archive.probe_destination(index, adopt);
 
         // Only a hang counts. An archive that is full or read-only still serves restores.
@@ -100,13 +100,13 @@ impl ServedArchive {
         self.health[index].lock().end_probe(self.now(), thread, result);
     }
 
-    pub fn wait_until_available(&self, index: usize) {
+    pub(crate) fn wait_until_available(&self, index: usize) {
         while self.health[index].lock().problem(self.now()).is_some() {
             thread::sleep(AVAILABILITY_POLL_INTERVAL);
         }
     }
 
-    pub fn clean_forever(&self, index: usize) -> ! {
+    pub(crate) fn clean_forever(&self, index: usize) -> ! {
         loop {
             self.wait_until_available(index);
             clean(&*self.archive.destinations()[index]);

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::health::Health;
 
-pub struct Watched {
+pub(super) struct Watched {
     pub inner: Box<dyn Destination>,
     pub health: Arc<Mutex<Health<ThreadId>>>,
     pub clock: Clock,

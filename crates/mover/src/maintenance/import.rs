@@ -23,7 +23,7 @@ struct Importer<'a> {
 }
 
 /// Creates released files in `target` for the data at `source` in the archive. No data is copied.
-pub fn import(
+pub(crate) fn import(
     options: &Options,
     locations: &Locations,
     source: &Path,

@@ -45,7 +45,7 @@ enum OrderError {
     RepeatedNew { new: Fid },
 }
 
-pub fn rebind(
+pub(crate) fn rebind(
     options: &Options,
     locations: &Locations,
     operands: &[PathBuf],
@@ -170,7 +170,9 @@ mod tests {
         let good = "\u{feff}# comment\r\n[0x200000401:0x1:0x0]\t0x200000401:0x2:0x0\r\n";
         assert_eq!(parse_rebind_list(good.as_bytes()), Ok(vec![(fid(1), fid(2))]));
         for bad in ["0x200000401:0x1:0x0", "a b", "0x200000401:0x1:0x0 0x200000007:0x1:0x0"] {
-            assert!(parse_rebind_list(format!("{good}{bad}").as_bytes()).unwrap_err().starts_with("3:"));
+            let error = parse_rebind_list(format!("{good}{bad}").as_bytes()).unwrap_err();
+            let (RebindListError::NotAPair { line } | RebindListError::InvalidFid { line, .. }) = error;
+            assert_eq!(line, 3, "{bad}");
         }
     }
 }

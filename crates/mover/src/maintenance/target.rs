@@ -14,7 +14,7 @@ const MAX_LINK_DEPTH: usize = 40;
 const FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Creates the missing directories of an absolute path with the mode 0700, and opens the last one.
-pub fn create_directories(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn create_directories(path: &Path) -> io::Result<OwnedFd> {
     descend(openat(CWD, "/", FLAGS, Mode::empty())?, path, 0)
 }
 

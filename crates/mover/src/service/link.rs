@@ -13,7 +13,7 @@ use coordinatool_system::logging::NOTICE;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-pub struct CoordinatorLink {
+pub(super) struct CoordinatorLink {
     pub shim: Shim,
     /// Demotes warnings, because the mover reconnects on purpose when it stops.
     pub is_stopping: bool,
@@ -27,7 +27,7 @@ pub struct CoordinatorLink {
 }
 
 impl CoordinatorLink {
-    pub fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
+    pub(super) fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
         let buffer = vec![0; READ_BUFFER_BYTES];
         Self {
             shim,
@@ -41,17 +41,17 @@ impl CoordinatorLink {
         }
     }
 
-    pub fn feed(&mut self, event: Event<'_>) {
+    pub(super) fn feed(&mut self, event: Event<'_>) {
         self.shim.handle(self.clock.now().mono, event, &mut self.effects);
     }
 
     /// Returns whether the current connection has not carried a report yet.
-    pub fn needs_report(&self) -> bool {
+    pub(super) fn needs_report(&self) -> bool {
         self.shim.is_ready() && self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn()
     }
 
     /// Sends a report if it has news, or if the reply may allow the adoption of a destination.
-    pub fn report(&mut self, report: MoverReport) {
+    pub(super) fn report(&mut self, report: MoverReport) {
         let wants_reply = !report.unavailable.is_empty();
         let effect = self.shim.report(&report);
         let ready_conn = if self.shim.is_ready() { self.shim.conn() } else { None };
@@ -64,7 +64,7 @@ impl CoordinatorLink {
 
     /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator
     /// has taken away.
-    pub fn exchange(&mut self) -> Vec<RequestKey> {
+    pub(super) fn exchange(&mut self) -> Vec<RequestKey> {
         if let Some(connection) = &mut self.connection {
             let result = connection.receive(&mut self.buffer, |event| {
                 self.shim.handle(self.clock.now().mono, event, &mut self.effects);
@@ -88,7 +88,7 @@ impl CoordinatorLink {
     }
 
     /// Waits until [`Self::exchange`] has work, `wake` is readable, or `deadline` has passed.
-    pub fn wait(&mut self, wake: BorrowedFd<'_>, deadline: Mono) {
+    pub(super) fn wait(&mut self, wake: BorrowedFd<'_>, deadline: Mono) {
         // Lets the state machine request more work.
         self.feed(Event::Tick);
         if self.effects.is_empty() {
@@ -144,7 +144,7 @@ impl Drop for CoordinatorLink {
     }
 }
 
-pub fn log(level: Level, text: &str) {
+pub(super) fn log(level: Level, text: &str) {
     // The text can contain data from the network.
     let text = text.replace(char::is_control, " ");
     match level {

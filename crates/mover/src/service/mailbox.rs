@@ -11,7 +11,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use crate::attempt::Attempt;
 
 #[derive(Debug)]
-pub enum Message {
+pub(super) enum Message {
     Finished(Arc<Attempt>, Event<'static>),
     /// A destination was probed.
     Probed,
@@ -19,33 +19,33 @@ pub enum Message {
 }
 
 #[derive(Debug)]
-pub struct Mailbox {
+pub(super) struct Mailbox {
     messages: Mutex<Vec<Message>>,
     wake: OwnedFd,
 }
 
 impl Mailbox {
-    pub fn new() -> io::Result<Self> {
+    pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             messages: Mutex::default(),
             wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
         })
     }
 
-    pub fn post(&self, message: Message) {
+    pub(super) fn post(&self, message: Message) {
         self.messages.lock().push(message);
         // This fails only if the counter overflows, and the descriptor is then readable anyway.
         let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
     }
 
-    pub fn take(&self) -> Vec<Message> {
+    pub(super) fn take(&self) -> Vec<Message> {
         // Reset the counter first, so that no wakeup is lost.
         let _ = rustix::io::read(&self.wake, &mut [0; 8]);
         std::mem::take(&mut self.messages.lock())
     }
 
     /// Returns a descriptor that is readable while there are messages.
-    pub fn fd(&self) -> BorrowedFd<'_> {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.wake.as_fd()
     }
 }

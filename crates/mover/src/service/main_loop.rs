@@ -32,7 +32,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long a stopping mover waits for its workers, and for the coordinator to take its requests back.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct MainLoop<'a> {
+pub(super) struct MainLoop<'a> {
     options: &'a Options,
     shared: Arc<Shared>,
     limits: Arc<Limits>,
@@ -55,7 +55,7 @@ struct Shutdown {
 }
 
 impl<'a> MainLoop<'a> {
-    pub fn new(options: &'a Options, shared: &Arc<Shared>, link: CoordinatorLink) -> io::Result<Self> {
+    pub(super) fn new(options: &'a Options, shared: &Arc<Shared>, link: CoordinatorLink) -> io::Result<Self> {
         let mailbox = Arc::new(Mailbox::new()?);
         forward_signal(Arc::clone(&mailbox))?;
         Ok(Self {
@@ -73,7 +73,7 @@ impl<'a> MainLoop<'a> {
         })
     }
 
-    pub fn run(mut self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
         let mut next_tick = Mono(0);
         loop {
             let now = self.shared.lease.clock.now().mono;

@@ -38,7 +38,12 @@ use crate::{system_failure, user_failure};
 const DEFAULT_MAX_TRANSFERS: u32 = 64;
 const DEFAULT_MAX_REMOVES: u32 = 16;
 
-pub fn run(options: &Options, config: &Config, locations: &Locations, mount: &Path) -> Result<(), Failure> {
+pub(crate) fn run(
+    options: &Options,
+    config: &Config,
+    locations: &Locations,
+    mount: &Path,
+) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
     let servers = Servers::from_config(config, link::log).map_err(user_failure)?;
     if options.dry_run {

@@ -25,7 +25,7 @@ struct ServedDestination {
     archive_ids: Vec<u32>,
 }
 
-pub struct Offer {
+pub(super) struct Offer {
     shared: Arc<Shared>,
     mailbox: Arc<Mailbox>,
     destinations: Vec<ServedDestination>,
@@ -37,7 +37,7 @@ pub struct Offer {
 
 impl Offer {
     /// Starts the threads that clean the destinations.
-    pub fn start(shared: &Arc<Shared>, mailbox: &Arc<Mailbox>, now: Mono) -> io::Result<Self> {
+    pub(super) fn start(shared: &Arc<Shared>, mailbox: &Arc<Mailbox>, now: Mono) -> io::Result<Self> {
         let mut destinations = Vec::new();
         for (archive_index, served) in shared.archives.iter().enumerate() {
             for (index, location) in served.location.all().enumerate() {
@@ -60,7 +60,7 @@ impl Offer {
         })
     }
 
-    pub fn adopt_unused(&self, now: Mono, used: &UsedArchives) {
+    pub(super) fn adopt_unused(&self, now: Mono, used: &UsedArchives) {
         for ServedDestination { archive_index, index, archive_ids } in &self.destinations {
             if !used.includes_any(archive_ids) {
                 self.shared.archives[*archive_index].health[*index].lock().permit_adoption(now);
@@ -68,7 +68,7 @@ impl Offer {
         }
     }
 
-    pub fn start_due_probes(&self, now: Mono) {
+    pub(super) fn start_due_probes(&self, now: Mono) {
         for &ServedDestination { archive_index, index, .. } in &self.destinations {
             // The lock makes the new thread wait until it is recorded as a probe.
             let mut health = self.shared.archives[archive_index].health[index].lock();
@@ -88,7 +88,7 @@ impl Offer {
     }
 
     /// Applies the results of the latest probes.
-    pub fn refresh(&mut self, now: Mono) {
+    pub(super) fn refresh(&mut self, now: Mono) {
         let unavailable: Vec<_> = self.shared.archives.iter().flat_map(ServedArchive::problems).collect();
         if !unavailable.is_empty() && now < self.starting_until {
             return;

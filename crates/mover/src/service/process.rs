@@ -15,12 +15,12 @@ use rustix::io::Errno;
 /// Set for the process that `--daemon` starts. A process with threads cannot simply fork.
 const BACKGROUND_VARIABLE: &str = "COORDINATOOL_MOVER_BACKGROUND";
 
-pub fn is_background_process() -> bool {
+pub(super) fn is_background_process() -> bool {
     std::env::var_os(BACKGROUND_VARIABLE).is_some()
 }
 
 /// Runs this program again, and waits until it calls [`announce_ready`]. It keeps our standard error.
-pub fn start_in_background() -> Result<(), Failure> {
+pub(super) fn start_in_background() -> Result<(), Failure> {
     spawn_and_wait().context("cannot start in the background").map_err(crate::system_failure)
 }
 
@@ -35,7 +35,7 @@ fn spawn_and_wait() -> io::Result<()> {
     reader.read_exact(&mut [0]).map_err(|_| io::Error::other("the process has exited"))
 }
 
-pub fn announce_ready(status: &str) {
+pub(super) fn announce_ready(status: &str) {
     supervisor::ready(status);
     if is_background_process() {
         // Neither failure matters to a running mover.
@@ -45,7 +45,7 @@ pub fn announce_ready(status: &str) {
 }
 
 /// Takes the same lock as `lhsmtool_posix` (pid_file.c). It lasts until the file is closed.
-pub fn lock_pid_file(path: &Path) -> Result<File> {
+pub(super) fn lock_pid_file(path: &Path) -> Result<File> {
     write_locked_pid(path).with_context(|| format!("cannot write the pid file {}", path.display()))
 }
 

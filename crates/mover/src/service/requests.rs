@@ -25,23 +25,23 @@ struct Running {
 }
 
 #[derive(Debug, Default)]
-pub struct Requests {
+pub(super) struct Requests {
     running: BTreeMap<Fid, Running>,
     waiting: VecDeque<Attempt>,
     finished_bytes: CopiedBytes,
 }
 
 impl Requests {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.running.is_empty() && self.waiting.is_empty()
     }
 
-    pub fn add(&mut self, attempt: Attempt) {
+    pub(super) fn add(&mut self, attempt: Attempt) {
         self.waiting.push_back(attempt);
     }
 
     /// Marks the next request whose file is free as running.
-    pub fn start_next(&mut self, now: Mono) -> Option<Arc<Attempt>> {
+    pub(super) fn start_next(&mut self, now: Mono) -> Option<Arc<Attempt>> {
         let index = self.waiting.iter().position(|attempt| !self.running.contains_key(&attempt.item.fid))?;
         let attempt = Arc::new(self.waiting.remove(index)?);
         let running = Running {
@@ -56,7 +56,7 @@ impl Requests {
 
     /// Returns whether the coordinator expects the result. That of a revoked attempt could be mistaken for
     /// the result of a later attempt at the same request.
-    pub fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
+    pub(super) fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
         let fid = attempt.item.fid;
         // An abandoned attempt may have a successor by now.
         if !self.running.get(&fid).is_some_and(|running| Arc::ptr_eq(&running.attempt, attempt)) {
@@ -68,7 +68,7 @@ impl Requests {
         attempt.stop_reason() != Some(StopReason::Revoked)
     }
 
-    pub fn sample_progress(&mut self, now: Mono) {
+    pub(super) fn sample_progress(&mut self, now: Mono) {
         for running in self.running.values_mut() {
             let transferred_bytes = running.attempt.control.transferred_bytes();
             if transferred_bytes != running.transferred_bytes {
@@ -79,7 +79,7 @@ impl Requests {
     }
 
     /// Returns the threads of the archives and removes that have stopped making progress.
-    pub fn stalled_writers(&self, now: Mono) -> Vec<ThreadId> {
+    pub(super) fn stalled_writers(&self, now: Mono) -> Vec<ThreadId> {
         self.running
             .values()
             .filter(|running| running.attempt.item.action != Action::Restore)
@@ -90,7 +90,7 @@ impl Requests {
 
     /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the
     /// requests that must go back to the coordinator.
-    pub fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
+    pub(super) fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
         let stalled: Vec<_> = self
             .running
             .values()
@@ -111,13 +111,13 @@ impl Requests {
         to_return
     }
 
-    pub fn stop(&self, reason: StopReason, selected: impl Fn(&ActionItem) -> bool) {
+    pub(super) fn stop(&self, reason: StopReason, selected: impl Fn(&ActionItem) -> bool) {
         let all = self.running.values().map(|running| &*running.attempt).chain(&self.waiting);
         all.filter(|attempt| selected(&attempt.item)).for_each(|attempt| attempt.stop(reason));
     }
 
     /// Returns the transfers that need a progress report, and restarts their interval.
-    pub fn take_progress_due(&mut self, now: Mono, interval: Duration) -> Vec<Arc<Attempt>> {
+    pub(super) fn take_progress_due(&mut self, now: Mono, interval: Duration) -> Vec<Arc<Attempt>> {
         let mut due = Vec::new();
         for Running { attempt, progress_reported_at, .. } in self.running.values_mut() {
             if now.since(*progress_reported_at) >= interval && attempt.transfer.get().is_some() {
@@ -128,7 +128,7 @@ impl Requests {
         due
     }
 
-    pub fn copied_bytes(&self) -> CopiedBytes {
+    pub(super) fn copied_bytes(&self) -> CopiedBytes {
         let mut bytes = self.finished_bytes;
         for Running { attempt, .. } in self.running.values() {
             bytes.add(attempt.item.action, attempt.done_bytes());

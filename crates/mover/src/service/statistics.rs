@@ -9,25 +9,25 @@ use coordinatool_hsm_protocol::action::Action;
 const THROUGHPUT_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CopiedBytes {
+pub(super) struct CopiedBytes {
     pub archived: u64,
     pub restored: u64,
 }
 
 impl CopiedBytes {
-    pub fn add(&mut self, action: Action, bytes: u64) {
+    pub(super) fn add(&mut self, action: Action, bytes: u64) {
         *(if action == Action::Archive { &mut self.archived } else { &mut self.restored }) += bytes;
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Throughput {
+pub(super) struct Throughput {
     samples: VecDeque<(Mono, u64)>,
 }
 
 impl Throughput {
     /// Adds a sample of the byte counter, and returns the recent bytes per second.
-    pub fn sample(&mut self, now: Mono, total_bytes: u64) -> u64 {
+    pub(super) fn sample(&mut self, now: Mono, total_bytes: u64) -> u64 {
         self.samples.retain(|(time, _)| now.since(*time) <= THROUGHPUT_WINDOW);
         self.samples.push_back((now, total_bytes));
         let (start, start_bytes) = self.samples[0];

@@ -15,7 +15,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Each destination gets its own thread, because any call to it can hang.
-pub fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
+pub(super) fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
     for (archive, served) in shared.archives.iter().enumerate() {
         for index in 0..served.archive.destinations().len() {
             let shared = Arc::clone(shared);

@@ -7,7 +7,7 @@ use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOSPC, ENOSYS};
 use crate::attempt::StopReason;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub struct FailureContext {
+pub(super) struct FailureContext {
     pub stop: Option<StopReason>,
     pub lease_expired: bool,
     /// The errno of an empty progress report: 0 if the request is active, ECANCELED after a user's cancel.
@@ -20,7 +20,7 @@ pub struct FailureContext {
 
 /// `status` is the errno for the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FailureReport {
+pub(super) enum FailureReport {
     /// Report nothing to the MDT, because that would abort the attempt of the next mover.
     Return,
     /// Report only to the coordinator. It tries other movers, and then raises the lost-data alert.
@@ -32,7 +32,7 @@ pub enum FailureReport {
     ToMdt { mdt_errno: i32, status: i32 },
 }
 
-pub fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport {
+pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport {
     let FailureContext { stop, lease_expired, mdt_reply, coordinator_completes, .. } = context;
 
     // Another mover may have the request by now.

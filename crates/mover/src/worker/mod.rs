@@ -30,7 +30,7 @@ use crate::event_fifo::{EventFifo, RequestStep};
 use crate::lease::Lease;
 
 /// The state that all threads of the mover share.
-pub struct Shared {
+pub(crate) struct Shared {
     pub mount: Mount,
     pub archives: Vec<ServedArchive>,
     pub lease: Lease,
@@ -45,7 +45,7 @@ pub struct Shared {
 /// The MDT's reply to the report of a success.
 type MdtReply = io::Result<()>;
 
-pub struct Worker<'a> {
+pub(crate) struct Worker<'a> {
     shared: &'a Shared,
     attempt: &'a Attempt,
     mount: &'a Mount,
@@ -53,12 +53,12 @@ pub struct Worker<'a> {
 }
 
 impl<'a> Worker<'a> {
-    pub fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
+    pub(crate) fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
         Self { shared, attempt, mount: &shared.mount, item: &attempt.item }
     }
 
     /// Returns the event that tells the coordinator about the result.
-    pub fn run(&self) -> Event<'static> {
+    pub(crate) fn run(&self) -> Event<'static> {
         let ActionItem { action, fid, .. } = self.item;
         match self.run_with_retries() {
             Ok(Ok(())) => {
@@ -136,7 +136,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reports the progress to the MDT. Another thread calls this while [`Self::run`] is copying.
-    pub fn report_progress(&self) {
+    pub(crate) fn report_progress(&self) {
         if self.is_revoked() {
             return;
         }

@@ -16,14 +16,14 @@ const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::EST
 
 /// How many of a request's destinations are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Available {
+pub(super) enum Available {
     All,
     Some,
     None,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NextStep {
+pub(super) enum NextStep {
     RetryAfter(Duration),
     /// The coordinator queues the request again, and the MDT learns nothing.
     Return,
@@ -31,7 +31,12 @@ pub enum NextStep {
 }
 
 /// `failing_for` is the time since the first failure of this attempt.
-pub fn next_step(action: Action, error: &Error, failing_for: Duration, available: Available) -> NextStep {
+pub(super) fn next_step(
+    action: Action,
+    error: &Error,
+    failing_for: Duration,
+    available: Available,
+) -> NextStep {
     let is_temporary = match error {
         Error::Unavailable(_) => true,
         // The coordinator resubmits other requests, but a failed restore has already failed a user's read.
