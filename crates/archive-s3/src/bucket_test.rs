@@ -5,6 +5,7 @@ use hyper::Method;
 use hyper::body::Bytes;
 use object_store::Attributes as Headers;
 
+use crate::OpenError;
 use crate::client::{Client, Retry};
 use crate::evidence::{Digests, Receipt};
 use crate::failure::if_found;
@@ -17,7 +18,8 @@ use crate::xml;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DamagedUpload {
     Rejected,
-    /// The server stores the data. The mover notices the damage, because the response does not confirm the upload.
+    /// The server stores the data. The mover notices the damage, because the response does not confirm the
+    /// upload.
     Stored,
     /// The server stores the data, and reports the digest of the undamaged data.
     Confirmed,
@@ -29,8 +31,9 @@ pub struct BucketTest {
 
 impl BucketTest {
     /// Parses the URL and reads the credentials. Does not contact the server.
-    pub fn new(url: &str, fsname: &str) -> std::result::Result<Self, String> {
-        let settings = Settings::parse(url, fsname, &|name| std::env::var(name).ok())?;
+    pub fn new(url: &str, fsname: &str) -> std::result::Result<Self, OpenError> {
+        let settings =
+            Settings::parse(url, fsname, &|name| std::env::var(name).ok()).map_err(OpenError::InvalidUrl)?;
         Ok(Self { client: Client::new(settings)? })
     }
 

@@ -12,11 +12,13 @@ use object_store::{Attributes as Headers, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
+use crate::credentials::CredentialsError;
 use crate::evidence::{Digester, Digests, Receipt};
-use crate::failure::{Attempt, Failure, if_found};
+use crate::failure::{AttemptResult, Failure, if_found};
 use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
-use crate::settings::{OldVersions, Settings};
+use crate::settings::{OldVersions, Settings, SettingsError};
+use crate::tls::TlsError;
 use crate::versions::{self, Versions};
 use crate::{credentials, keys, tls};
 
@@ -31,7 +33,7 @@ const MAX_SMALL_OBJECT_BYTES: u64 = 64 << 10;
 
 /// How long transient failures are retried.
 #[derive(Clone, Copy)]
-pub enum Retry<'a> {
+pub(crate) enum Retry<'a> {
     /// Giving up loses little work, and lets a restore use the other destination.
     Briefly,
     /// For the configured timeout after the first failure, unless the request is cancelled.
@@ -40,61 +42,80 @@ pub enum Retry<'a> {
 
 /// The growing delays between the attempts of a request.
 #[derive(Default)]
-pub struct BackOff(Duration);
+pub(crate) struct BackOff(Duration);
 
 impl BackOff {
-    pub fn next_delay(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let with_jitter = self.0 * (50 + keys::random() % 50) / 100;
         self.0 = (self.0 * 2).clamp(SECOND_RETRY_DELAY, MAX_RETRY_DELAY);
         with_jitter
     }
 }
 
-pub struct Listed {
+pub(crate) struct Listed {
     pub key: String,
     pub size: u64,
     /// In seconds since 1970.
     pub modified: i64,
 }
 
-pub struct Object {
+pub(crate) struct Object {
     pub size: u64,
     pub headers: Headers,
     pub content: Option<Vec<u8>>,
 }
 
-pub struct Client {
+pub(crate) struct Client {
     pub settings: Settings,
     tls: Arc<ClientConfig>,
     credentials: AwsCredentialProvider,
     idle_sessions: Mutex<Vec<Session>>,
 }
 
+/// Why a destination or a bucket test cannot be set up. Finding these errors needs no server.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("invalid S3 destination: {0}")]
+    InvalidDestination(#[source] SettingsError),
+    /// The URL of a bucket test, whose report already names the destination.
+    #[error(transparent)]
+    InvalidUrl(SettingsError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+}
+
 impl Client {
-    pub fn new(settings: Settings) -> std::result::Result<Self, String> {
+    pub(crate) fn new(settings: Settings) -> std::result::Result<Self, OpenError> {
         let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
     }
 
     /// Repeats `work` with exponential back-off. `verb` and `key` describe it in messages.
-    pub fn call<T>(
+    pub(crate) fn call<T>(
         &self,
         retry: Retry<'_>,
         verb: &str,
         key: &str,
-        mut work: impl AsyncFnMut(&Session) -> Attempt<T>,
+        mut work: impl AsyncFnMut(&Session) -> AttemptResult<T>,
     ) -> Result<T> {
+        // The time limit of a transfer starts at its first failure, because the transfer itself can take
+        // longer.
         let (control, mut deadline) = match retry {
             Retry::Briefly => (None, Some(Instant::now() + BRIEF_RETRY_TIME)),
             Retry::Transfer(control) => (Some(control), None),
         };
+
         let mut back_off = BackOff::default();
         loop {
             let failure = match self.attempt(control, &mut work) {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
+
+            // Give up if a retry cannot help, or would start after the deadline.
             let operation = format!("{verb} {}", self.settings.location(key));
             let now = Instant::now();
             let deadline = *deadline.get_or_insert(now + self.settings.timeout);
@@ -102,6 +123,7 @@ impl Client {
             if !failure.is_transient() || now + delay > deadline {
                 return Err(failure.into_error(&operation));
             }
+
             tracing::debug!("cannot {operation}: {failure}; retrying");
             match control {
                 Some(control) => control.sleep(delay)?,
@@ -111,23 +133,26 @@ impl Client {
     }
 
     /// Runs `work` once.
-    pub fn attempt<T>(
+    pub(crate) fn attempt<T>(
         &self,
         control: Option<&Control>,
-        work: impl AsyncFnOnce(&Session) -> Attempt<T>,
-    ) -> Attempt<T> {
+        work: impl AsyncFnOnce(&Session) -> AttemptResult<T>,
+    ) -> AttemptResult<T> {
         self.with_session(|session| session.run(control, work(session)))
     }
 
-    fn with_session<T>(&self, work: impl FnOnce(&Session) -> Attempt<T>) -> Attempt<T> {
+    fn with_session<T>(&self, work: impl FnOnce(&Session) -> AttemptResult<T>) -> AttemptResult<T> {
         let idle = self.idle_sessions.lock().pop();
         let session = idle.map_or_else(|| Session::new(&self.settings, &self.tls, &self.credentials), Ok)?;
         let result = work(&session);
+
+        // Only a session that has just succeeded is kept for the next request.
         let mut idle = self.idle_sessions.lock();
         if result.is_ok() && idle.len() < MAX_IDLE_SESSIONS {
             idle.push(session);
             return result;
         }
+
         if result.as_ref().is_err_and(|failure| failure.is_transient()) {
             // After a restart of the server all connections are dead, and each would use up one retry.
             idle.drain(..).for_each(Session::close);
@@ -137,7 +162,7 @@ impl Client {
     }
 
     /// Lists the objects that start with `start` and sort after `after`. Pages are requested as needed.
-    pub fn list<'a>(
+    pub(crate) fn list<'a>(
         &'a self,
         start: &'a str,
         after: Option<String>,
@@ -147,9 +172,9 @@ impl Client {
         let pages = std::iter::from_fn(move || {
             Some(match self.list_page(start, &next.take()?) {
                 Ok((objects, page_token)) => {
-                    next = page_token
-                        .is_some()
-                        .then(|| PaginatedListOptions { page_token, ..Default::default() });
+                    if page_token.is_some() {
+                        next = Some(PaginatedListOptions { page_token, ..Default::default() });
+                    }
                     objects.into_iter().map(Ok).collect()
                 }
                 Err(error) => vec![Err(error)],
@@ -179,7 +204,7 @@ impl Client {
     }
 
     /// Returns an object without its content.
-    pub fn head(&self, key: &str) -> Result<Object> {
+    pub(crate) fn head(&self, key: &str) -> Result<Object> {
         self.call(Retry::Briefly, "look up", key, async |session| {
             let found = session.head(&self.settings.path(key)).await?;
             Ok(Object { size: found.meta.size, headers: found.attributes, content: None })
@@ -187,7 +212,7 @@ impl Client {
     }
 
     /// Returns a small object with its content.
-    pub fn get(&self, key: &str) -> Result<Option<Object>> {
+    pub(crate) fn get(&self, key: &str) -> Result<Option<Object>> {
         self.call(Retry::Briefly, "read", key, async |session| {
             let Some(found) = if_found(session.store.get(&self.settings.path(key)).await)? else {
                 return Ok(None);
@@ -203,18 +228,18 @@ impl Client {
     }
 
     /// Like [`Self::head`], for an object that may not exist.
-    pub fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
+    pub(crate) fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
         self.call(Retry::Briefly, "look up", key, async |session| {
             let found = if_found(session.head(&self.settings.path(key)).await)?;
             Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
         })
     }
 
-    pub fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
+    pub(crate) fn content(&self, key: &str) -> Result<Option<Vec<u8>>> {
         Ok(self.get(key)?.and_then(|object| object.content))
     }
 
-    pub fn put(&self, retry: Retry<'_>, key: &str, content: &[u8]) -> Result<()> {
+    pub(crate) fn put(&self, retry: Retry<'_>, key: &str, content: &[u8]) -> Result<()> {
         self.put_object(retry, key, &content.to_vec().into(), &Headers::new())
     }
 
@@ -222,7 +247,7 @@ impl Client {
     ///
     /// A retry always sends the data again, because a server can keep the start of a broken upload. A failure
     /// deletes nothing, because another mover may have written the same key since.
-    pub fn put_object(
+    pub(crate) fn put_object(
         &self,
         retry: Retry<'_>,
         key: &str,
@@ -245,7 +270,7 @@ impl Client {
         })
     }
 
-    async fn read_back(&self, session: &Session, key: &str) -> Attempt<Digests> {
+    async fn read_back(&self, session: &Session, key: &str) -> AttemptResult<Digests> {
         let mut body = session.store.get(&self.settings.path(key)).await?.into_stream();
         let mut digester = Digester::new();
         while let Some(chunk) = body.try_next().await? {
@@ -254,7 +279,7 @@ impl Client {
         Ok(digester.finish())
     }
 
-    pub fn delete(&self, key: &str) -> Result<()> {
+    pub(crate) fn delete(&self, key: &str) -> Result<()> {
         if self.settings.old_versions == OldVersions::Delete {
             match versions::delete_all(self, key)? {
                 Versions::Deleted => return Ok(()),

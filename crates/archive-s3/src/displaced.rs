@@ -1,7 +1,8 @@
 //! Keeps the copies of an earlier file with the same FID out of the trash.
 //!
-//! A first archive makes only one request, so it cannot look for such copies. Its object has a metadata field instead.
-//! Whoever later moves objects of the FID to the trash first marks the older ones with an empty side object.
+//! A first archive makes only one request, so it cannot look for such copies. Its object has a metadata field
+//! instead. Whoever later moves objects of the FID to the trash first marks the older ones with an empty side
+//! object.
 
 use coordinatool_archive::{Error, Result};
 
@@ -12,12 +13,12 @@ use crate::metadata;
 const SIDE_OBJECT: &str = "displaced";
 
 /// Returns the name of the object that marks a copy as displaced.
-pub fn mark_of(key: Key) -> String {
+pub(crate) fn mark_of(key: Key) -> String {
     key.side_object(SIDE_OBJECT)
 }
 
 /// Marks the copies that are older than a first archive, and returns the others. `keys` has the oldest first.
-pub fn mark_earlier_copies(client: &Client, keys: &[Key]) -> Result<Vec<Key>> {
+pub(crate) fn mark_earlier_copies(client: &Client, keys: &[Key]) -> Result<Vec<Key>> {
     let Some(first) = latest_first_archive(client, keys)? else { return Ok(keys.to_vec()) };
 
     let mut own_keys = Vec::new();

@@ -20,10 +20,10 @@ const TRANSIENT_CODES: [&str; 9] = [
 ];
 
 /// The result of one attempt.
-pub type Attempt<T> = Result<T, Failure>;
+pub(crate) type AttemptResult<T> = Result<T, Failure>;
 
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// No valid response arrived. The server may have executed the request.
     #[error("{0}")]
     Transport(String),
@@ -45,41 +45,41 @@ impl From<object_store::Error> for Failure {
 }
 
 impl Failure {
-    pub fn transport(cause: impl ToString) -> Self {
+    pub(crate) fn transport(cause: impl ToString) -> Self {
         Self::Transport(one_line(&cause.to_string()))
     }
 
-    pub fn response(status: StatusCode, body: &[u8]) -> Self {
+    pub(crate) fn response(status: StatusCode, body: &[u8]) -> Self {
         let element = |name| one_line(&xml::element(body, name).unwrap_or_default());
         Self::Response { status, code: element("Code"), message: element("Message") }
     }
 
     /// Describes a response that has the status 200, but not the expected document.
-    pub fn unexpected_document(body: &[u8]) -> Self {
+    pub(crate) fn unexpected_document(body: &[u8]) -> Self {
         if xml::element(body, "Code").is_some() {
             return Self::response(StatusCode::OK, body);
         }
         Self::transport("the response is not the expected S3 document; check the endpoint")
     }
 
-    /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also come
-    /// from a gateway that has lost its server, or from the instance metadata service.
-    pub fn is_not_found(&self) -> bool {
+    /// Returns whether S3 reports that the object or upload does not exist. The status 404 alone can also
+    /// come from a gateway that has lost its server, or from the instance metadata service.
+    pub(crate) fn is_not_found(&self) -> bool {
         matches!(self.code(), "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion")
     }
 
     /// Returns whether the object ends before the requested range.
-    pub fn is_beyond_the_end(&self) -> bool {
+    pub(crate) fn is_beyond_the_end(&self) -> bool {
         matches!(self, Self::Response { status: StatusCode::RANGE_NOT_SATISFIABLE, .. })
     }
 
     /// Returns whether the server has rejected data that was damaged on the way.
-    pub fn is_digest_mismatch(&self) -> bool {
+    pub(crate) fn is_digest_mismatch(&self) -> bool {
         matches!(self.code(), "BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch")
     }
 
     /// Returns whether the same request can succeed a moment later.
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Transport(_) => true,
             Self::Response { status, code, .. } => {
@@ -100,49 +100,80 @@ impl Failure {
     }
 
     /// `operation` completes the sentence "cannot ...". No failed request is evidence of a lost copy.
-    pub fn into_error(self, operation: &str) -> Error {
-        let plain = format!("cannot {operation}: {self}");
-        let explain = |cause: &str| format!("cannot {operation}: {cause} ({self})");
+    pub(crate) fn into_error(self, operation: &str) -> Error {
         let (status, code) = match &self {
             Self::Local(error) => return error.clone(),
             Self::Response { status, code, .. } if !self.is_transient() => (status.as_u16(), code.as_str()),
-            _ => return Error::Unavailable(plain),
+            _ => return Error::Unavailable(format!("cannot {operation}: {self}")),
         };
+
+        let (class, explanation) = self.diagnose(status, code);
+        let message = match explanation {
+            Some(explanation) => format!("cannot {operation}: {explanation} ({self})"),
+            None => format!("cannot {operation}: {self}"),
+        };
+
+        match class {
+            ErrorClass::Unavailable => Error::Unavailable(message),
+            ErrorClass::Full => Error::Full(message),
+            ErrorClass::Refused { errno } => Error::Other { errno, message },
+        }
+    }
+
+    /// Classifies a response that a retry would not change, and explains it if the cause is known.
+    fn diagnose(&self, status: u16, code: &str) -> (ErrorClass, Option<&'static str>) {
+        if let Some(explanation) = configuration_fault(status, code) {
+            return (ErrorClass::Unavailable, Some(explanation));
+        }
+
         match (status, code) {
-            (_, "InvalidAccessKeyId") => Error::Unavailable(explain("the access key id is wrong")),
-            (_, "SignatureDoesNotMatch") => Error::Unavailable(explain("the secret access key is wrong")),
-            (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
-                Error::Unavailable(explain("the session token is wrong or has expired"))
-            }
-            (_, "RequestTimeTooSkewed") => {
-                Error::Unavailable(explain("the clocks of this host and the server differ"))
-            }
-            (_, "NoSuchBucket") => Error::Unavailable(explain("the bucket does not exist")),
-            (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
-                Error::Unavailable(explain("the region or the endpoint is wrong for this bucket"))
-            }
-            (_, "InvalidObjectState") => Error::Other {
-                errno: libc::ENOMEDIUM,
-                message: explain("the object is in cold storage; run `aws s3api restore-object` and retry"),
-            },
+            (_, "InvalidObjectState") => (
+                ErrorClass::Refused { errno: libc::ENOMEDIUM },
+                Some("the object is in cold storage; run `aws s3api restore-object` and retry"),
+            ),
             _ if status == 507 || code.ends_with("QuotaExceeded") => {
-                Error::Full(explain("the bucket is full"))
+                (ErrorClass::Full, Some("the bucket is full"))
             }
             // An object or an upload that vanishes during an operation does not prove that a copy is lost.
-            _ if self.is_not_found() || code == "InvalidPart" => Error::Unavailable(plain),
-            (407, _) => Error::Unavailable(explain("the proxy demands a password")),
-            (401 | 403 | 404, "") => Error::Unavailable(explain("the response is not from an S3 server")),
-            (401 | 403, _) => Error::Other {
-                errno: libc::EACCES,
-                message: explain("access is denied; check the credentials and the bucket policy"),
-            },
-            _ => Error::Other { errno: libc::EIO, message: plain },
+            _ if self.is_not_found() || code == "InvalidPart" => (ErrorClass::Unavailable, None),
+            (407, _) => (ErrorClass::Unavailable, Some("the proxy demands a password")),
+            (401 | 403 | 404, "") => (ErrorClass::Unavailable, Some("the response is not from an S3 server")),
+            (401 | 403, _) => (
+                ErrorClass::Refused { errno: libc::EACCES },
+                Some("access is denied; check the credentials and the bucket policy"),
+            ),
+            _ => (ErrorClass::Refused { errno: libc::EIO }, None),
         }
     }
 }
 
+/// Selects the variant of [`Error`].
+enum ErrorClass {
+    Unavailable,
+    Full,
+    Refused { errno: i32 },
+}
+
+/// Explains a response that every request to this destination would get, until an administrator corrects a
+/// setting.
+fn configuration_fault(status: u16, code: &str) -> Option<&'static str> {
+    Some(match (status, code) {
+        (_, "InvalidAccessKeyId") => "the access key id is wrong",
+        (_, "SignatureDoesNotMatch") => "the secret access key is wrong",
+        (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => {
+            "the session token is wrong or has expired"
+        }
+        (_, "RequestTimeTooSkewed") => "the clocks of this host and the server differ",
+        (_, "NoSuchBucket") => "the bucket does not exist",
+        (300..=399, _) | (_, "AuthorizationHeaderMalformed") => {
+            "the region or the endpoint is wrong for this bucket"
+        }
+        _ => return None,
+    })
+}
+
 /// Turns "not found" into `None`.
-pub fn if_found<T>(result: Result<T, impl Into<Failure>>) -> Attempt<Option<T>> {
+pub(crate) fn if_found<T>(result: Result<T, impl Into<Failure>>) -> AttemptResult<Option<T>> {
     match result.map_err(Into::into) {
         Err(failure) if failure.is_not_found() => Ok(None),
         result => result.map(Some),

@@ -9,6 +9,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 mod bucket_test;
 mod client;
 pub mod credentials;
@@ -33,4 +35,6 @@ mod versions;
 pub mod xml;
 
 pub use bucket_test::{BucketTest, DamagedUpload};
+pub use client::OpenError;
 pub use destination::S3;
+pub use tls::TlsError;

@@ -1,7 +1,8 @@
 //! Multipart uploads, and the removal of unfinished ones.
 //!
-//! Each upload has a record below [`UPLOADS`] that holds its id, so that any mover can abort it after a crash.
-//! S3's own list of uploads would need another permission, and does not show whether an upload is still active.
+//! Each upload has a record below [`UPLOADS`] that holds its id, so that any mover can abort it after a
+//! crash. S3's own list of uploads would need another permission, and does not show whether an upload is
+//! still active.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -31,7 +32,7 @@ const COMPLETION_TIMEOUTS: u32 = 20;
 const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
 /// The object that an upload must result in.
-pub struct Intended {
+pub(crate) struct Intended {
     pub length: u64,
     /// Differs from `length` if the object is packed.
     pub file_size: u64,
@@ -43,7 +44,7 @@ pub struct Intended {
 
 /// Where the data of an upload comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Parts {
+pub(crate) enum Parts {
     Sent,
     CopiedInServer,
 }
@@ -57,7 +58,7 @@ enum State {
 }
 
 /// Dropping an open upload aborts it.
-pub struct Upload<'a> {
+pub(crate) struct Upload<'a> {
     client: &'a Client,
     control: &'a Control,
     key: Key,
@@ -69,7 +70,7 @@ pub struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    pub fn begin(
+    pub(crate) fn begin(
         client: &'a Client,
         key: Key,
         headers: &Headers,
@@ -94,7 +95,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Streams a part. Each attempt calls `chunks` for the data.
-    pub fn send_part<C: Iterator<Item = Result<Bytes>>>(
+    pub(crate) fn send_part<C: Iterator<Item = Result<Bytes>>>(
         &self,
         index: usize,
         length: u64,
@@ -126,7 +127,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Copies a range of another object within the server.
-    pub fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
+    pub(crate) fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
         self.renew_record()?;
         let settings = &self.client.settings;
         let source = format!("{}/{}", settings.bucket, settings.encoded_key(&source.to_string()));
@@ -160,9 +161,9 @@ impl<'a> Upload<'a> {
 
     /// Makes the object visible. Succeeds only on evidence that it is the intended one.
     ///
-    /// A server can be silent for minutes while it assembles the parts, and reject a second request meanwhile.
-    /// So the mover waits for the object as long as the server responds to lookups.
-    pub fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
+    /// A server can be silent for minutes while it assembles the parts, and reject a second request
+    /// meanwhile. So the mover waits for the object as long as the server responds to lookups.
+    pub(crate) fn complete(mut self, parts: &[Receipt], intended: &Intended) -> Result<()> {
         let (client, control) = (self.client, self.control);
         let name = self.key.to_string();
         let operation = format!("complete the upload of {}", client.settings.location(&name));
@@ -223,8 +224,9 @@ impl<'a> Upload<'a> {
         (document + "</CompleteMultipartUpload>").into()
     }
 
-    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its content.
-    /// The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to replace.
+    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its
+    /// content. The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to
+    /// replace.
     fn is_stored(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
         let name = self.key.to_string();
         let found = self.client.call(Retry::Transfer(self.control), "look up", &name, async |session| {
@@ -251,7 +253,8 @@ impl Drop for Upload<'_> {
     fn drop(&mut self) {
         let result = match self.state {
             State::Open => abort(self.client, self.key, &self.id),
-            // An abort could delete parts that the server is assembling. The record stays for a later cleanup.
+            // An abort could delete parts that the server is assembling. The record stays for a later
+            // cleanup.
             State::Completing => Ok(()),
             State::Completed => self.client.delete(&record(self.key)),
         };
@@ -262,7 +265,7 @@ impl Drop for Upload<'_> {
 }
 
 /// Aborts the uploads that have been inactive for `min_age`, and returns their number.
-pub fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64> {
+pub(crate) fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64> {
     let cutoff = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(min_age);
     let mut count = 0;
     for object in client.list(UPLOADS, None) {

@@ -1,6 +1,6 @@
 //! Divides a file into parts, and processes them in parallel within the memory budget.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -10,21 +10,21 @@ use coordinatool_archive::{Control, Error, Result};
 /// Limits of S3: <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>.
 const MAX_PARTS: u64 = 10_000;
 const MAX_PART_BYTES: u64 = 5 << 30;
-pub const MIN_PART_BYTES: u64 = 16 << 20;
+pub(crate) const MIN_PART_BYTES: u64 = 16 << 20;
 const MAX_STREAMS: usize = 8;
 /// Parts are streamed in chunks of this size, so memory does not depend on the size of a part.
-pub const CHUNK_BYTES: usize = 512 << 10;
+pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// One chunk being read, one queued, and up to two in the connection's buffers.
 const STREAM_MEMORY_BYTES: usize = 4 * CHUNK_BYTES;
 /// A part's digests and ETag, and its entry in the request that completes the upload.
 const PART_MEMORY_BYTES: usize = 500;
 
-pub fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
+pub(crate) fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {
     let Range { start, end } = range;
     (0..(end - start).div_ceil(bytes)).map(move |n| start + n * bytes..end.min(start + (n + 1) * bytes))
 }
 
-pub fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
+pub(crate) fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
     let part_bytes = size.div_ceil(MAX_PARTS).max(1).next_multiple_of(MIN_PART_BYTES);
     if part_bytes > MAX_PART_BYTES {
         let message = format!("the file has {size} bytes, but an S3 object holds at most 48.8 TiB");
@@ -34,43 +34,81 @@ pub fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
 }
 
 /// Calls `work` with the index and range of each part, and returns the results in order, or the first error.
-pub fn in_parallel<T: Send + Sync>(
+pub(crate) fn in_parallel<T: Send + Sync>(
     parts: &[Range<u64>],
     control: &Control,
     work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
+    // The calling thread is the first stream. Its memory is reserved throughout, so the file always makes
+    // progress.
     let _memory = control.reserve(STREAM_MEMORY_BYTES + parts.len() * PART_MEMORY_BYTES)?;
-    let results: Vec<OnceLock<T>> = parts.iter().map(|_| OnceLock::new()).collect();
-    let first_error = OnceLock::new();
-    let next = AtomicUsize::new(0);
-    let process_next = || {
-        let index = next.fetch_add(1, Ordering::Relaxed);
-        let part = parts.get(index).filter(|_| first_error.get().is_none())?;
-        match work(index, part.clone()) {
-            Ok(value) => results[index].set(value).ok(),
-            Err(error) => first_error.set(error).ok(),
-        }
+    let queue = PartQueue {
+        parts,
+        work,
+        next_index: AtomicUsize::new(0),
+        results: parts.iter().map(|_| OnceLock::new()).collect(),
+        first_error: OnceLock::new(),
     };
-    // An additional stream ends when other requests need its memory, and is started again after the next part.
-    let additional_stream =
-        || while control.try_reserve(STREAM_MEMORY_BYTES).and_then(|_memory| process_next()).is_some() {};
+
     thread::scope(|scope| {
-        let mut streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+        let mut extra_streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
-            let remaining = parts.len().saturating_sub(next.load(Ordering::Relaxed));
-            for _ in streams.len() + 1..MAX_STREAMS.min(remaining) {
-                streams.extend(thread::Builder::new().spawn_scoped(scope, additional_stream));
+            // An extra stream ends when other requests need its memory, so replace the ended ones before each
+            // part.
+            extra_streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
+            for _ in extra_streams.len() + 1..MAX_STREAMS.min(queue.remaining()) {
+                let stream = thread::Builder::new().spawn_scoped(scope, || queue.run_extra_stream(control));
+                extra_streams.extend(stream);
             }
-            if process_next().is_none() {
+
+            if queue.process_next().is_break() {
                 break;
             }
         }
-        streams.into_iter().for_each(join);
+        extra_streams.into_iter().for_each(join);
     });
-    match first_error.into_inner() {
+
+    match queue.first_error.into_inner() {
         Some(error) => Err(error),
-        None => Ok(results.into_iter().filter_map(OnceLock::into_inner).collect()),
+        None => Ok(queue.results.into_iter().filter_map(OnceLock::into_inner).collect()),
+    }
+}
+
+/// The parts of one file, which its streams take in order.
+struct PartQueue<'a, T, Work> {
+    parts: &'a [Range<u64>],
+    work: Work,
+    next_index: AtomicUsize,
+    results: Vec<OnceLock<T>>,
+    first_error: OnceLock<Error>,
+}
+
+impl<T, Work: Fn(usize, Range<u64>) -> Result<T>> PartQueue<'_, T, Work> {
+    fn remaining(&self) -> usize {
+        self.parts.len().saturating_sub(self.next_index.load(Ordering::Relaxed))
+    }
+
+    /// Breaks if no part is left, or if another part has failed.
+    fn process_next(&self) -> ControlFlow<()> {
+        let index = self.next_index.fetch_add(1, Ordering::Relaxed);
+        if index >= self.parts.len() || self.first_error.get().is_some() {
+            return ControlFlow::Break(());
+        }
+
+        let is_stored = match (self.work)(index, self.parts[index].clone()) {
+            Ok(value) => self.results[index].set(value).is_ok(),
+            Err(error) => self.first_error.set(error).is_ok(),
+        };
+        if is_stored { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    /// Reserves its memory for each part anew, and ends if none is free.
+    fn run_extra_stream(&self, control: &Control) {
+        while let Some(_memory) = control.try_reserve(STREAM_MEMORY_BYTES) {
+            if self.process_next().is_break() {
+                return;
+            }
+        }
     }
 }
 

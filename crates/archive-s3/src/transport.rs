@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::evidence::Receipt;
-use crate::failure::{Attempt, Failure};
+use crate::failure::{AttemptResult, Failure};
 use crate::settings::Settings;
 
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -35,18 +35,18 @@ const AGENT: HeaderValue =
 
 /// The time at which data was last sent or received.
 #[derive(Debug, Clone)]
-pub struct Activity(Arc<Mutex<Instant>>);
+pub(crate) struct Activity(Arc<Mutex<Instant>>);
 
 impl Activity {
     fn new() -> Self {
         Self(Arc::new(Mutex::new(Instant::now())))
     }
 
-    pub fn record(&self) {
+    pub(crate) fn record(&self) {
         *self.0.lock() = Instant::now();
     }
 
-    pub fn idle_time(&self) -> Duration {
+    pub(crate) fn idle_time(&self) -> Duration {
         self.0.lock().elapsed()
     }
 
@@ -67,7 +67,7 @@ enum Service {
 }
 
 #[derive(Debug, Clone)]
-pub struct Transport {
+pub(crate) struct Transport {
     service: Service,
     origin: String,
     proxy: Option<String>,
@@ -78,7 +78,7 @@ pub struct Transport {
 
 impl Transport {
     /// For consecutive requests on one runtime, which share a connection.
-    pub fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
+    pub(crate) fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::S3,
             origin: settings.endpoint.clone(),
@@ -91,7 +91,7 @@ impl Transport {
 
     /// Keeps no connection, because it is used on several runtimes. A connection works only while the runtime
     /// that opened it is running.
-    pub fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
+    pub(crate) fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::InstanceMetadata,
             origin: origin.to_owned(),
@@ -103,7 +103,7 @@ impl Transport {
     }
 
     /// Fails unless the response has a status of 2xx.
-    pub async fn send<B>(&self, mut request: Request<B>) -> Attempt<HttpResponse>
+    pub(crate) async fn send<B>(&self, mut request: Request<B>) -> AttemptResult<HttpResponse>
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
     {
@@ -123,17 +123,21 @@ impl Transport {
             let body = read_body(response.into_body(), MAX_ERROR_BYTES).await;
             return Err(Failure::response(status, &body.map_err(|error| failed(error.into()))?));
         }
-        let closes = response.headers().get("connection").is_some_and(|value| value == "close");
-        if let Some(idle) = self.idle.as_ref().filter(|_| !closes) {
+
+        // Keep the connection for the next request.
+        let server_closes = response.headers().get("connection").is_some_and(|value| value == "close");
+        if !server_closes && let Some(idle) = &self.idle {
             *idle.lock() = Some((connection, Instant::now()));
         }
+
         let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, Failure::transport(error));
         Ok(response
             .map(|body| HttpResponseBody::new(self.activity.clone().observe(body).map_err(interrupted))))
     }
 
-    /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host there.
-    fn request_target(&self, url: &Uri) -> Attempt<Uri> {
+    /// Returns the URL for the first line of a request. Only a proxy that reads the request needs the host
+    /// there.
+    fn request_target(&self, url: &Uri) -> AttemptResult<Uri> {
         let origin = if self.proxy.is_some() && !uses_tls(&self.origin) { &self.origin } else { "" };
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         format!("{origin}{}{query}", url.path()).parse().map_err(Failure::transport)
@@ -227,8 +231,9 @@ fn describes_object(headers: &HeaderMap) -> bool {
         || Receipt::from_headers(headers).is_some_and(|receipt| receipt.md5().is_some())
 }
 
-/// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost data.
-async fn check_listing(response: HttpResponse) -> Attempt<HttpResponse> {
+/// object_store reads any XML document as an empty listing, so a gateway's error page would look like lost
+/// data.
+async fn check_listing(response: HttpResponse) -> AttemptResult<HttpResponse> {
     let (head, body) = response.into_parts();
     let body = Limited::new(body, MAX_LISTING_BYTES).collect().await.map_err(Failure::transport)?.to_bytes();
     if !String::from_utf8_lossy(&body).contains("<ListBucket") {

@@ -2,16 +2,17 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::CopyInfo;
 use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
 
-/// How many copies are compared with their files before a destination counts as foreign. Most copies of an old
-/// archive can belong to deleted files.
+/// How many copies are compared with their files before a destination counts as foreign. Most copies of an
+/// old archive can belong to deleted files.
 const MAX_SAMPLED_COPIES: usize = 10_000;
 const SAMPLE_PAGE_SIZE: usize = 100;
 
 /// When a destination without a recorded owner becomes the property of the file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub(crate) enum Claim {
     /// The caller only reads, and may do that without an owner.
     Never,
     IfItsCopiesMatch,
@@ -21,13 +22,18 @@ pub enum Claim {
 
 /// Remembers that a destination belongs to the file system.
 #[derive(Debug, Default)]
-pub struct Ownership {
+pub(crate) struct Ownership {
     is_verified: AtomicBool,
 }
 
 impl Ownership {
     /// Like [`Self::verify`], but costs nothing after a success.
-    pub fn require(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+    pub(crate) fn require(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        claim: Claim,
+    ) -> Result<()> {
         if self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -37,7 +43,12 @@ impl Ownership {
     }
 
     /// Fails if an available destination belongs to another file system.
-    pub fn verify(&self, destination: &dyn Destination, files: &dyn FileSystem, claim: Claim) -> Result<()> {
+    pub(crate) fn verify(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        claim: Claim,
+    ) -> Result<()> {
         let owner = destination.owner()?;
         let result = match (owner, files.ensure_id()?) {
             (Some(owner), Some(id)) => compare(destination, owner, id),
@@ -62,7 +73,8 @@ fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId)
     }
     Err(Error::Unavailable(format!(
         "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
-         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover --adopt`",
+         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover \
+         --adopt`",
         destination.name(),
         destination.owner_location()
     )))
@@ -102,24 +114,31 @@ fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSyst
         after = Some(*last);
 
         for fid in fids {
-            let Some(LivingFile { copy_state, expected }) = files.inspect(fid)? else { continue };
+            // The copy of a deleted file is no evidence, and neither is a damaged one.
+            let Some(file) = files.inspect(fid)? else { continue };
             let copy = match destination.stat(fid) {
                 Ok(Some(copy)) => copy,
                 Ok(None) | Err(Error::Damaged(_)) => continue,
                 Err(error) => return Err(error),
             };
 
-            let has_right_size = copy.attributes.size == expected.size.unwrap_or(0);
-            let belongs_to_file = match (copy_state, expected.reference, copy.version) {
-                (CopyState::None, ..) => false,
-                (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
-                (CopyState::Outdated, None, _) => true,
-                _ => has_right_size,
-            };
-            if belongs_to_file {
+            if belongs_to(&copy, &file) {
                 return Ok(false);
             }
         }
     }
-    Ok(after.is_some())
+
+    let has_copies = after.is_some();
+    Ok(has_copies)
+}
+
+/// Returns whether `copy` is from `file`, and not from a file of another file system with the same FID.
+fn belongs_to(copy: &CopyInfo, file: &LivingFile) -> bool {
+    match (file.copy_state, file.expected.reference, copy.version) {
+        (CopyState::None, ..) => false,
+        (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
+        // The size of a changed file says nothing about its copy.
+        (CopyState::Outdated, None, _) => true,
+        _ => copy.attributes.size == file.expected.size.unwrap_or(0),
+    }
 }

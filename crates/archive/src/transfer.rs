@@ -41,8 +41,8 @@ pub fn data_ranges(file: &File, size: u64) -> Result<impl Iterator<Item = Range<
     Chunks::new(file, size, size.max(1), Holes::Skip).map_err(lustre_read_error)
 }
 
-/// Opens a Lustre file again, for a thread that reads one range from start to end while others read other ranges.
-/// The new descriptor has its own read-ahead window, which the other threads cannot move.
+/// Opens a Lustre file again, for a thread that reads one range from start to end while others read other
+/// ranges. The new descriptor has its own read-ahead window, which the other threads cannot move.
 pub fn reopen(file: &File) -> Option<File> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     // Only the owner and root may use O_NOATIME. Others must go on with the shared descriptor.
@@ -105,7 +105,7 @@ struct Pass {
 
 impl Source<'_> {
     /// Copies a Lustre file to the empty file `target`, which the caller then syncs.
-    pub fn copy_to(
+    pub(crate) fn copy_to(
         &self,
         target: &File,
         write_error: ErrorMapper<'_>,
@@ -122,7 +122,7 @@ impl Source<'_> {
     ///
     /// A file system in front of a tape library can report data that is offline as a hole. The holes of a
     /// copy therefore count as zeros only if the result has the `recorded` checksum.
-    pub fn read_copy(
+    pub(crate) fn read_copy(
         &self,
         recorded: Option<Checksum>,
         target: Option<&File>,
@@ -190,6 +190,7 @@ impl Source<'_> {
     /// Passes the data to `consume`, in any order and from several threads. Each thread reads, hashes and
     /// consumes a chunk while it is in the processor's cache.
     fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
+        // One chunk takes at most a quarter of the memory budget, and is aligned for direct I/O.
         let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
         let chunk_bytes = max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64);
         let page_bytes = if self.size >= MIN_DIRECT_WRITE_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
@@ -197,6 +198,9 @@ impl Source<'_> {
 
         let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
         let chunks = Mutex::new(chunks);
+
+        // Several threads on one descriptor defeat Lustre's read-ahead, so a file of several chunks uses
+        // direct I/O.
         let reader = if self.size > chunk_bytes && sys::is_on_lustre(self.file) {
             Reader::direct(self.file)
         } else {
@@ -237,31 +241,19 @@ fn in_parallel(
     control: &Control,
     process: Processor<'_>,
 ) -> Result<()> {
-    let failure = OnceLock::new();
-    let run_stream = |_memory: Reservation, before_chunk: &mut dyn FnMut()| {
-        let Ok(mut buffer) = sys::Buffer::new(buffer_bytes) else {
-            let message = format!("cannot allocate {buffer_bytes} bytes");
-            failure.get_or_init(|| Error::other(Errno::NOMEM, message));
-            return;
-        };
-        while failure.get().is_none() {
-            let Some(range) = chunks.lock().next() else { break };
-            before_chunk();
-            if let Err(error) = process(range, buffer.as_mut_slice()) {
-                failure.get_or_init(|| error);
-            }
-        }
-    };
+    let pass = SharedPass { chunks, buffer_bytes, process, failure: OnceLock::new() };
 
+    // The calling thread is the first stream. It waits for its memory, while the others start only if some is
+    // free.
     let memory = control.reserve(buffer_bytes)?;
     thread::scope(|scope| {
         // Other requests can free memory at any time, so try to add streams before every chunk.
         let mut added_streams = Vec::new();
-        run_stream(memory, &mut || {
+        pass.run_stream(memory, &mut || {
             while (added_streams.len() as u64) + 1 < streams
                 && let Some(memory) = control.try_reserve(buffer_bytes)
                 && let Ok(stream) =
-                    thread::Builder::new().spawn_scoped(scope, || run_stream(memory, &mut || ()))
+                    thread::Builder::new().spawn_scoped(scope, || pass.run_stream(memory, &mut || ()))
             {
                 added_streams.push(stream);
             }
@@ -272,7 +264,35 @@ fn in_parallel(
             stream.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
     });
-    failure.into_inner().map_or(Ok(()), Err)
+    pass.failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// The state that the streams of one file share.
+struct SharedPass<'a, 'file, 'process> {
+    chunks: &'a Mutex<Chunks<'file>>,
+    buffer_bytes: usize,
+    process: Processor<'process>,
+    /// The first error of any stream.
+    failure: OnceLock<Error>,
+}
+
+impl SharedPass<'_, '_, '_> {
+    /// Processes chunks until none is left, or until a stream has failed.
+    fn run_stream(&self, _memory: Reservation, before_chunk: &mut dyn FnMut()) {
+        let Ok(mut buffer) = sys::Buffer::new(self.buffer_bytes) else {
+            let message = format!("cannot allocate {} bytes", self.buffer_bytes);
+            self.failure.get_or_init(|| Error::other(Errno::NOMEM, message));
+            return;
+        };
+
+        while self.failure.get().is_none() {
+            let Some(range) = self.chunks.lock().next() else { break };
+            before_chunk();
+            if let Err(error) = (self.process)(range, buffer.as_mut_slice()) {
+                self.failure.get_or_init(|| error);
+            }
+        }
+    }
 }
 
 /// Reads the chunks of one file, from any number of threads.
@@ -338,8 +358,8 @@ impl<'a> Chunks<'a> {
         Ok(Self { file, size, chunk_bytes, data: 0..if is_dense { size } else { 0 } })
     }
 
-    /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version has
-    /// flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
+    /// Only `SEEK_DATA` skips bytes, so a wrong `SEEK_HOLE` (LU-14143) is harmless. Reading the data version
+    /// has flushed all clients, and OSTs on ZFS sync before they report a hole (`osd_lseek`, LU-14217).
     fn extent_from(&self, offset: u64) -> Range<u64> {
         let alignment = ALIGNMENT as u64;
         match sys::seek_data(self.file, offset) {

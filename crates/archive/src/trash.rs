@@ -1,7 +1,8 @@
 //! Empties the trash of a destination. This is the only place that destroys a copy.
 //!
-//! A decision to delete must stay right however long the deletion is delayed. It does, because each archive request
-//! writes a copy of its own: a file that does not need a copy in the trash, and has no request, can never need it.
+//! A decision to delete must stay right however long the deletion is delayed. It does, because each archive
+//! request writes a copy of its own: a file that does not need a copy in the trash, and has no request, can
+//! never need it.
 
 use std::time::{Duration, SystemTime};
 
@@ -21,7 +22,7 @@ pub struct Emptied {
 
 /// What the trash of one destination means for a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InTrash<'a> {
+pub(crate) enum InTrash<'a> {
     NothingBetter,
     Copy(&'a CopyInfo),
     /// Another tool's copy may be the right one. No copy may be restored, in any destination.
@@ -29,7 +30,7 @@ pub enum InTrash<'a> {
 }
 
 /// Looks for the copy that a restore must use, because the current one is missing or wrong.
-pub fn search<'a>(
+pub(crate) fn search<'a>(
     destination: &dyn Destination,
     trashed: &'a [Trashed],
     expected: &Expected,
@@ -67,7 +68,7 @@ fn have_same_content(
     Ok(true)
 }
 
-pub struct Trash<'a> {
+pub(crate) struct Trash<'a> {
     pub destination: &'a dyn Destination,
     pub files: &'a dyn FileSystem,
     pub grace_period: Duration,
@@ -77,7 +78,7 @@ pub struct Trash<'a> {
 
 impl Trash<'_> {
     /// Continues after an error that affects one file, such as a locked object, and returns the first one.
-    pub fn empty(&mut self) -> Result<()> {
+    pub(crate) fn empty(&mut self) -> Result<()> {
         let mut first_error = None;
         self.destination.visit_trash(&mut |fid| match self.empty_file(fid) {
             Err(error @ Error::Unavailable(_)) => Err(error),
@@ -90,8 +91,9 @@ impl Trash<'_> {
         first_error.map_or(Ok(()), Err)
     }
 
-    pub fn empty_file(&mut self, fid: Fid) -> Result<()> {
-        // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after them.
+    pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
+        // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after
+        // them.
         let trashed = self.destination.trashed(fid)?;
         let mut expired: Vec<&Trashed> = trashed.iter().filter(|one| self.is_expired(one)).collect();
         if expired.is_empty() {
@@ -108,7 +110,8 @@ impl Trash<'_> {
             self.delete_all(&superseded)?;
         }
 
-        // A running archive can have written one of these copies, and Lustre accepts it when the request ends.
+        // A running archive can have written one of these copies, and Lustre accepts it when the request
+        // ends.
         if expired.is_empty() || self.files.has_request(fid)? {
             return Ok(());
         }
@@ -130,6 +133,7 @@ impl Trash<'_> {
         trashed: &[Trashed],
         mut expired: Vec<&Trashed>,
     ) -> Result<()> {
+        // Find the copy that a restore would use. If there is no clear one, delete nothing.
         let expected = &file.expected;
         let current = self.destination.find(fid, expected.standing_reference(), Purpose::Inspect)?;
         let listed_again;
@@ -152,23 +156,23 @@ impl Trash<'_> {
         let is_in_place = !is_in_trash && entry.is_none();
         expired.retain(|one| one.copy.location != needed.copy.location);
 
-        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives way only
-        // to a copy that is outside the trash and not older.
-        let is_duplicate = |one: &Trashed| match needed.version {
-            Some(version) => selection::may_hold(&one.copy, version),
-            None => one.copy.attributes.size == needed.copy.attributes.size,
-        };
-        let has_duplicates = expired.iter().any(|one| is_duplicate(one));
-        expired.retain(|one| !is_duplicate(one) || (is_in_place && !is_later(&one.copy, &needed.copy)));
+        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives
+        // way only to a copy that is outside the trash and not older.
+        let has_duplicates = expired.iter().any(|one| is_duplicate(&one.copy, &needed));
+        expired.retain(|one| {
+            !is_duplicate(&one.copy, &needed) || (is_in_place && !is_later(&one.copy, &needed.copy))
+        });
 
-        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference names.
+        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference
+        // names.
         let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
         let returning = if has_free_place { entry } else { None };
         if expired.is_empty() && returning.is_none() {
             return Ok(());
         }
 
-        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite its record.
+        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite
+        // its record.
         if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
             match needed.read(self.destination, None, &Control::default()) {
                 Err(error) if error.is_loss() => return Ok(()),
@@ -196,16 +200,25 @@ impl Trash<'_> {
     }
 }
 
+/// Returns whether `copy` may have the same content as `needed`.
+fn is_duplicate(copy: &CopyInfo, needed: &selection::Candidate) -> bool {
+    match needed.version {
+        Some(version) => selection::may_hold(copy, version),
+        None => copy.attributes.size == needed.copy.attributes.size,
+    }
+}
+
 fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
     copy.version.zip(other.version).is_some_and(|(own, theirs)| own.generation > theirs.generation)
 }
 
-/// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written gets a
-/// higher generation, and one that started earlier can no longer write the current reference.
+/// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written
+/// gets a higher generation, and one that started earlier can no longer write the current reference.
 fn is_superseded(copy: &CopyInfo, reference: Version) -> bool {
     let Some(own) = copy.version else { return false };
 
-    // Earlier versions of the mover do not read the reference, so their later copies can have a lower generation.
+    // Earlier versions of the mover do not read the reference, so their later copies can have a lower
+    // generation.
     let is_older = own.generation.is_from_mover_with_references() && own.generation < reference.generation;
     is_older && own.checksum != reference.checksum
 }

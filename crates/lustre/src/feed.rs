@@ -49,33 +49,19 @@ impl Feed {
     /// Like [`Self::finish`], but [`Self::contents`] stays available.
     #[doc(hidden)]
     pub fn end(&mut self) -> (Vec<Reconcile>, Summary) {
-        let (summary, whole) = self.reader.end(&mut self.records);
+        let (summary, is_complete) = self.reader.end(&mut self.records);
         let mut steps = Vec::new();
         self.flush_records(1, &mut steps);
         if summary.elsewhere > 0 {
             steps.push(Reconcile::Elsewhere(summary.elsewhere));
         }
-        let first = || {
-            let (line, error) =
-                summary.complaints.first().map_or((0, ""), |(line, error)| (*line, error.as_str()));
-            format!("line {line}: {error}")
-        };
-        steps.push(if !whole {
-            Reconcile::Abort(format!(
-                "the listing is cut off after {} lines: {}",
-                summary.lines,
-                last(&summary)
-            ))
-        } else if summary.bad > 0 && summary.records == 0 {
-            Reconcile::Abort(format!("the listing contains no valid request record: {}", first()))
-        } else {
-            Reconcile::End
-        });
+        steps.push(last_step(&summary, is_complete));
+
         if summary.bad > 0 {
             tracing::warn!(
                 lines = summary.bad,
                 "skipped invalid lines in the MDT's request listing; the first is {}",
-                first()
+                first_error(&summary)
             );
         }
         (steps, summary)
@@ -92,8 +78,23 @@ impl Feed {
     }
 }
 
-fn last(summary: &Summary) -> &str {
-    summary.complaints.last().map_or("the last line is incomplete", |(_, error)| error.as_str())
+/// After [`Reconcile::End`], the coordinator takes a request that is not in the listing for one that the MDT
+/// has lost. A listing that is cut off or unreadable must not have that effect.
+fn last_step(summary: &Summary, is_complete: bool) -> Reconcile {
+    if !is_complete {
+        let cause =
+            summary.complaints.last().map_or("the last line is incomplete", |(_, error)| error.as_str());
+        Reconcile::Abort(format!("the listing is cut off after {} lines: {cause}", summary.lines))
+    } else if summary.bad > 0 && summary.records == 0 {
+        Reconcile::Abort(format!("the listing contains no valid request record: {}", first_error(summary)))
+    } else {
+        Reconcile::End
+    }
+}
+
+fn first_error(summary: &Summary) -> String {
+    let (line, error) = summary.complaints.first().map_or((0, ""), |(line, error)| (*line, error.as_str()));
+    format!("line {line}: {error}")
 }
 
 fn listed(record: Record) -> Listed {
@@ -114,16 +115,17 @@ mod tests {
 
     fn active(oid: u64, data: &str) -> String {
         format!(
-            "fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} action=ARCHIVE \
-             archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[{data}] canceled=0 uuid=a-b done=0\n"
+            "fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} \
+             action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 data=[{data}] \
+             canceled=0 uuid=a-b done=0\n"
         )
     }
 
     fn logged(oid: u64, status: &str) -> String {
         format!(
-            "lrh=[type=10680000 len=136 idx=1/3] fid=[0x200000401:{oid:#x}:0x0] dfid=[0x200000401:{oid:#x}:0x0] \
-             compound/cookie=0x0/{oid:#x} action=ARCHIVE archive#=1 flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 \
-             datalen=5 status={status} data=[7461673D61]\n"
+            "lrh=[type=10680000 len=136 idx=1/3] fid=[0x200000401:{oid:#x}:0x0] \
+             dfid=[0x200000401:{oid:#x}:0x0] compound/cookie=0x0/{oid:#x} action=ARCHIVE archive#=1 \
+             flags=0x0 extent=0x0-0xffffffffffffffff gid=0x0 datalen=5 status={status} data=[7461673D61]\n"
         )
     }
 

@@ -66,8 +66,8 @@ pub fn text(error: &io::Error) -> String {
 
 /// Opens a file or directory for ioctls, as `lfs hsm_state` does. This does not restore a released file.
 ///
-/// A regular file that may be written but not read is opened for writing, as `lfs hsm_set` does. That leaves its data, times
-/// and HSM state unchanged.
+/// A regular file that may be written but not read is opened for writing, as `lfs hsm_set` does. That leaves
+/// its data, times and HSM state unchanged.
 pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY | more_flags;
     match rustix::fs::open(path, flags | OFlags::RDONLY, Mode::empty()) {
@@ -117,8 +117,9 @@ pub fn look(path: &Path) -> Result<HsmFile, LookError> {
     let state = sys::state_get(file.as_fd()).map_err(classify_ioctl_error)?;
     let fid = sys::fid_of(file.as_fd()).map_err(classify_ioctl_error)?;
     let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
-    // After a restore, `stat` may go on returning the size that the client cached while the file was released (seen on
-    // 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would block during a restore.
+    // After a restore, `stat` may go on returning the size that the client cached while the file was released
+    // (seen on 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would
+    // block during a restore.
     let size = if state.hus_states & HS_RELEASED == 0 {
         seek(&file, SeekFrom::End(0)).map_err(|errno| LookError::Ask(errno.into()))?
     } else {
@@ -140,10 +141,11 @@ pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
         length => length,
     };
     // `hca_state` is HPS_WAITING even if there is no request.
-    Ok((action.hca_action != HUA_NONE).then_some(moved))
+    Ok(if action.hca_action != HUA_NONE { Some(moved) } else { None })
 }
 
-/// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may do this.
+/// Marks the archive copy of a file as outdated, as `lfs hsm_set --dirty` does. The file's owner and root may
+/// do this.
 pub fn mark_dirty(path: &Path) -> io::Result<()> {
     let file = open_for_ioctl(path, OFlags::empty())?;
     sys::set_flags(file.as_fd(), HS_DIRTY)
@@ -177,29 +179,28 @@ impl Mounts {
     /// # Errors
     /// Fails if none of the file's parent directories is readable.
     pub fn of(&mut self, path: &Path, file: &HsmFile) -> io::Result<usize> {
-        let directory = path.parent().unwrap_or(path);
-        if let Some(at) = self.by_directory.get(directory)
-            && self.mounts[*at].device == file.device
+        let parent = path.parent().unwrap_or(path);
+        if let Some(&index) = self.by_directory.get(parent)
+            && self.mounts[index].device == file.device
         {
-            return Ok(*at);
+            return Ok(index);
         }
-        let real = path.canonicalize()?;
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        // Any directory of the file system accepts requests (`ll_dir_ioctl`, llite/dir.c), so use the nearest
-        // readable one.
-        let opened = real.ancestors().skip(1).map(|above| rustix::fs::open(above, flags, Mode::empty()));
-        let opened = opened.into_iter().find(|opened| !matches!(opened, Err(Errno::ACCESS)));
-        let opened = opened.unwrap_or(Err(Errno::ACCESS))?;
-        let name = sys::metadata_device(opened.as_fd())?;
-        let at = self.mounts.iter().position(|mount| mount.name == name).unwrap_or(self.mounts.len());
-        if at == self.mounts.len() {
-            self.mounts.push(Mount { name, device: file.device, directory: opened });
-        }
+
+        let directory = open_nearest_directory(path)?;
+        let name = sys::metadata_device(directory.as_fd())?;
+        let index = match self.mounts.iter().position(|mount| mount.name == name) {
+            Some(index) => index,
+            None => {
+                self.mounts.push(Mount { name, device: file.device, directory });
+                self.mounts.len() - 1
+            }
+        };
+
         // Do not cache the result for a symbolic link, which may point to another file system.
         if !path.is_symlink() {
-            self.by_directory.insert(directory.to_owned(), at);
+            self.by_directory.insert(parent.to_owned(), index);
         }
-        Ok(at)
+        Ok(index)
     }
 
     /// Submits a request for files of one mount. The MDT stops at the first file that it rejects: earlier
@@ -211,6 +212,19 @@ impl Mounts {
         let directory = &self.mounts.get(mount).ok_or(io::ErrorKind::NotFound)?.directory;
         submit(directory.as_fd(), request)
     }
+}
+
+/// Opens the nearest readable directory above a file. Any directory of the file system accepts requests
+/// (`ll_dir_ioctl`, llite/dir.c).
+fn open_nearest_directory(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    for ancestor in path.canonicalize()?.ancestors().skip(1) {
+        match rustix::fs::open(ancestor, flags, Mode::empty()) {
+            Err(Errno::ACCESS) => {}
+            result => return Ok(result?),
+        }
+    }
+    Err(Errno::ACCESS.into())
 }
 
 /// Submits a request through any directory of the file system.

@@ -7,6 +7,7 @@
 //! exports the stable names.
 
 #![deny(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod active_requests;
 pub mod attributes;
@@ -33,7 +34,7 @@ mod mountinfo;
 pub mod path;
 mod pipe;
 mod registration_check;
-mod released;
+mod released_files;
 mod restore_layout;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;

@@ -18,8 +18,7 @@ const MAX_REPORTED_ERRORS: usize = 5;
 pub struct Reader {
     fsname: String,
     lines: Lines,
-    /// The start of an incomplete line.
-    rest: Vec<u8>,
+    incomplete_line: Vec<u8>,
     /// The current line is too long and is being skipped.
     skipping: bool,
     summary: Summary,
@@ -37,8 +36,8 @@ pub struct Contents {
 impl Contents {
     /// Returns whether the listing shows which requests the MDTs have, if any.
     ///
-    /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name (utils/lustre_cfg.c
-    /// `read_param`). Then only the copytools show that the MDTs were queried.
+    /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name
+    /// (utils/lustre_cfg.c `read_param`). Then only the copytools show that the MDTs were queried.
     #[doc(hidden)]
     pub fn shows_requests(&self) -> bool {
         self.has_request_list || !self.copytools.mdts().is_empty()
@@ -69,7 +68,14 @@ impl Reader {
         let summary = Summary::default();
         let lines = Lines::default();
         let contents = Contents::default();
-        Self { fsname: fsname.to_owned(), lines, rest: Vec::new(), skipping: false, summary, contents }
+        Self {
+            fsname: fsname.to_owned(),
+            lines,
+            incomplete_line: Vec::new(),
+            skipping: false,
+            summary,
+            contents,
+        }
     }
 
     /// Returns the contents of the lines that have been parsed so far.
@@ -80,29 +86,38 @@ impl Reader {
     /// Parses the next bytes and appends the requests of all completed lines to `records`.
     pub fn push(&mut self, bytes: &[u8], records: &mut Vec<Record>) {
         let mut rest = bytes;
-        while let Some(end) = memchr::memchr(b'\n', rest) {
-            let line = &rest[..end];
-            let tail = &rest[end + 1..];
-            rest = tail;
-            if self.skipping {
-                self.skipping = false;
-            } else if self.rest.is_empty() {
-                self.line(line, records);
-            } else {
-                let mut whole = std::mem::take(&mut self.rest);
-                whole.extend_from_slice(line);
-                self.line(&whole, records);
-                // Reuse the allocation.
-                whole.clear();
-                self.rest = whole;
-            }
+        while let Some(newline) = memchr::memchr(b'\n', rest) {
+            self.complete_line(&rest[..newline], records);
+            rest = &rest[newline + 1..];
         }
+        self.buffer_incomplete_line(rest);
+    }
+
+    /// `end` is the part of the line that is not buffered yet.
+    fn complete_line(&mut self, end: &[u8], records: &mut Vec<Record>) {
+        if self.skipping {
+            self.skipping = false;
+        } else if self.incomplete_line.is_empty() {
+            self.line(end, records);
+        } else {
+            let mut whole = std::mem::take(&mut self.incomplete_line);
+            whole.extend_from_slice(end);
+            self.line(&whole, records);
+
+            // Reuse the allocation.
+            whole.clear();
+            self.incomplete_line = whole;
+        }
+    }
+
+    fn buffer_incomplete_line(&mut self, part: &[u8]) {
         if self.skipping {
             return;
         }
-        self.rest.extend_from_slice(rest);
-        if self.rest.len() > MAX_LINE {
-            self.rest = Vec::new();
+
+        self.incomplete_line.extend_from_slice(part);
+        if self.incomplete_line.len() > MAX_LINE {
+            self.incomplete_line = Vec::new();
             self.skipping = true;
             self.summary.lines += 1;
             self.record_error(format!("the line is longer than {MAX_LINE} bytes"));
@@ -117,7 +132,7 @@ impl Reader {
 
     /// Like [`Self::finish`], but [`Self::contents`] stays available.
     pub(super) fn end(&mut self, records: &mut Vec<Record>) -> (Summary, bool) {
-        let last = std::mem::take(&mut self.rest);
+        let last = std::mem::take(&mut self.incomplete_line);
         let before = self.summary.bad;
         if !last.is_empty() {
             self.line(&last, records);
@@ -201,7 +216,8 @@ mod tests {
         assert_eq!((records.len(), summary.elsewhere, summary.bad, whole), (2, 2, 0, true));
     }
 
-    /// The input is that of `lctl get_param NAMES && lctl list_param NAMES` on Lustre 2.15, where MDT 1 has no copytool.
+    /// The input is that of `lctl get_param NAMES && lctl list_param NAMES` on Lustre 2.15, where MDT 1 has
+    /// no copytool.
     #[test]
     fn names_without_values_show_which_lists_are_empty() {
         let text = "mdt.lus-MDT0000.hsm.agents=\nuuid=a archive_id=ANY requests=[current:0 ok:0 errors:0]\n\

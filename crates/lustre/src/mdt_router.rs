@@ -127,12 +127,16 @@ impl State {
         cache_generation: u64,
         execute: &Execute,
     ) -> Vec<Call> {
-        if let Some(mdt) = mdt.filter(|_| cache_generation == self.cache_generation) {
+        // The result of a lookup from before a remount is not cached.
+        if cache_generation == self.cache_generation
+            && let Some(mdt) = mdt
+        {
             if self.mdt_by_sequence.len() >= MAX_CACHED_SEQUENCES {
                 self.mdt_by_sequence.clear();
             }
             self.mdt_by_sequence.insert(seq, mdt);
         }
+
         let calls = self.waiting.remove(&seq).unwrap_or_default();
         self.waiting_calls -= calls.len();
         calls.into_iter().filter_map(|call| self.send(mdt.unwrap_or(ANY_MDT), call, execute).err()).collect()
@@ -156,7 +160,8 @@ impl Shared {
 
     fn refuse(&self, calls: impl IntoIterator<Item = Call>) {
         for call in calls {
-            tracing::debug!(fid = %call.fid(), "rejecting a Lustre call: the queue for the file's MDT is full");
+            let fid = call.fid();
+            tracing::debug!(%fid, "rejecting a Lustre call: the queue for the file's MDT is full");
             (self.notify)(call.failed(libc::EAGAIN));
         }
     }
@@ -175,7 +180,7 @@ mod tests {
     use crate::link::FromLustre;
 
     fn state_of(seq: u64, cookie: u64) -> Call {
-        Call::Ask(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })
+        Call::Other(LustreCall::State { key: RequestKey { cookie, fid: Fid::new(seq, 1, 0) }, number: 0 })
     }
 
     /// Returns a router whose executed calls all report ESTALE.

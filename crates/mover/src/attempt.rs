@@ -10,21 +10,21 @@ use parking_lot::Mutex;
 
 /// Why an attempt must stop. A later variant overrides an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stop {
+pub(crate) enum StopReason {
     /// The MDT no longer has the request.
     Forgotten,
     /// A user or an operator has cancelled the request.
     Cancelled,
     /// The request goes back to the coordinator: the mover is stopping, or has lost its lease or its archive.
     Returned,
-    /// The coordinator has taken the request away, or got it back while the worker was stuck. Nothing more may
-    /// reach the MDT.
+    /// The coordinator has taken the request away, or got it back while the worker was stuck. Nothing more
+    /// may reach the MDT.
     Revoked,
 }
 
 /// The file whose data an attempt copies.
 #[derive(Debug)]
-pub struct Transfer {
+pub(crate) struct Transfer {
     pub path: Option<PathBuf>,
     pub size: u64,
     /// How many times the data is copied.
@@ -32,7 +32,7 @@ pub struct Transfer {
 }
 
 #[derive(Debug)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     pub item: ActionItem,
     pub control: Control,
     /// The thread of the worker.
@@ -41,11 +41,11 @@ pub struct Attempt {
     /// The progress that the MDT has, or `None` once the attempt is completing. The lock is held during a
     /// progress report, so that none can follow the completion.
     pub reported_bytes: Mutex<Option<u64>>,
-    stop: Mutex<Option<Stop>>,
+    stop: Mutex<Option<StopReason>>,
 }
 
 impl Attempt {
-    pub fn new(item: ActionItem, control: Control) -> Self {
+    pub(crate) fn new(item: ActionItem, control: Control) -> Self {
         Self {
             item,
             control,
@@ -56,18 +56,18 @@ impl Attempt {
         }
     }
 
-    pub fn stop(&self, reason: Stop) {
+    pub(crate) fn stop(&self, reason: StopReason) {
         let mut stop = self.stop.lock();
         *stop = stop.max(Some(reason));
         self.control.cancel();
     }
 
-    pub fn stop_reason(&self) -> Option<Stop> {
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         *self.stop.lock()
     }
 
     /// Returns the progress, from 0 to the size of the file.
-    pub fn done_bytes(&self) -> u64 {
+    pub(crate) fn done_bytes(&self) -> u64 {
         self.transfer.get().map_or(0, |file| file.size.min(self.control.transferred_bytes() / file.passes))
     }
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::attempt::Attempt;
 
 #[derive(Debug, Clone, Copy)]
-pub enum Step {
+pub(crate) enum RequestStep {
     Start,
     Running,
     /// Holds 0 or a positive errno.
@@ -22,27 +22,27 @@ pub enum Step {
 
 /// Events are dropped while the FIFO is full or has no reader.
 #[derive(Debug)]
-pub struct EventFifo(Option<File>);
+pub(crate) struct EventFifo(Option<File>);
 
 impl EventFifo {
-    pub fn open(path: Option<&Path>) -> io::Result<Self> {
+    pub(crate) fn open(path: Option<&Path>) -> io::Result<Self> {
         let Some(path) = path else { return Ok(Self(None)) };
         // Events contain the paths of all users' files.
         match mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR) {
             Ok(()) | Err(Errno::EXIST) => {}
             Err(errno) => return Err(errno.into()),
         }
-        let open =
-            |write: bool| File::options().read(!write).write(write).custom_flags(libc::O_NONBLOCK).open(path);
+
         // A FIFO can be opened for writing only while it has a reader.
-        let reader = open(false)?;
+        let reader = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
         if !reader.metadata()?.file_type().is_fifo() {
             return Err(io::Error::other("the path exists and is not a FIFO"));
         }
-        Ok(Self(Some(open(true)?)))
+        let writer = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+        Ok(Self(Some(writer)))
     }
 
-    pub fn registration(&self, event_type: &str, mount: &Mount, archive_count: usize) {
+    pub(crate) fn registration(&self, event_type: &str, mount: &Mount, archive_count: usize) {
         self.write(|| {
             json!({
                 "event_type": event_type,
@@ -53,31 +53,8 @@ impl EventFifo {
         });
     }
 
-    pub fn request(&self, attempt: &Attempt, step: Step) {
-        self.write(|| {
-            let item = &attempt.item;
-            let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
-            if let Some(file) = attempt.transfer.get() {
-                event["lustre_path"] =
-                    file.path.as_deref().map(Path::to_string_lossy).unwrap_or_default().into();
-                event["total_bytes"] = file.size.into();
-                event["current_bytes"] = attempt.done_bytes().into();
-            }
-            let name = match step {
-                Step::Start => "START",
-                Step::Running => "RUNNING",
-                Step::End(0) => "FINISH",
-                Step::End(libc::ECANCELED) => "CANCEL",
-                Step::End(errno) => {
-                    event["errno"] = errno.into();
-                    event["error"] =
-                        coordinatool_lustre::file::text(&io::Error::from_raw_os_error(errno)).into();
-                    "ERROR"
-                }
-            };
-            event["event_type"] = format!("{}_{name}", item.action).into();
-            event
-        });
+    pub(crate) fn request(&self, attempt: &Attempt, step: RequestStep) {
+        self.write(|| request_event(attempt, step));
     }
 
     fn write(&self, event: impl FnOnce() -> Value) {
@@ -86,4 +63,30 @@ impl EventFifo {
         event["event_time"] = jiff::ZonedDateTime::now().strftime("%Y-%m-%d %T %z").to_string().into();
         let _ = fifo.write_all(format!("{event}\n").as_bytes());
     }
+}
+
+fn request_event(attempt: &Attempt, step: RequestStep) -> Value {
+    let item = &attempt.item;
+    let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
+
+    // A remove has no transfer, and neither has a request that has failed before it began to copy.
+    if let Some(file) = attempt.transfer.get() {
+        event["lustre_path"] = file.path.as_deref().map(Path::to_string_lossy).unwrap_or_default().into();
+        event["total_bytes"] = file.size.into();
+        event["current_bytes"] = attempt.done_bytes().into();
+    }
+
+    let step_name = match step {
+        RequestStep::Start => "START",
+        RequestStep::Running => "RUNNING",
+        RequestStep::End(0) => "FINISH",
+        RequestStep::End(libc::ECANCELED) => "CANCEL",
+        RequestStep::End(errno) => {
+            event["errno"] = errno.into();
+            event["error"] = coordinatool_lustre::file::text(&io::Error::from_raw_os_error(errno)).into();
+            "ERROR"
+        }
+    };
+    event["event_type"] = format!("{}_{step_name}", item.action).into();
+    event
 }

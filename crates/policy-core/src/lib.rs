@@ -2,14 +2,15 @@
 //!
 //! The engine consists of *workers*: a [`reader::Reader`] per MDT, one [`indexer::Indexer`], and a
 //! [`runner::Runner`] per rule. Workers share nothing but the index, and reach the outside world only through
-//! the traits in [`ports`]. The service calls each worker's `step` in a thread of its own. The simulator calls
-//! the same code, and injects other events between any two calls of a port.
+//! the traits in [`ports`]. The service calls each worker's `step` in a thread of its own. The simulator
+//! calls the same code, and injects other events between any two calls of a port.
 //!
 //! After `step` returns an error, drop the worker and create a new one. It continues from the index.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod alerts;
 pub mod condition;
@@ -39,6 +40,7 @@ pub mod time;
 pub mod undelete;
 pub mod units;
 
+pub use keywords::UnknownWord;
 pub use lustreapi_sys::Fid;
 
 /// Whether a worker has more work at once.

@@ -1,4 +1,5 @@
-//! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do not know.
+//! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do
+//! not know.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -22,7 +23,7 @@ enum Detail {
     Unknown,
 }
 
-pub fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S::Ok, S::Error> {
     let (end, end_detail) = match *end {
         Some(RunEnd::AboveWatermark) => (Some(RunEnd::Completed), Some(Detail::AboveWatermark)),
         Some(RunEnd::SpaceNotFreed) => (Some(RunEnd::OutOfCandidates), Some(Detail::SpaceNotFreed)),
@@ -31,7 +32,7 @@ pub fn serialize<S: Serializer>(end: &Option<RunEnd>, serializer: S) -> Result<S
     Fields { end, end_detail }.serialize(serializer)
 }
 
-pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RunEnd>, D::Error> {
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RunEnd>, D::Error> {
     let Fields { end, end_detail } = Fields::deserialize(deserializer)?;
     Ok(match end_detail {
         Some(Detail::AboveWatermark) => Some(RunEnd::AboveWatermark),

@@ -34,8 +34,8 @@ pub enum Undeleted {
 impl Undeleted {
     /// Returns the result of recreating a file from this copy.
     pub fn from_copy(file: &Deleted, copy: StoredCopy) -> Self {
-        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never read
-        // may have been dirty.
+        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never
+        // read may have been dirty.
         let is_doubtful = file.copy == CopyState::Absent || file.accuracy == Accuracy::NeverRead;
         let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy.size != file.attributes.size;
         if is_doubtful || has_changed || contradicts_reference(copy, &file.attributes) {
@@ -62,12 +62,13 @@ impl Undeleted {
     }
 }
 
-/// Returns whether a copy appears to hold another version than the file's reference names, for example because the
-/// archive was restored from a backup.
+/// Returns whether a copy appears to hold another version than the file's reference names, for example
+/// because the archive was restored from a backup.
 fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     let Some(reference) = file.reference else { return false };
     match copy.record {
-        // Each archive has its own generation. With that of the reference, another checksum is a damaged record.
+        // Each archive has its own generation. With that of the reference, another checksum is a damaged
+        // record.
         CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
@@ -80,13 +81,14 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
         CopyRecord::Missing { .. } => {}
     }
 
-    // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the restore.
-    // Another copytool may have archived the file last, without updating the reference.
+    // Reading the copy could recall it from tape. Compare only the mtime, and leave the checksum to the
+    // restore. Another copytool may have archived the file last, without updating the reference.
     let has_mtime_of_file = copy.mtime == file.mtime && !file.hsm.has(HS_DIRTY);
     copy.mtime != reference.mtime && !has_mtime_of_file
 }
 
-/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than more.
+/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than
+/// more.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     let mut attributes = file.attributes.clone();
     match file.accuracy {
@@ -104,8 +106,8 @@ pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     }
 
     if let Some(copy) = copy {
-        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which undelete
-        // reports, must be readable.
+        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which
+        // undelete reports, must be readable.
         if contradicts_reference(copy, &file.attributes) {
             attributes.reference = None;
         }
@@ -143,8 +145,8 @@ pub enum Refusal {
     #[error("the file was not deleted, but moved to another MDT")]
     Migrated,
     #[error(
-        "no changelog record shows that the file was deleted, and `migrate_hsm_allowed` is set; it may have moved \
-         to another MDT and still need its copy"
+        "no changelog record shows that the file was deleted, and `migrate_hsm_allowed` is set; it may have \
+         moved to another MDT and still need its copy"
     )]
     PossiblyMigrated,
     #[error("the file has already been undeleted")]
@@ -199,29 +201,30 @@ impl Undeleter<'_> {
         Ok(LinkedFile::Lost)
     }
 
+    /// Recreates `name`, which was a hard link of the file `fid`.
     fn restore_link(&self, name: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
-        let (holder, result) = match self.linked_file(fid)? {
+        let (linked_fid, result) = match self.linked_file(fid)? {
             LinkedFile::Lost => return Ok(Undeleted::Refused(Refusal::NoCopy)),
-            LinkedFile::Living(holder) => match self.rebuilder.link(holder, path)? {
+            LinkedFile::Living(living_fid) => match self.rebuilder.link(living_fid, path)? {
                 Creation::NameInUse => return Ok(Undeleted::Refused(Refusal::NameInUse)),
-                Creation::Created => (holder, Undeleted::Current),
+                Creation::Created => (living_fid, Undeleted::Current),
             },
-            // The file comes back under this name. Its own record then stands only for the name that it had last.
             LinkedFile::Deleted(file) => {
+                // All names of the file are deleted, so the file itself comes back under this name.
                 let result = self.undelete(&file, path)?;
                 if matches!(result, Undeleted::Refused(_)) {
                     return Ok(result);
                 }
-                let Some(state @ CopyState::Undeleted(new)) =
-                    self.index.deleted_file(file.fid)?.map(|file| file.copy)
-                else {
-                    return Ok(result);
-                };
+
+                // The name that it had last is still missing. Its record now stands for that hard link.
+                let state = self.index.deleted_file(file.fid)?.map(|record| record.copy);
+                let Some(state @ CopyState::Undeleted(new)) = state else { return Ok(result) };
                 self.index.swap_copy_state(file.fid, state, Some(CopyState::OtherName(new)))?;
                 (new, result)
             }
         };
-        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(holder)))?;
+
+        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(linked_fid)))?;
         Ok(result)
     }
 
@@ -238,7 +241,8 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
-        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT since.
+        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT
+        // since.
         if self.index.row(file.fid)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
@@ -255,10 +259,14 @@ impl Undeleter<'_> {
         let mut hidden = paths::split(path).0.to_vec();
         paths::push(&mut hidden, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
         let new = self.rebuilder.create_placeholder(&hidden)?;
+
+        // A remove rule swaps the same state, so only one of the two gets the copy.
         if !self.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Undeleting(new)))? {
             self.rebuilder.discard_placeholder(new, &hidden)?;
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
+
+        // The file gets its real name only after its copy, so that no user can open it without its data.
         if let Err(error) = self.archives.rebind(copy.archive, file.fid, new, &file.attributes) {
             self.abandon(file, copy, new, &hidden)?;
             return Err(error);
@@ -266,7 +274,8 @@ impl Undeleter<'_> {
         self.publish(file, copy, new, &hidden, path)
     }
 
-    /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the path.
+    /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the
+    /// path.
     fn abandon(&self, file: &Deleted, copy: StoredCopy, new: Fid, hidden: &[u8]) -> Result<()> {
         if self.archives.find(new, copy.archive, &file.attributes) == Ok(None)
             && self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(file.copy))?
@@ -276,9 +285,12 @@ impl Undeleter<'_> {
         Ok(())
     }
 
+    /// Completes an undelete that was interrupted after it had created the placeholder `new`. The place of
+    /// the copy and the placeholder's names show how far it got.
     fn resume(&self, file: &Deleted, new: Fid, path: &[u8]) -> Result<Undeleted> {
         let archive = file.attributes.hsm.archive;
         let moved_copy = self.archives.find(new, archive, &file.attributes)?;
+
         let names = match self.file_system.inspect(&[new], &[]).pop().transpose()? {
             Some(Lookup::Found(details)) => details.paths,
             Some(Lookup::Gone) => {
@@ -291,17 +303,20 @@ impl Undeleter<'_> {
             _ => None,
         };
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };
+
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
-        match (names.iter().find(|name| is_hidden_name(paths::split(name).1)), unmoved_copy.or(moved_copy)) {
-            (_, None) => Ok(Undeleted::Refused(Refusal::NoCopy)),
-            (Some(hidden), Some(copy)) => {
+        let Some(copy) = unmoved_copy.or(moved_copy) else { return Ok(Undeleted::Refused(Refusal::NoCopy)) };
+
+        match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {
+            // The placeholder is still hidden. Both steps can be repeated.
+            Some(hidden) => {
                 self.archives.rebind(copy.archive, file.fid, new, &file.attributes)?;
                 self.publish(file, copy, new, hidden, path)
             }
             // A user has renamed the placeholder before the copy was bound to it.
-            (None, Some(_)) if unmoved_copy.is_some() => self.start(file, path),
+            None if unmoved_copy.is_some() => self.start(file, path),
             // The file was published, or a user has renamed it, possibly before the import.
-            (None, Some(copy)) => {
+            None => {
                 self.import(file, copy, new)?;
                 self.finish(file, copy, new)
             }
@@ -360,8 +375,8 @@ impl Undeleter<'_> {
     }
 }
 
-/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the indexer
-/// has read it.
+/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the
+/// indexer has read it.
 pub fn add_to_index(entry: Entry, index: &dyn Index) -> Result<()> {
     index.add_undeleted(&Row { entry, ..Row::default() })
 }

@@ -1,7 +1,10 @@
 //! The queries that read the index. [`coordinatool_policy_core::ports::Index`] describes their results.
 //!
-//! A page has 1024 rows, so that it still is in the processor's cache when the caller examines it. The number is
-//! a literal in the queries, because SQLite compiles a statement again when the parameter of a `LIMIT` is bound.
+//! A page has 1024 rows, so that it still is in the processor's cache when the caller examines it. The number
+//! is a literal in the queries, because SQLite compiles a statement again when the parameter of a `LIMIT` is
+//! bound.
+
+use std::ops::Range;
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
@@ -14,7 +17,7 @@ use crate::backend::{Columns, Connection, Dialects, Result};
 use crate::encoding::{self, Stored, path_column};
 use crate::schema::QueueNumber;
 
-pub fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Row>>> {
+pub(crate) fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Row>>> {
     let sql = Dialects {
         sqlite: "SELECT fid, parent, data FROM entries WHERE fid = $1",
         postgresql: "SELECT fid, parent, data FROM entries WHERE fid = ANY($1)",
@@ -26,12 +29,12 @@ pub fn rows(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<
     })
 }
 
-pub fn rows_after(connection: &mut dyn Connection, after: Fid, page: &mut Vec<Row>) -> Result {
+pub(crate) fn rows_after(connection: &mut dyn Connection, after: Fid, page: &mut Vec<Row>) -> Result {
     let sql = "SELECT fid, parent, data FROM entries WHERE fid > $1 ORDER BY fid LIMIT 1024";
     fill_page(connection, sql, &[Bytes(&after.encode())], page)
 }
 
-pub fn children_after(
+pub(crate) fn children_after(
     connection: &mut dyn Connection,
     parent: Fid,
     after: Fid,
@@ -41,7 +44,7 @@ pub fn children_after(
     fill_page(connection, sql, &[Bytes(&parent.encode()), Bytes(&after.encode())], page)
 }
 
-pub fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Deleted>>> {
+pub(crate) fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Option<Deleted>>> {
     let sql = Dialects {
         sqlite: "SELECT fid, path, state, data FROM deleted WHERE fid = $1",
         postgresql: "SELECT fid, path, state, data FROM deleted WHERE fid = ANY($1)",
@@ -49,12 +52,27 @@ pub fn deleted(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<Opti
     look_up(connection, sql, fids, decode_deleted)
 }
 
-pub fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Result<Vec<Deleted>> {
+pub(crate) fn deleted_after(connection: &mut dyn Connection, after: Fid) -> Result<Vec<Deleted>> {
     let sql = "SELECT fid, path, state, data FROM deleted WHERE fid > $1 ORDER BY fid LIMIT 1024";
     collect(connection, sql, &[Bytes(&after.encode())], decode_deleted)
 }
 
-pub fn deleted_below(
+/// Returns the values of the column `path` for `path` itself and for its descendants. There are two ranges,
+/// because names such as `a.txt` sort between `a` and `a/b`.
+fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {
+    let mut ranges = Vec::new();
+    let mut top = Vec::new();
+    if !path.is_empty() {
+        top = path_column(Some(path));
+        ranges.push(top.clone()..[&top[..], b"\0"].concat());
+    }
+
+    // In ASCII, `0` follows `/`.
+    ranges.push([&top[..], b"/"].concat()..[&top[..], b"0"].concat());
+    ranges
+}
+
+pub(crate) fn deleted_below(
     connection: &mut dyn Connection,
     path: &[u8],
     after: Option<&Deleted>,
@@ -66,13 +84,10 @@ pub fn deleted_below(
             AND substr(path, 1, 2000) BETWEEN substr($1, 1, 2000) AND substr($3, 1, 2000)
             ORDER BY substr(path, 1, 2000), path, fid LIMIT 1024",
     });
-    let top = if path.is_empty() { Vec::new() } else { path_column(Some(path)) };
-    let with = |suffix: &[u8]| [&top, suffix].concat();
-    // Names such as `a.txt` sort between `a` and `a/b`, so there are two ranges. In ASCII, `0` follows `/`.
-    let itself = (!path.is_empty()).then(|| with(b"")..with(b"\0"));
-    let descendants = with(b"/")..with(b"0");
+
+    // The page comes from the first range that has records after `after`.
     let after = after.map(|file| (path_column(file.path.as_deref()), file.fid)).unwrap_or_default();
-    for range in itself.into_iter().chain([descendants]) {
+    for range in path_ranges(path) {
         let (after_path, after_fid) = after.clone().max((range.start, Fid::default()));
         let after_fid = after_fid.encode();
         let parameters = [Bytes(&after_path), Bytes(&after_fid), Bytes(&range.end)];
@@ -84,7 +99,7 @@ pub fn deleted_below(
     Ok(Vec::new())
 }
 
-pub fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<FormerName>> {
+pub(crate) fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec<FormerName>> {
     let sql = Dialects {
         sqlite: "SELECT fid, until, data FROM former_names WHERE fid = $1",
         postgresql: "SELECT fid, until, data FROM former_names WHERE fid = ANY($1)",
@@ -99,7 +114,11 @@ pub fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Result<Vec
     Ok(names)
 }
 
-pub fn peek(connection: &mut dyn Connection, queue: QueueNumber, min_changes: usize) -> Result<Vec<Batch>> {
+pub(crate) fn peek(
+    connection: &mut dyn Connection,
+    queue: QueueNumber,
+    min_changes: usize,
+) -> Result<Vec<Batch>> {
     let mut last_id = 0;
     let mut changes = 0;
     while changes < min_changes {
@@ -122,12 +141,12 @@ pub fn peek(connection: &mut dyn Connection, queue: QueueNumber, min_changes: us
     })
 }
 
-pub fn queue_size(connection: &mut dyn Connection, queue: QueueNumber) -> Result<QueueSize> {
+pub(crate) fn queue_size(connection: &mut dyn Connection, queue: QueueNumber) -> Result<QueueSize> {
     let sql = "SELECT CAST(coalesce(sum(changes), 0) AS bigint) FROM batches WHERE queue = $1";
     Ok(QueueSize { changes: connection.integer(sql, &[Integer(queue.0)])?.unsigned_abs() })
 }
 
-pub fn deferrals(
+pub(crate) fn deferrals(
     connection: &mut dyn Connection,
     rule: &str,
     after: Fid,
@@ -145,12 +164,12 @@ pub fn deferrals(
     })
 }
 
-pub fn document(connection: &mut dyn Connection, key: &str) -> Result<Option<String>> {
+pub(crate) fn document(connection: &mut dyn Connection, key: &str) -> Result<Option<String>> {
     let sql = "SELECT body FROM documents WHERE name = $1";
     Ok(collect(connection, sql, &[Text(key)], |columns| Ok(columns.text(0)?.to_owned()))?.pop())
 }
 
-pub fn size_bytes(connection: &mut dyn Connection) -> Result<u64> {
+pub(crate) fn size_bytes(connection: &mut dyn Connection) -> Result<u64> {
     let sql = connection.choose(Dialects {
         sqlite: "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size",
         postgresql: "SELECT sum(pg_total_relation_size(quote_ident(tablename)))::bigint FROM pg_tables

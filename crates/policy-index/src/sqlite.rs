@@ -28,13 +28,13 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// `LL_SUPER_MAGIC` and `NFS_SUPER_MAGIC`. A WAL needs memory that all users of the database share.
 const NETWORK_FILE_SYSTEMS: [rustix::fs::FsWord; 2] = [0x0bd0_0bd0, rustix::fs::NFS_SUPER_MAGIC];
 
-pub struct Sqlite {
+pub(crate) struct Sqlite {
     path: PathBuf,
     engine_lock: OnceLock<File>,
 }
 
 impl Sqlite {
-    pub fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, engine_lock: OnceLock::new() }
     }
 
@@ -56,8 +56,8 @@ impl Sqlite {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(Error::Locked),
             result => result.map_err(io::Error::from)?,
         }
-        // SQLite gives its other files the mode of this one. An existing file must not be opened here, because
-        // closing it would release the POSIX locks of this process.
+        // SQLite gives its other files the mode of this one. An existing file must not be opened here,
+        // because closing it would release the POSIX locks of this process.
         match options.create_new(true).open(&self.path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error.into()),
             _ => Ok(lock),
@@ -154,7 +154,7 @@ impl Connection for SqliteConnection {
     fn bulk(&mut self, sql: Dialects, parameters: &[Vec<u8>], sink: Sink<'_>) -> Result {
         // Outside a transaction, each execution would take and release the file locks.
         let needs_transaction = parameters.len() > 1 && self.inner.is_autocommit();
-        let transaction = needs_transaction.then(|| self.inner.unchecked_transaction()).transpose()?;
+        let transaction = if needs_transaction { Some(self.inner.unchecked_transaction()?) } else { None };
         let mut statement = self.inner.prepare_cached(sql.sqlite)?;
         for set in parameters.chunks(statement.parameter_count()) {
             drain(statement.query(params_from_iter(set))?, sink)?;
@@ -163,8 +163,8 @@ impl Connection for SqliteConnection {
     }
 
     fn put_rows(&mut self, rows: &[EncodedRow]) -> Result {
-        // Assigning `parent` rewrites its index entry even if the value is the same, which would double the pages
-        // that an update writes. `OR FAIL` spares SQLite a journal for undoing each single statement.
+        // Assigning `parent` rewrites its index entry even if the value is the same, which would double the
+        // pages that an update writes. `OR FAIL` spares SQLite a journal for undoing each single statement.
         let mut put = self.inner.prepare_cached(
             "INSERT OR FAIL INTO entries VALUES ($1, $2, $3)
              ON CONFLICT (fid) DO UPDATE SET data = excluded.data WHERE parent = excluded.parent",

@@ -1,4 +1,5 @@
-//! One attempt to store a copy: write it in a staging directory, save the earlier copy, and publish the new one.
+//! One attempt to store a copy: write it in a staging directory, save the earlier copy, and publish the new
+//! one.
 //!
 //! An attempt changes the visible copy only by moving its own staged files, and it starts by deleting those
 //! of other attempts for the same FID. A mover that was presumed dead therefore cannot overwrite its
@@ -25,7 +26,7 @@ const NEW: &str = ".new";
 /// Movers without a trash stage the earlier copy, and may move it back until this name is deleted.
 const PREVIOUS: &str = ".old";
 
-pub struct Attempt<'a> {
+pub(super) struct Attempt<'a> {
     posix: &'a Posix,
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
@@ -35,10 +36,12 @@ pub struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
-    pub fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+    pub(super) fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
+
+        // If the staging directory is missing, the probe first checks that the archive is mounted.
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
@@ -50,6 +53,7 @@ impl<'a> Attempt<'a> {
         };
         abort_attempts(posix, fid, Some(&attempt.stem)).map_err(failed)?;
 
+        // Nothing is visible until the copy is complete and approved.
         let size = new.metadata.attributes.size;
         let checksum = posix.source(new.file, size, &lustre_read_error).copy_to(&data, &failed, control)?;
         let version =
@@ -57,7 +61,8 @@ impl<'a> Attempt<'a> {
         attempt.finish(data, version, new.metadata).map_err(failed)?;
         (new.approve)(checksum)?;
 
-        // Read the format only once. If it changed in between, the new copy would pass for one in the other format.
+        // Read the format only once. If it changed in between, the new copy would pass for one in the other
+        // format.
         let format = posix.format();
         let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
         attempt.publish(&path, version, new.metadata).map_err(failed)?;
@@ -69,6 +74,7 @@ impl<'a> Attempt<'a> {
         }
         posix.sync_parents(&path).map_err(failed)?;
 
+        // An earlier copy in the other directory format is obsolete, now that the new one is durable.
         attempt.set_aside(&other_format, version, new.metadata, Posix::move_to).map(drop).map_err(failed)
     }
 
@@ -112,31 +118,44 @@ impl<'a> Attempt<'a> {
 
     /// A restore does not need these attributes, so a failure does not fail the archive.
     fn copy_attributes(&self, data: &File, metadata: &Metadata, mtime_nanos: i64) {
-        let report = |operation, result| self.posix.warn_on_error(operation, self.fid, result);
+        if self.posix.options.xattrs {
+            self.copy_xattrs(data, metadata);
+        }
+        if !self.posix.options.attributes {
+            return;
+        }
+
+        let attributes = metadata.attributes;
+        let times = Timestamps {
+            last_access: Timespec { tv_sec: attributes.atime, tv_nsec: 0 },
+            last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
+        };
+        self.warn_on_error("copy the times", futimens(data, &times).map_err(io::Error::from));
+
+        // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it
+        // does, as with root squash, the mover stays the owner and needs the owner's permission to read the
+        // copy.
+        let mode = (attributes.mode & 0o1777) | OWNER_READ;
+        self.warn_on_error("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
+        self.warn_on_error("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
+    }
+
+    fn copy_xattrs(&self, data: &File, metadata: &Metadata) {
         for (name, value) in &metadata.xattrs {
             let is_ours =
                 name == record::XATTR || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
-            if self.posix.options.xattrs && !is_ours {
-                match fsetxattr(data, name, value, XattrFlags::empty()) {
-                    Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
-                    Err(errno) => report("copy an extended attribute", Err(errno.into())),
-                }
+            if is_ours {
+                continue;
+            }
+            match fsetxattr(data, name, value, XattrFlags::empty()) {
+                Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
+                Err(errno) => self.warn_on_error("copy an extended attribute", Err(errno.into())),
             }
         }
-        if self.posix.options.attributes {
-            let attributes = metadata.attributes;
-            let times = Timestamps {
-                last_access: Timespec { tv_sec: attributes.atime, tv_nsec: 0 },
-                last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
-            };
-            report("copy the times", futimens(data, &times).map_err(io::Error::from));
+    }
 
-            // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it does,
-            // as with root squash, the mover stays the owner and needs the owner's permission to read the copy.
-            let mode = (attributes.mode & 0o1777) | OWNER_READ;
-            report("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
-            report("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
-        }
+    fn warn_on_error(&self, operation: &'static str, result: io::Result<()>) {
+        self.posix.warn_on_error(operation, self.fid, result);
     }
 
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
@@ -189,8 +208,8 @@ impl<'a> Attempt<'a> {
         let entry = transfer(self.posix, bin, self.fid, path)?;
         if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
             tracing::warn!(
-                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file that was \
-                 lost with an MDT, and stays until you delete it",
+                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file \
+                 that was lost with an MDT, and stays until you delete it",
                 self.fid,
                 entry.display()
             );
@@ -208,7 +227,7 @@ impl Drop for Attempt<'_> {
 }
 
 /// Deletes the staged files of all attempts for `fid`, except the attempt whose stem is `keep`.
-pub fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
+pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
     let staging = posix.staging(fid);
     let prefix = fid.file_name() + "_";
     for name in tree::names(&staging)?.iter().filter(|name| name.starts_with(&prefix)) {

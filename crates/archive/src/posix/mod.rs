@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use self::attempt::{Attempt, abort_attempts};
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
-pub use self::tree::Format;
+pub use self::tree::{Format, InvalidFormat};
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
@@ -39,7 +39,8 @@ const WRITE_TEST_FILE: &str = "write-test";
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
-/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise v1.
+/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise
+/// v1.
 const V2_FLAG: &str = "format-v2";
 /// Part of the format: all movers must stage a FID in the same directory.
 const STAGING_DIRECTORIES: u32 = 16;
@@ -49,7 +50,8 @@ const UPGRADE_BATCH_SIZE: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// The format of new copies, if not the one that the marker records. Existing copies are found in either format.
+    /// The format of new copies, if not the one that the marker records. Existing copies are found in either
+    /// format.
     pub format: Option<Format>,
     /// Give copies the mode, owner and times of their files.
     pub attributes: bool,
@@ -92,6 +94,13 @@ struct Shared {
     recorded_format: Mutex<Option<Format>>,
     name_is_verified: AtomicBool,
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
+}
+
+/// The name of the file system that an archive's marker holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RecordedName {
+    Ours,
+    Missing,
 }
 
 impl Posix {
@@ -162,7 +171,7 @@ impl Posix {
 
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
-        // The new file gets the length of the copy, which would then seem right.
+        // The new file gets the length of the copy, which would hide that the copy is truncated.
         if let Some(CopyInfo { version: Some(version), retimed: false, attributes, location, .. }) =
             inspect(fid, source, DamagedRecord::Ignore)?
             && version.size != attributes.size
@@ -173,20 +182,22 @@ impl Posix {
             )));
         }
 
-        let path = self.path(fid);
-        let link = || {
-            self.shared.syncer.sync_files(&[File::open(source)?])?;
-            self.create_parents(&path)?;
-            fs::hard_link(source.canonicalize()?, &path)?;
-            // The copy of a deleted file keeps its layout and checksum.
-            if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
-                for part in [LAYOUT, RECORD] {
-                    if_exists(fs::hard_link(with_suffix(source, part), with_suffix(&path, part)))?;
-                }
+        self.link_durably(source, &self.path(fid))
+            .map_err(self.failure(&format!("import {} as", source.display()), fid))
+    }
+
+    fn link_durably(&self, source: &Path, path: &Path) -> io::Result<()> {
+        self.shared.syncer.sync_files(&[File::open(source)?])?;
+        self.create_parents(path)?;
+        fs::hard_link(source.canonicalize()?, path)?;
+
+        // The copy of a deleted file keeps its layout and checksum.
+        if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
+            for part in [LAYOUT, RECORD] {
+                if_exists(fs::hard_link(with_suffix(source, part), with_suffix(path, part)))?;
             }
-            self.sync_parents(&path)
-        };
-        link().map_err(self.failure(&format!("import {} as", source.display()), fid))
+        }
+        self.sync_parents(path)
     }
 
     /// Moves all copies to the configured format, and returns the number moved. No mover may be running.
@@ -197,19 +208,8 @@ impl Posix {
             // List ahead, because moving `last` changes its position.
             let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
             for fid in std::mem::replace(&mut fids, next) {
-                let [new, old] = self.paths(fid);
-                // A damaged record moves with its copy, which the file's reference can still verify.
-                if self
-                    .current_copy(fid, DamagedRecord::Ignore)?
-                    .is_some_and(|copy| self.path_of(&copy) == old)
-                {
-                    self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
+                if self.move_to_configured_format(fid)? {
                     moved += 1;
-                    for directory in tree::parents(&self.root, &old) {
-                        if directory == self.root || fs::remove_dir(directory).is_err() {
-                            break;
-                        }
-                    }
                 }
             }
         }
@@ -220,35 +220,72 @@ impl Posix {
         Ok(moved)
     }
 
-    /// Fails if the root belongs to a file system of another name. With `claim`, an unowned root becomes ours.
-    fn check_name(&self, claim: bool) -> Result<()> {
-        let is_verified = self.shared.name_is_verified.load(Ordering::Relaxed);
-        let Some(fsname) = self.fsname.as_ref().filter(|_| claim || !is_verified) else { return Ok(()) };
-        let path = self.root.join(MARKER).join(NAME_FILE);
-        let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
-        let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
+    /// Returns whether the copy was in the other format.
+    fn move_to_configured_format(&self, fid: Fid) -> Result<bool> {
+        let [new, old] = self.paths(fid);
+        // A damaged record moves with its copy, which the file's reference can still verify.
+        let copy = self.current_copy(fid, DamagedRecord::Ignore)?;
+        if copy.is_none_or(|copy| self.path_of(&copy) != old) {
+            return Ok(false);
+        }
+        self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
+
+        // Remove the directories that are now empty. The first one that is not ends the loop.
+        for directory in tree::parents(&self.root, &old) {
+            if directory == self.root || fs::remove_dir(directory).is_err() {
+                break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Fails if the root belongs to a file system of another name.
+    fn check_name(&self) -> Result<()> {
+        let Some(fsname) = &self.fsname else { return Ok(()) };
+        if self.shared.name_is_verified.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.verify_name(fsname).map(drop)
+    }
+
+    /// Like [`Self::check_name`], but reads the name again, and records ours if the root has none.
+    fn claim_name(&self) -> Result<()> {
+        let Some(fsname) = &self.fsname else { return Ok(()) };
+        if self.verify_name(fsname)? == RecordedName::Ours {
+            return Ok(());
+        }
+
+        let file = File::options().create(true).append(true).open(self.name_path());
+        let written = file.and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
+        // A full or read-only archive can still serve restores.
+        self.warn_on_error("record the name", fsname, written);
+
+        // If two movers append at once, the first line wins.
+        self.check_name()
+    }
+
+    fn verify_name(&self, fsname: &str) -> Result<RecordedName> {
+        let path = self.name_path();
+        let text = if_exists(fs::read_to_string(&path))
+            .map_err(|error| Error::destination(format_args!("read {}", path.display()), error))?
+            .unwrap_or_default();
         let owner = text.split_whitespace().next();
         self.shared.name_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
+
         match owner {
-            Some(owner) if owner != fsname => Err(Error::Unavailable(format!(
+            None => Ok(RecordedName::Missing),
+            Some(owner) if owner == fsname => Ok(RecordedName::Ours),
+            Some(owner) => Err(Error::Unavailable(format!(
                 "the archive {} belongs to the file system {owner}; give {fsname} its own directory, or \
                  delete {} if {fsname} replaces {owner}",
                 self.name,
                 path.display()
             ))),
-            None if claim => {
-                // If two movers append at once, the first line wins.
-                let written = File::options()
-                    .create(true)
-                    .append(true)
-                    .open(&path)
-                    .and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
-                // A full or read-only archive can still serve restores.
-                self.warn_on_error("record the name", fsname, written);
-                self.check_name(false)
-            }
-            _ => Ok(()),
         }
+    }
+
+    fn name_path(&self) -> PathBuf {
+        self.root.join(MARKER).join(NAME_FILE)
     }
 
     /// The path of a new copy comes first.
@@ -258,7 +295,7 @@ impl Posix {
     }
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
-        self.check_name(false)?;
+        self.check_name()?;
         let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
         match (configured?, other?) {
             (None, None) => self.probe(Adopt::Never).map(|()| None),
@@ -298,12 +335,14 @@ impl Posix {
             ..Metadata::default()
         };
 
+        // A damaged copy must not get a new record that matches its damaged data.
         let approve = |checksum| match copy.version {
             Some(version) if version.checksum != checksum => {
                 Err(Error::Damaged(format!("the copy {} is damaged: its checksum is wrong", copy.location)))
             }
             _ => Ok(()),
         };
+
         let generation = copy.version.map_or_else(Generation::now, |version| version.generation);
         let new = NewCopy {
             fid: new,
@@ -399,7 +438,7 @@ impl Destination for Posix {
             if adopt != Adopt::Never || self.shared.recorded_format.lock().is_none() {
                 self.load_properties().map_err(unavailable)?;
             }
-            return self.check_name(adopt != Adopt::Never);
+            return if adopt == Adopt::Never { self.check_name() } else { self.claim_name() };
         }
 
         self.root.read_dir().map_err(unavailable)?;
@@ -416,7 +455,7 @@ impl Destination for Posix {
         }
 
         match self.create_marker(is_empty) {
-            Ok(()) => self.check_name(true),
+            Ok(()) => self.claim_name(),
             // A full or read-only archive can still serve restores.
             error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
                 self.warn_on_error("create the marker", "the archive", error);
@@ -515,7 +554,8 @@ impl Destination for Posix {
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
-        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page cache.
+        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page
+        // cache.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
         // The search for holes cannot tell a truncated end from a hole.

@@ -22,7 +22,8 @@ const OPEN_CLAIM: OFlags =
 /// Whether the daemon behind a claim is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Liveness {
-    /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts the client.
+    /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts
+    /// the client.
     Locked,
     /// There is no lock that both daemons can see.
     Unknown,
@@ -71,8 +72,8 @@ impl Claims {
             return;
         }
 
-        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be taken for
-        // that of another one.
+        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be
+        // taken for that of another one.
         let is_ignored_on_own_mount = claim.is_peer_of(&self.own) || claim.client().is_none();
         if claim.shares_mount_with(&self.own) && is_ignored_on_own_mount {
             return;
@@ -95,6 +96,7 @@ impl Claims {
             // A remount has changed the name. The old claim would look like a rival.
             unlink(&directory, &old_name)?;
         }
+
         let file =
             rustix::fs::openat(&directory, self.own.file_name(), OPEN_CLAIM | OFlags::CREATE, Mode::RUSR)?;
         if self.own.locked {
@@ -123,6 +125,7 @@ impl Claims {
         let own_name = self.own.file_name();
         let mut snapshot = Snapshot { has_own_claim: false, rivals: Vec::new() };
         self.renew_lock();
+
         for entry in Dir::read_from(&directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
@@ -130,12 +133,15 @@ impl Claims {
                 snapshot.has_own_claim = self.is_own_file(&directory, name)?;
                 continue;
             }
+
+            // A daemon for other archive ids does not conflict with this one.
             let Some(claim) = Claim::parse(name).filter(|claim| claim.overlaps(&self.own)) else { continue };
             match self.liveness(&directory, name, &claim)? {
                 Liveness::Dead => {
                     unlink(&directory, name)?;
                     self.note_predecessor(&claim);
                 }
+                // Among failover peers, the election decides which one serves.
                 _ if claim.is_peer_of(&self.own) => {}
                 liveness => {
                     let holds_lock = liveness == Liveness::Locked;
@@ -150,7 +156,8 @@ impl Claims {
     /// error other than contention, the file is closed, so the claim counts as missing and is published
     /// again.
     fn renew_lock(&mut self) {
-        if let Some(file) = self.file.as_ref().filter(|_| self.own.locked)
+        if self.own.locked
+            && let Some(file) = &self.file
             && let Err(errno) = rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
             && errno != Errno::WOULDBLOCK
         {
@@ -182,6 +189,8 @@ impl Claims {
                 Err(errno) => Err(errno.into()),
             };
         }
+
+        // Without locks, only the end of a process on this machine proves that its daemon is dead.
         let is_gone = |pid| rustix::process::test_kill_process(pid) == Err(Errno::SRCH);
         let is_local = !claim.machine.is_empty() && claim.machine == self.own.machine;
         let is_dead = is_local && Pid::from_raw(claim.pid.max(0)).is_some_and(is_gone);
@@ -196,13 +205,14 @@ pub(super) fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
     }
 }
 
-/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected: they could stop
-/// the daemon with a forged claim.
+/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected:
+/// they could stop the daemon with a forged claim.
 pub(crate) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     open_trusted_directory(mount, GUARD_DIRECTORY, Mode::from_raw_mode(0o755))
 }
 
-/// Opens a directory in the file system's root, or creates it with `mode`. Fails if other users can write to it.
+/// Opens a directory in the file system's root, or creates it with `mode`. Fails if other users can write to
+/// it.
 pub fn open_trusted_directory(mount: &Mount, name: &str, mode: Mode) -> io::Result<OwnedFd> {
     let directory = match open_existing(mount, name) {
         Err(Errno::NOENT) => create_on_first_mdt(mount, name, mode)?,

@@ -14,15 +14,16 @@
 //!   each other's locks (mount options `noflock` and `localflock`), it deletes the other claim after
 //!   `RESPONSE_TIMEOUT` and serves.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
-//! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim while
-//!   it is a standby too, so a takeover needs no access to the directory. That access could block until Lustre
-//!   has evicted the failed peer.
+//! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim
+//!   while it is a standby too, so a takeover needs no access to the directory. That access could block until
+//!   Lustre has evicted the failed peer.
 
 mod claim;
 mod directory;
 mod predecessors;
 
 use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -101,8 +102,8 @@ impl Guard {
         Ok(Self { stop, ended, leaves_claim })
     }
 
-    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from that
-    /// claim that the MDTs may have sent requests that no daemon has read.
+    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from
+    /// that claim that the MDTs may have sent requests that no daemon has read.
     pub fn leave_claim(&self) {
         self.leaves_claim.store(true, Ordering::Release);
     }
@@ -119,12 +120,9 @@ impl Drop for Guard {
 /// Returns an id for this boot and PID namespace. If they cannot be read, the id is empty and matches no
 /// other daemon.
 fn machine_id() -> String {
-    let read = || -> io::Result<String> {
-        let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let namespace = std::fs::read_link("/proc/self/ns/pid")?;
-        Ok(format!("{:08x}", crc32fast::hash(format!("{boot}{}", namespace.display()).as_bytes())))
-    };
-    read().unwrap_or_default()
+    let Ok(boot) = std::fs::read_to_string("/proc/sys/kernel/random/boot_id") else { return String::new() };
+    let Ok(namespace) = std::fs::read_link("/proc/self/ns/pid") else { return String::new() };
+    format!("{:08x}", crc32fast::hash(format!("{boot}{}", namespace.display()).as_bytes()))
 }
 
 /// Returns whether the error prevents writing a claim until an administrator intervenes. The daemon then
@@ -176,45 +174,65 @@ impl ClaimHolder {
 
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
     fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
+        // The claim comes before the listing, so that two daemons that start together cannot both miss each
+        // other.
         self.claims.publish()?;
-        let mut published = Instant::now();
+        let mut published_at = Instant::now();
+
         loop {
             let snapshot = self.claims.snapshot()?;
             let mut pause = POLL_INTERVAL;
             match (snapshot.rivals.first(), snapshot.has_own_claim) {
                 (None, true) => return Ok(Some(Verdict::Granted)),
+                // The serving daemon rejects a new one by deleting its claim.
                 (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
                 (None, false) => self.claims.publish()?,
-                (Some(_), true) if published.elapsed() < RESPONSE_TIMEOUT => {}
+                // Give the other daemon time to reject our claim.
+                (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match snapshot.rivals.iter().find(|rival| rival.holds_lock) {
+                    // A daemon that holds its lock may still serve, so it is never replaced.
                     Some(holder) => {
                         report(Verdict::Waiting(holder.claim.clone()));
-                        // The other daemon may also be starting and waiting for this one. Withdrawing for a
-                        // random time lets one of them go first.
-                        self.claims.withdraw()?;
-                        if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
+                        if self.back_off()?.is_break() {
                             return Ok(None);
                         }
-                        self.claims.publish()?;
-                        published = Instant::now();
+                        published_at = Instant::now();
                     }
                     None => {
-                        for rival in &snapshot.rivals {
-                            tracing::warn!(
-                                "{} left a claim file but holds no lock on it and is not \
-                                     responding; taking over the file system",
-                                rival.claim
-                            );
-                            self.claims.remove(rival)?;
-                        }
+                        self.take_over_from(&snapshot.rivals)?;
                         pause = Duration::ZERO;
                     }
                 },
             }
+
             if !self.sleep(pause) {
                 return Ok(None);
             }
         }
+    }
+
+    /// Withdraws the claim for a random time. The other daemon may also be starting and waiting for this one,
+    /// and one of them must go first. Breaks if this daemon is stopping.
+    fn back_off(&mut self) -> io::Result<ControlFlow<()>> {
+        self.claims.withdraw()?;
+        if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.claims.publish()?;
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Deletes the claims of daemons that have neither a visible lock nor rejected our claim in time.
+    fn take_over_from(&self, rivals: &[Rival]) -> io::Result<()> {
+        for rival in rivals {
+            tracing::warn!(
+                "{} left a claim file but holds no lock on it and is not responding; taking over the file \
+                 system",
+                rival.claim
+            );
+            self.claims.remove(rival)?;
+        }
+        Ok(())
     }
 
     /// Decides whether to start if this daemon cannot write its own claim. It still respects any claims that

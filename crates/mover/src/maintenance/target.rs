@@ -14,10 +14,12 @@ const MAX_LINK_DEPTH: usize = 40;
 const FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Creates the missing directories of an absolute path with the mode 0700, and opens the last one.
-pub fn create_directories(path: &Path) -> io::Result<OwnedFd> {
+pub(super) fn create_directories(path: &Path) -> io::Result<OwnedFd> {
     descend(openat(CWD, "/", FLAGS, Mode::empty())?, path, 0)
 }
 
+/// Opens `path` one name at a time, starting at `directory`. The kernel follows no link, so each one can be
+/// checked.
 fn descend(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result<OwnedFd> {
     if link_depth > MAX_LINK_DEPTH {
         return Err(Errno::LOOP.into());

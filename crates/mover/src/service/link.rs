@@ -7,13 +7,13 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_hsm_protocol::shim::{Effect, Event, Level, Shim};
-use coordinatool_mover_link::{Connection, Servers, net};
+use coordinatool_mover_link::{Connection, ConnectionError, Servers, net};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::NOTICE;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-pub struct Link {
+pub(super) struct CoordinatorLink {
     pub shim: Shim,
     /// Demotes warnings, because the mover reconnects on purpose when it stops.
     pub is_stopping: bool,
@@ -26,8 +26,8 @@ pub struct Link {
     reported: Option<(u64, MoverReport)>,
 }
 
-impl Link {
-    pub fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
+impl CoordinatorLink {
+    pub(super) fn new(shim: Shim, servers: Servers, clock: Clock) -> Self {
         let buffer = vec![0; READ_BUFFER_BYTES];
         Self {
             shim,
@@ -41,36 +41,39 @@ impl Link {
         }
     }
 
-    pub fn feed(&mut self, event: Event<'_>) {
+    pub(super) fn feed(&mut self, event: Event<'_>) {
         self.shim.handle(self.clock.now().mono, event, &mut self.effects);
     }
 
     /// Returns whether the current connection has not carried a report yet.
-    pub fn needs_report(&self) -> bool {
+    pub(super) fn needs_report(&self) -> bool {
         self.shim.is_ready() && self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn()
     }
 
     /// Sends a report if it has news, or if the reply may allow the adoption of a destination.
-    pub fn report(&mut self, report: MoverReport) {
+    pub(super) fn report(&mut self, report: MoverReport) {
         let wants_reply = !report.unavailable.is_empty();
         let effect = self.shim.report(&report);
-        let reported = self.shim.conn().filter(|_| self.shim.is_ready()).map(|conn| (conn, report));
+        let ready_conn = if self.shim.is_ready() { self.shim.conn() } else { None };
+        let reported = ready_conn.map(|conn| (conn, report));
         if wants_reply || reported != self.reported {
             self.effects.extend(effect);
             self.reported = reported;
         }
     }
 
-    /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator has
-    /// taken away.
-    pub fn exchange(&mut self) -> Vec<RequestKey> {
+    /// Reads and writes without blocking, except for name lookups. Returns the requests that the coordinator
+    /// has taken away.
+    pub(super) fn exchange(&mut self) -> Vec<RequestKey> {
         if let Some(connection) = &mut self.connection {
-            let result = connection.read(&mut self.buffer, |event| {
+            let result = connection.receive(&mut self.buffer, |event| {
                 self.shim.handle(self.clock.now().mono, event, &mut self.effects);
                 ControlFlow::Continue(())
             });
-            self.check(result.map(drop));
+            self.disconnect_on_error(result.map(drop));
         }
+
+        // An effect can feed further events, which add effects.
         self.feed(Event::Tick);
         let mut revoked = Vec::new();
         while !self.effects.is_empty() {
@@ -78,13 +81,14 @@ impl Link {
                 self.apply(effect, &mut revoked);
             }
         }
-        let result = self.connection.as_mut().map_or(Ok(()), Connection::flush);
-        self.check(result);
+
+        let result = self.connection.as_mut().map_or(Ok(()), Connection::send_queued);
+        self.disconnect_on_error(result);
         revoked
     }
 
     /// Waits until [`Self::exchange`] has work, `wake` is readable, or `deadline` has passed.
-    pub fn wait(&mut self, wake: BorrowedFd<'_>, deadline: Mono) {
+    pub(super) fn wait(&mut self, wake: BorrowedFd<'_>, deadline: Mono) {
         // Lets the state machine request more work.
         self.feed(Event::Tick);
         if self.effects.is_empty() {
@@ -99,9 +103,9 @@ impl Link {
                 let servers = self.servers.resolve();
                 self.feed(Event::Resolved { servers });
             }
-            Effect::Connect { conn, server } => match self.servers.connect(conn, server) {
+            Effect::Connect { conn, server } => match self.servers.start_connection(conn, server) {
                 Ok(connection) => self.connection = Some(connection),
-                Err(reason) => self.feed(Event::Disconnected { conn, reason: &reason }),
+                Err(error) => self.feed(Event::Disconnected { conn, reason: &error.to_string() }),
             },
             Effect::Send { conn, bytes } => {
                 if let Some(connection) = self.connection.as_mut().filter(|current| current.conn == conn) {
@@ -117,10 +121,10 @@ impl Link {
         }
     }
 
-    fn check(&mut self, result: Result<(), String>) {
-        if let (Err(reason), Some(&Connection { conn, .. })) = (result, self.connection.as_ref()) {
+    fn disconnect_on_error(&mut self, result: Result<(), ConnectionError>) {
+        if let (Err(error), Some(&Connection { conn, .. })) = (result, self.connection.as_ref()) {
             self.close(conn);
-            self.feed(Event::Disconnected { conn, reason: &reason });
+            self.feed(Event::Disconnected { conn, reason: &error.to_string() });
         }
     }
 
@@ -132,7 +136,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for CoordinatorLink {
     fn drop(&mut self) {
         if let Some(conn) = self.shim.conn() {
             self.close(conn);
@@ -140,7 +144,7 @@ impl Drop for Link {
     }
 }
 
-pub fn log(level: Level, text: &str) {
+pub(super) fn log(level: Level, text: &str) {
     // The text can contain data from the network.
     let text = text.replace(char::is_control, " ");
     match level {

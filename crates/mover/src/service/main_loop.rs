@@ -1,5 +1,5 @@
-//! The thread that holds the connection. It never calls Lustre or an archive, so that lease renewals and cancels
-//! continue while one of them hangs.
+//! The thread that holds the connection. It never calls Lustre or an archive, so that lease renewals and
+//! cancels continue while one of them hangs.
 
 use std::io;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use coordinatool_system::logging::NOTICE;
 use coordinatool_system::service::{self, Failure};
 use coordinatool_system::supervisor;
 
-use super::link::Link;
+use super::link::CoordinatorLink;
 use super::mailbox::{Mailbox, Message};
 use super::offer::Offer;
 use super::requests::Requests;
 use super::spawn;
 use super::statistics::Throughput;
-use crate::attempt::{Attempt, Stop};
+use crate::attempt::{Attempt, StopReason};
 use crate::options::Options;
 use crate::worker::{Shared, Worker};
 
@@ -32,13 +32,13 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long a stopping mover waits for its workers, and for the coordinator to take its requests back.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct MainLoop<'a> {
+pub(super) struct MainLoop<'a> {
     options: &'a Options,
     shared: Arc<Shared>,
     limits: Arc<Limits>,
     mailbox: Arc<Mailbox>,
     progress: SyncSender<Vec<Arc<Attempt>>>,
-    link: Link,
+    link: CoordinatorLink,
     offer: Offer,
     requests: Requests,
     throughput: Throughput,
@@ -55,7 +55,7 @@ struct Shutdown {
 }
 
 impl<'a> MainLoop<'a> {
-    pub fn new(options: &'a Options, shared: &Arc<Shared>, link: Link) -> io::Result<Self> {
+    pub(super) fn new(options: &'a Options, shared: &Arc<Shared>, link: CoordinatorLink) -> io::Result<Self> {
         let mailbox = Arc::new(Mailbox::new()?);
         forward_signal(Arc::clone(&mailbox))?;
         Ok(Self {
@@ -73,7 +73,7 @@ impl<'a> MainLoop<'a> {
         })
     }
 
-    pub fn run(mut self) -> Result<(), Failure> {
+    pub(super) fn run(mut self) -> Result<(), Failure> {
         let mut next_tick = Mono(0);
         loop {
             let now = self.shared.lease.clock.now().mono;
@@ -82,11 +82,13 @@ impl<'a> MainLoop<'a> {
                 self.handle(now, message);
             }
             self.return_stuck_requests(now);
+
             self.exchange(now);
             self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {
                 self.start_worker(&attempt);
             }
+
             if now >= next_tick || self.link.needs_report() {
                 next_tick = now + TICK;
                 self.report(now);
@@ -103,16 +105,18 @@ impl<'a> MainLoop<'a> {
             self.lease_lost_at = None;
             return;
         }
+
         let lost_at = *self.lease_lost_at.get_or_insert_with(|| {
             tracing::warn!(
                 "this mover's lease has expired; its requests stop unless the coordinator renews it"
             );
             now
         });
+
         // A REMOVE does not wait for a renewal, because a coordinator that has lost its assignments in a
         // failover would accept the claim even if another mover has run the request.
         let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;
-        self.requests.stop(Stop::Returned, |item| is_overdue || item.action == Action::Remove);
+        self.requests.stop(StopReason::Returned, |item| is_overdue || item.action == Action::Remove);
     }
 
     /// Returns the requests that make no progress in an unavailable destination. Their threads stay behind.
@@ -160,12 +164,16 @@ impl<'a> MainLoop<'a> {
 
     fn exchange(&mut self, now: Mono) {
         self.offer.refresh(now);
-        self.link.shim.serve(now, self.offer.archive_ids.clone().filter(|_| self.shutdown.is_none()));
+        // A mover that is stopping requests no further work.
+        let archive_ids = if self.shutdown.is_none() { self.offer.archive_ids.clone() } else { None };
+        self.link.shim.serve(now, archive_ids);
+
         for key in self.link.exchange() {
-            self.requests.stop(Stop::Revoked, |item| item.key() == key);
+            self.requests.stop(StopReason::Revoked, |item| item.key() == key);
         }
         // Only now, so that no worker sees the new lease without the revocations that came with it.
         self.shared.lease.publish(self.link.shim.lease_until());
+
         if let Some(used) = self.link.shim.take_used_archives() {
             self.offer.adopt_unused(now, &used);
         }
@@ -180,7 +188,7 @@ impl<'a> MainLoop<'a> {
         let key = item.key();
         if item.action == Action::Cancel {
             // The completion of the request also completes its cancel.
-            self.requests.stop(Stop::Cancelled, |item| item.key() == key);
+            self.requests.stop(StopReason::Cancelled, |item| item.key() == key);
         } else if self.shutdown.is_some() {
             self.link.feed(Event::Abandoned { key });
         } else {
@@ -231,7 +239,7 @@ impl<'a> MainLoop<'a> {
     fn begin_shutdown(&mut self, now: Mono, result: Result<(), Failure>) {
         supervisor::stopping();
         self.link.is_stopping = true;
-        self.requests.stop(Stop::Returned, |_| true);
+        self.requests.stop(StopReason::Returned, |_| true);
         let shim = &self.link.shim;
         let awaits_coordinator = shim.is_ready() || shim.in_flight() + shim.unacknowledged() > 0;
         self.shutdown.get_or_insert(Shutdown {

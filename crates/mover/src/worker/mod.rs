@@ -11,6 +11,7 @@ use std::io;
 use std::sync::atomic::AtomicU64;
 
 use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{End, Event};
 use coordinatool_lustre::attributes;
@@ -19,18 +20,17 @@ use coordinatool_lustre::transfer::{self, errno_of};
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use failure::{Circumstances, Verdict};
+use failure::{FailureContext, FailureReport};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use retry::{Available, NextStep};
 
-use crate::attempt::{Attempt, Stop, Transfer};
+use crate::attempt::{Attempt, StopReason, Transfer};
 use crate::availability::ServedArchive;
-use crate::event_fifo::{EventFifo, Step};
-use crate::file_properties::LustreResult;
+use crate::event_fifo::{EventFifo, RequestStep};
 use crate::lease::Lease;
 
 /// The state that all threads of the mover share.
-pub struct Shared {
+pub(crate) struct Shared {
     pub mount: Mount,
     pub archives: Vec<ServedArchive>,
     pub lease: Lease,
@@ -45,7 +45,7 @@ pub struct Shared {
 /// The MDT's reply to the report of a success.
 type MdtReply = io::Result<()>;
 
-pub struct Worker<'a> {
+pub(crate) struct Worker<'a> {
     shared: &'a Shared,
     attempt: &'a Attempt,
     mount: &'a Mount,
@@ -53,21 +53,21 @@ pub struct Worker<'a> {
 }
 
 impl<'a> Worker<'a> {
-    pub fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
+    pub(crate) fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
         Self { shared, attempt, mount: &shared.mount, item: &attempt.item }
     }
 
     /// Returns the event that tells the coordinator about the result.
-    pub fn run(&self) -> Event<'static> {
+    pub(crate) fn run(&self) -> Event<'static> {
         let ActionItem { action, fid, .. } = self.item;
         match self.run_with_retries() {
             Ok(Ok(())) => {
                 tracing::info!("{action} of {fid} succeeded");
-                Event::Ended(self.end(0))
+                Event::Ended(self.complete(0))
             }
             Ok(Err(error)) => {
                 tracing::warn!("the MDT rejected the completed {action} of {fid}: {error}");
-                Event::Ended(End { unheard: true, ..self.end(errno_of(Err(error))) })
+                Event::Ended(End { unheard: true, ..self.complete(errno_of(Err(error))) })
             }
             Err(error) => self.fail(&error),
         }
@@ -106,7 +106,7 @@ impl<'a> Worker<'a> {
                     self.attempt.control.sleep(delay)?;
                 }
                 NextStep::Return => {
-                    self.attempt.stop(Stop::Returned);
+                    self.attempt.stop(StopReason::Returned);
                     return Err(error);
                 }
                 NextStep::Fail => return Err(error),
@@ -136,7 +136,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reports the progress to the MDT. Another thread calls this while [`Self::run`] is copying.
-    pub fn report_progress(&self) {
+    pub(crate) fn report_progress(&self) {
         if self.is_revoked() {
             return;
         }
@@ -144,11 +144,11 @@ impl<'a> Worker<'a> {
         let done_bytes = self.attempt.done_bytes();
         match errno_of(transfer::progress(self.mount, self.item.key(), *reported_bytes..done_bytes)) {
             0 => *reported_bytes = done_bytes,
-            libc::ECANCELED => self.attempt.stop(Stop::Cancelled),
-            libc::ENOENT => self.attempt.stop(Stop::Forgotten),
+            libc::ECANCELED => self.attempt.stop(StopReason::Cancelled),
+            libc::ENOENT => self.attempt.stop(StopReason::Forgotten),
             errno => tracing::warn!(errno, "cannot report the progress of {} to the MDT", self.item.fid),
         }
-        self.shared.events.request(self.attempt, Step::Running);
+        self.shared.events.request(self.attempt, RequestStep::Running);
     }
 
     /// Returns the request's archive, or all archives for id 0, which the MDT uses for deleted files.
@@ -172,13 +172,13 @@ impl<'a> Worker<'a> {
     /// Fails if the attempt was stopped, or if another mover may have the request by now.
     fn check_assigned(&self) -> Result<()> {
         if !self.shared.lease.wait(LEASE_WAIT_TIMEOUT) {
-            self.attempt.stop(Stop::Returned);
+            self.attempt.stop(StopReason::Returned);
         }
         self.attempt.control.check()
     }
 
     fn is_revoked(&self) -> bool {
-        self.attempt.stop_reason() == Some(Stop::Revoked)
+        self.attempt.stop_reason() == Some(StopReason::Revoked)
     }
 
     fn query_mdt(&self) -> io::Result<()> {
@@ -191,7 +191,7 @@ impl<'a> Worker<'a> {
 
         let reply = self.query_mdt();
         if reply.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::ENOENT)) {
-            self.attempt.stop(Stop::Forgotten);
+            self.attempt.stop(StopReason::Forgotten);
         }
         reply.or_cannot("confirm the request with the MDT")?;
 
@@ -203,66 +203,77 @@ impl<'a> Worker<'a> {
             Transfer { path: metadata.path.clone(), size: metadata.attributes.size, passes: passes as u64 };
         let is_first_try = self.attempt.transfer.set(transfer).is_ok();
         if is_first_try {
-            self.shared.events.request(self.attempt, Step::Start);
+            self.shared.events.request(self.attempt, RequestStep::Start);
         }
-        self.shared.events.request(self.attempt, Step::Running);
+        self.shared.events.request(self.attempt, RequestStep::Running);
     }
 
-    /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the work
-    /// is done and the MDT accepts only one completion.
+    /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the
+    /// work is done and the MDT accepts only one completion.
     fn prepare_success(&self) -> Result<()> {
         *self.attempt.reported_bytes.lock() = None;
         self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
+    /// Reports a failure to the MDT if that is safe, and returns the event for the coordinator.
     fn fail(&self, error: &Error) -> Event<'static> {
         let ActionItem { action, fid, .. } = *self.item;
+
+        // No progress report may follow the completion.
         *self.attempt.reported_bytes.lock() = None;
-        match failure::judge(action, error, self.circumstances()) {
-            Verdict::Return => {
+
+        match failure::decide(action, error, self.failure_context()) {
+            FailureReport::Return => {
                 tracing::info!("returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
             }
-            Verdict::Withhold { status } => {
+            FailureReport::Withhold { status } => {
                 tracing::error!("{action} of {fid} failed: {error}");
-                Event::Withheld(self.end(status))
+                Event::Withheld(self.complete(status))
             }
-            Verdict::Forgotten => {
+            FailureReport::Forgotten => {
                 tracing::warn!("{action} of {fid} stopped, and the MDT no longer has the request: {error}");
-                Event::Ended(End { unheard: true, ..self.end(libc::ENOENT) })
+                Event::Ended(End { unheard: true, ..self.complete(libc::ENOENT) })
             }
-            Verdict::Report { mdt_errno, status } => {
-                match (status, error) {
-                    (libc::ECANCELED, _) => tracing::info!("{action} of {fid} was cancelled"),
-                    (_, Error::Cancelled) => {
-                        tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request")
-                    }
-                    _ => tracing::error!("{action} of {fid} failed: {error}"),
-                }
-                let rejection = errno_of(transfer::end(self.mount, self.item, mdt_errno));
-                let unheard = is_unheard(action.hsma(), status, -rejection);
-                Event::Ended(End { unheard, ..self.end(status_of(action.hsma(), status, -rejection)) })
-            }
+            FailureReport::ToMdt { mdt_errno, status } => self.fail_on_mdt(error, mdt_errno, status),
         }
     }
 
-    fn circumstances(&self) -> Circumstances {
-        let mut circumstances = Circumstances::default();
+    fn fail_on_mdt(&self, error: &Error, mdt_errno: i32, status: i32) -> Event<'static> {
+        let ActionItem { action, fid, .. } = *self.item;
+        if status == libc::ECANCELED {
+            tracing::info!("{action} of {fid} was cancelled");
+        } else if matches!(error, Error::Cancelled) {
+            tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
+        } else {
+            tracing::error!("{action} of {fid} failed: {error}");
+        }
+
+        // The coordinator must also learn if the MDT rejects this report.
+        let mdt_result = -errno_of(transfer::end(self.mount, self.item, mdt_errno));
+        let unheard = is_unheard(action.hsma(), status, mdt_result);
+        Event::Ended(End { unheard, ..self.complete(status_of(action.hsma(), status, mdt_result)) })
+    }
+
+    /// Queries the MDT and the lease for [`failure::decide`].
+    fn failure_context(&self) -> FailureContext {
+        let mut context = FailureContext::default();
         // A request that is returned anyway must not wait for the MDT.
-        if self.attempt.stop_reason() < Some(Stop::Returned) {
+        if self.attempt.stop_reason() < Some(StopReason::Returned) {
             let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
-            circumstances.has_current_copy =
+            context.has_current_copy =
                 state.is_ok_and(|state| state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
-            circumstances.mdt_reply = errno_of(self.query_mdt());
-            circumstances.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
-            circumstances.coordinator_completes = self.shared.lease.is_granted();
+            context.mdt_reply = errno_of(self.query_mdt());
+            context.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
+            context.coordinator_completes = self.shared.lease.is_granted();
         }
-        Circumstances { stop: self.attempt.stop_reason(), ..circumstances }
+        FailureContext { stop: self.attempt.stop_reason(), ..context }
     }
 
-    fn end(&self, status: i32) -> End {
-        self.shared.events.request(self.attempt, Step::End(status));
+    /// Writes the last event to the FIFO, and returns the completion for the coordinator.
+    fn complete(&self, status: i32) -> End {
+        self.shared.events.request(self.attempt, RequestStep::End(status));
         End { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }
 }

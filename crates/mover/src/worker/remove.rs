@@ -1,14 +1,15 @@
-//! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its REMOVE.
+//! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its
+//! REMOVE.
 
 use std::fs::File;
 
 use coordinatool_archive::{Archive, Error, Result};
+use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::{MdtReply, Worker};
-use crate::event_fifo::Step;
-use crate::file_properties::LustreResult;
+use crate::event_fifo::RequestStep;
 
 impl Worker<'_> {
     pub(super) fn remove(&self) -> Result<MdtReply> {
@@ -17,12 +18,14 @@ impl Worker<'_> {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
         };
+
         self.check_active()?;
         if let Some(file) = &file {
             self.forbid_release(file)?;
         }
+
         // From here on a cancel is too late, and the MDT gets the real result.
-        self.shared.events.request(self.attempt, Step::Start);
+        self.shared.events.request(self.attempt, RequestStep::Start);
         let mut found = false;
         for served in self.archives() {
             found |= served.archive.remove(self.item.fid)?;
@@ -31,6 +34,7 @@ impl Worker<'_> {
             // The coordinator then tries the movers with other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
+
         self.prepare_success()?;
         let reply = transfer::end(self.mount, self.item, 0);
 
@@ -60,8 +64,8 @@ impl Worker<'_> {
         }
         attributes::mark_lost(file).or_cannot("protect the file from a release")?;
 
-        // An eviction of this client closes the file, so it can have been released after all. With the flag, Lustre
-        // would refuse to restore it.
+        // An eviction of this client closes the file, so it can have been released after all. With the flag,
+        // Lustre would refuse to restore it.
         if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
             attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
             return Err(is_only_data());

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
+use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
-use crate::file_properties::{self, LustreResult};
 
 /// No MDT restarts faster than this, so a quicker restore needs no second confirmation.
 const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
@@ -21,9 +21,9 @@ impl Worker<'_> {
         volatile.finish().or_cannot("sync the restored data")?;
         self.prepare_success()?;
 
-        // A restarted MDT may have given the cookie to the restore of another file, which would get this data. A
-        // progress report binds that restore to our file's FID, so that the MDT rejects the completion
-        // (`mdt_hsm_update_request_state`). The report's own result does not matter.
+        // A restarted MDT may have given the cookie to the restore of another file, which would get this
+        // data. A progress report binds that restore to our file's FID, so that the MDT rejects the
+        // completion (`mdt_hsm_update_request_state`). The report's own result does not matter.
         if self.shared.lease.clock.now().mono.since(started_at) >= MIN_MDT_RESTART_TIME {
             let _ = self.query_mdt();
         }

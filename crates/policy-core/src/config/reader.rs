@@ -1,7 +1,7 @@
 //! Reads typed values from YAML nodes, and collects the errors.
 //!
-//! An invalid value records an error and reads as `None`. The caller continues with a default in order to find
-//! more errors; [`super::parse`] then discards the result.
+//! An invalid value records an error and reads as `None`. The caller continues with a default in order to
+//! find more errors; [`super::parse`] then discards the result.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::fmt::Display;
 use coordinatool_yaml::{Key, Node, sanitized};
 
 use super::Problem;
-use crate::keywords;
+use crate::keywords::UnknownWord;
 
 const MAX_ERRORS: usize = 100;
 
@@ -25,7 +25,7 @@ impl Errors {
         }
     }
 
-    pub fn into_sorted(self) -> Vec<Problem> {
+    pub(super) fn into_sorted(self) -> Vec<Problem> {
         self.0.into_inner().into_iter().collect()
     }
 }
@@ -40,11 +40,11 @@ pub(super) struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    pub fn root(node: &'a Node, errors: &'a Errors) -> Self {
+    pub(super) fn root(node: &'a Node, errors: &'a Errors) -> Self {
         Self { key: "", node, line: node.place.line, errors }
     }
 
-    pub fn error(self, message: impl Display) {
+    pub(super) fn error(self, message: impl Display) {
         let separator = if self.key.is_empty() { "" } else { ": " };
         self.errors.add(self.line, &format!("{}{separator}{message}", sanitized(self.key)));
     }
@@ -55,17 +55,17 @@ impl<'a> Field<'a> {
     }
 
     /// Parses a scalar that is not empty.
-    pub fn parse<T>(self, parser: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    pub(super) fn parse<T, E: Display>(self, parser: impl FnOnce(&str) -> Result<T, E>) -> Option<T> {
         match self.node.text().map(str::trim) {
             Some(text) if !text.is_empty() && !self.node.is_null() => {
-                parser(text).map_err(|message| self.error(message)).ok()
+                parser(text).map_err(|error| self.error(error)).ok()
             }
             _ => self.unexpected("a single value"),
         }
     }
 
     /// Parses a scalar, or each element of a list that is not empty.
-    pub fn parse_each<T>(self, parser: impl Fn(&str) -> Result<T, String>) -> Option<Vec<T>> {
+    pub(super) fn parse_each<T, E: Display>(self, parser: impl Fn(&str) -> Result<T, E>) -> Option<Vec<T>> {
         let fields = if self.node.items().is_some() { self.list()? } else { vec![self] };
         if fields.is_empty() {
             self.error("the list is empty");
@@ -76,25 +76,25 @@ impl<'a> Field<'a> {
         values.into_iter().collect()
     }
 
-    pub fn list(self) -> Option<Vec<Self>> {
+    pub(super) fn list(self) -> Option<Vec<Self>> {
         let Some(items) = self.node.items() else { return self.unexpected("a list") };
         Some(items.iter().map(|node| Self { node, line: node.place.line, ..self }).collect())
     }
 
     /// Returns the entries of a mapping. Other values have none.
-    pub fn entries(self) -> impl Iterator<Item = Self> {
+    pub(super) fn entries(self) -> impl Iterator<Item = Self> {
         let entry =
             move |(key, node): &'a (Key, Node)| Self { key: &key.text, node, line: key.place.line, ..self };
         self.node.entries().unwrap_or_default().iter().map(entry)
     }
 
     /// Checks that this is a mapping, and reports its unknown keys.
-    pub fn mapping(self, known: &[&str]) -> Option<Self> {
+    pub(super) fn mapping(self, known: &[&'static str]) -> Option<Self> {
         if self.node.entries().is_none() {
             return self.unexpected("a mapping (`key: value`)");
         }
         for entry in self.entries().filter(|entry| !known.contains(&entry.key)) {
-            let mut message = keywords::unknown("key", entry.key, known);
+            let mut message = UnknownWord::new("key", entry.key, known).to_string();
             if entry.node.is_null() {
                 message += " (in `{...}`, put single quotes around a value with commas)";
             }
@@ -103,20 +103,24 @@ impl<'a> Field<'a> {
         Some(self)
     }
 
-    pub fn get(self, key: &str) -> Option<Self> {
+    pub(super) fn get(self, key: &str) -> Option<Self> {
         self.entries().find(|entry| entry.key == key)
     }
 
-    pub fn has(self, key: &str) -> bool {
+    pub(super) fn has(self, key: &str) -> bool {
         self.get(key).is_some()
     }
 
-    pub fn optional<T>(self, key: &str, parser: impl FnOnce(&str) -> Result<T, String>) -> Option<T> {
+    pub(super) fn optional<T, E: Display>(
+        self,
+        key: &str,
+        parser: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Option<T> {
         self.get(key)?.parse(parser)
     }
 
     /// `meaning` completes the advice "set it to ...".
-    pub fn required(self, key: &str, meaning: &str) -> Option<Self> {
+    pub(super) fn required(self, key: &str, meaning: &str) -> Option<Self> {
         if !self.has(key) {
             self.error(format!("`{key}` is missing; set it to {meaning}"));
         }

@@ -152,7 +152,8 @@ fn invalid_rules_are_rejected() {
 
 #[test]
 fn all_errors_are_reported_without_secrets() {
-    let text = "postgres_url_file: postgres://a:secret@h\nexclude:\n- a\n- b\nrules:\n- name: a\n  action: x\n  when: y";
+    let text = "postgres_url_file: postgres://a:secret@h\nexclude:\n- a\n- b\nrules:\n- name: a\n  action: \
+                x\n  when: y";
     let errors = parse_with_header(text).unwrap_err();
     assert_eq!(Vec::from_iter(errors.iter().map(|error| error.line)), [3, 5, 6, 9, 10]);
     assert!(!errors[0].message.contains("secret"));
@@ -169,6 +170,9 @@ fn likely_slips_cause_warnings() {
         ("exclude: path == *.tmp", "`name`"),
         ("keep_deleted: 1d\nrules: [{name: a, action: remove, grace: 2d}]", "shorter than a grace"),
         ("rules: [{name: a, action: remove, grace: 6m}]", "only 6 min"),
+        ("rules: [{name: a, action: remove, grace: 60m}]", "grace: `60m` means minutes"),
+        ("rules: [{name: a, action: archive, quiet: 6m, every: 6m}]", "quiet: `6m` means minutes"),
+        ("keep_deleted: 6m", "keep_deleted: `6m` means minutes"),
         ("rules: [{name: a, action: remove, grace: 1d}]\nexclude: xattr.user.a == b", "xattr.user.a"),
         ("rules: [{name: a, action: release, when: true}]", "no archive rule"),
         (

@@ -1,7 +1,7 @@
 //! Determines the path that a name had when it was unlinked.
 //!
-//! The unlink record has the name and the directory. At that moment, each directory above had the first name that
-//! it has lost since. If it has lost none, it had its present name.
+//! The unlink record has the name and the directory. At that moment, each directory above had the first name
+//! that it has lost since. If it has lost none, it had its present name.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +47,7 @@ pub(super) enum Changelogs {
 
 impl Changelogs {
     /// Returns whether the readers have seen every record of these changelogs from `time` on.
-    pub fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
+    pub(super) fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
         if cursors.0.is_empty() {
             return false;
         }
@@ -58,8 +58,8 @@ impl Changelogs {
                 Self::All => true,
             };
 
-            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it is
-            // known to have lost records.
+            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it
+            // is known to have lost records.
             let may_be_idle = match cursor.complete_since {
                 Some(_) => cursor.last_gap.is_none(),
                 None => !cursor.user_lost,
@@ -78,9 +78,11 @@ pub(super) struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    pub fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
-        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore leads
-        // through a directory of that MDT.
+    /// Walks from the unlinked name up to the root, with the name that each directory had at the time of
+    /// `unlink`.
+    pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
+        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore
+        // leads through a directory of that MDT.
         let mut mdts = BTreeSet::from([unlink.mdt]);
         let mut has_guessed_stripe = false;
 
@@ -95,11 +97,14 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
+            // A rename that the first pass did not have can be later than its lookups, so they must be
+            // repeated.
             let former = self.names.at(link.parent, unlink.until);
             if former != self.confirmed_names.at(link.parent, unlink.until) {
                 return Ok(Resolution::Needs(link.parent));
             }
 
+            // Find the name of the directory. An arm that only finds another FID for it repeats this level.
             let next = match (&directory.location, former) {
                 (Location::Internal, None) => return Ok(Resolution::Internal),
                 (Location::Root, _) => {
@@ -107,13 +112,16 @@ impl Resolver<'_> {
                     let depends_on = if has_guessed_stripe { Changelogs::All } else { Changelogs::Of(mdts) };
                     return Ok(Resolution::Found(join(&steps, depends_on)));
                 }
-                // The directory has since moved to another MDT with its entries, and had another FID at that time.
+                // The directory has since moved to another MDT with its entries, and had another FID at that
+                // time.
                 (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
                     link.parent = former.lost.link.parent;
                     continue;
                 }
+                // The directory has been renamed or removed since.
                 (_, Some(former)) => &former.lost.link,
                 (Location::Named(present), None) => present,
+                // A stripe has no name of its own in a path.
                 (Location::StripeOf(striped), None) => {
                     link.parent = *striped;
                     continue;
@@ -122,6 +130,7 @@ impl Resolver<'_> {
                     // A directory outlives its entries, even if the clock of its MDT is behind.
                     Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => &last.lost.link,
                     Some(_) => return Ok(Resolution::Unknown),
+                    // Only a stripe is deleted without any record.
                     None => {
                         let Some(striped) = self.owner_of_deleted_stripe(child, &link)? else {
                             return Ok(Resolution::Unknown);
@@ -132,14 +141,15 @@ impl Resolver<'_> {
                     }
                 },
             };
+
             child = link.parent;
             steps.push(std::mem::replace(&mut link, next.clone()));
         }
         Ok(Resolution::Unknown)
     }
 
-    /// The stripes of a directory are deleted without records. The index has the directory itself as the parent of
-    /// `child`, provided that it has indexed this very name.
+    /// The stripes of a directory are deleted without records. The index has the directory itself as the
+    /// parent of `child`, provided that it has indexed this very name.
     fn owner_of_deleted_stripe(&self, child: Fid, link: &Link) -> Result<Option<Fid>> {
         let indexed = match self.index.row(child)? {
             Some(row) => Link { parent: row.entry.parent, name: row.entry.name },

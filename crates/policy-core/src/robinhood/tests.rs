@@ -9,11 +9,11 @@ use crate::units::DAY;
 struct Files<'a>(&'a str);
 
 impl Sources for Files<'_> {
-    fn read(&self, path: &Path) -> std::result::Result<String, String> {
+    fn read(&self, path: &Path) -> io::Result<String> {
         match path.to_str().unwrap() {
             "etc/main.conf" => Ok(format!("\u{feff}%include \"$BASE\" // comment\r\n{}", self.0)),
             "etc/base.inc" => Ok(include_str!("test_policies.conf").to_owned()),
-            other => Err(format!("{other} does not exist")),
+            other => Err(io::Error::other(format!("{other} does not exist"))),
         }
     }
 
@@ -111,7 +111,8 @@ fn a_short_option_can_be_joined_to_its_value() {
 #[test]
 fn the_time_since_deletion_becomes_the_grace_period() {
     let config = converted(
-        "drop_rules { rule default { condition { size > 5 and rm_time >= 2w } action_params { archive_id = 3; } } }",
+        "drop_rules { rule default { condition { size > 5 and rm_time >= 2w } action_params { archive_id = \
+         3; } } }",
     );
     assert_eq!(config.policy.rules[0].action, Action::Remove { grace: 14 * DAY });
     assert_eq!(config.policy.rules[0].when.to_string(), "size > 5 and archive_id == 3");

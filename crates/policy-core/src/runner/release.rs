@@ -1,9 +1,9 @@
-//! Releases files. Lustre itself checks that the data has not changed since it was archived, but it checks neither
-//! the copy nor pending remove requests (`mdt_hsm_release`).
+//! Releases files. Lustre itself checks that the data has not changed since it was archived, but it checks
+//! neither the copy nor pending remove requests (`mdt_hsm_release`).
 
 use std::time::Duration;
 
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::Candidate;
 use super::{Context, recheck, second_check};
 use crate::decision::obstacle;
@@ -11,7 +11,8 @@ use crate::documents::Blocked;
 use crate::file::Details;
 use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 
-/// If the archives take longer to answer, the files are inspected again: a user may have protected one meanwhile.
+/// If the archives take longer to answer, the files are inspected again: a user may have protected one
+/// meanwhile.
 const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
 type Inspected = (Candidate, Details);
@@ -20,7 +21,7 @@ type Inspected = (Candidate, Details);
 pub(super) fn release(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<Details>> {
     if files.is_empty() {
         return Ok(Vec::new());
@@ -39,7 +40,8 @@ pub(super) fn release(
                 released.push(file);
             }
             Ok(Outcome::InUse) => results.skip(&candidate, "the file is in use"),
-            // A new mirror, or a migration before Lustre 2.16, changes the data version without setting `dirty`.
+            // A new mirror, or a migration before Lustre 2.16, changes the data version without setting
+            // `dirty`.
             Ok(Outcome::NotPermitted) => {
                 archive_again(context, &candidate, "the data version differs from the archived one", results);
             }
@@ -51,16 +53,21 @@ pub(super) fn release(
     Ok(released)
 }
 
+/// Returns the files that may be released: their copies exist, and no request is about to replace or remove
+/// them.
 fn with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
     let (files, checks): (Vec<_>, Vec<_>) = check_copies(context, files, results)?.into_iter().unzip();
+
     // The daemon is queried last, to keep the time short in which a remove request can arrive unnoticed.
     let load = ports.coordinator.load()?;
-    let requests = ports.coordinator.requests(&files.iter().map(|(_, file)| file.fid).collect::<Vec<_>>())?;
+    let fids: Vec<_> = files.iter().map(|(_, file)| file.fid).collect();
+    let requests = ports.coordinator.requests(&fids)?;
+
     let mut safe = Vec::new();
     for (((candidate, file), check), requests) in files.into_iter().zip(checks).zip(requests) {
         if load.is_paused(file.attributes.hsm.archive) {
@@ -71,6 +78,8 @@ fn with_safe_copies(
             archive_again(context, &candidate, "a remove request may have deleted the copy", results);
         } else {
             match check {
+                // The engine cannot read the archives of other copytools, so it relies on Lustre's flags
+                // there.
                 Ok(CopyCheck::Good | CopyCheck::NotSupported) => safe.push((candidate, file)),
                 Ok(CopyCheck::Bad(problem)) => archive_again(context, &candidate, &problem, results),
                 Err(error) => results.fail(&candidate, error),
@@ -83,34 +92,37 @@ fn with_safe_copies(
 fn check_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
-    results: &mut Results<'_>,
+    results: &mut StepResults<'_>,
 ) -> Result<Vec<(Inspected, Result<CopyCheck>)>> {
     let ports = context.ports;
     let started = ports.clock.now().mono;
     let checks = ports.archives.check(&files.iter().map(|(_, file)| file).collect::<Vec<_>>());
     let mut checked: Vec<_> = files.into_iter().zip(checks).collect();
+
     if ports.clock.now().mono.since(started) > MAX_CHECK_TIME {
         let candidates: Vec<_> = checked.iter().map(|((candidate, _), _)| *candidate).collect();
-        let still_due = recheck::living(context, &candidates, results)?;
+        let still_due = recheck::living_files(context, &candidates, results)?;
         // A file that is still due but has changed is left to the next run.
         checked.retain(|(file, _)| still_due.contains(file));
     }
     Ok(checked)
 }
 
-/// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault stops
-/// the run before it has affected many files.
-fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut Results<'_>) {
+/// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault
+/// stops the run before it has affected many files.
+fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut StepResults<'_>) {
     let ports = context.ports;
     let entry = match ports.file_system.look_up(&[file.fid]).pop() {
         Some(Ok(Lookup::Found(entry))) => entry,
         Some(Err(error)) => return results.fail(file, format!("{problem}; {error}")),
         _ => return results.skip(file, crate::decision::Reason::Deleted),
     };
+
     // The file may have been written, protected or released since it was inspected.
     if let Some(reason) = obstacle(&context.decider.rule.action, &entry.attributes) {
         return results.skip(file, reason);
     }
+
     match context.mark_dirty(file.fid) {
         Ok(()) => {
             results.fail(file, format!("{problem}; marked the file as dirty, so that it is archived again"))

@@ -7,7 +7,7 @@ use coordinatool_base::time::Mono;
 
 use super::pressure::Pressure;
 use super::requests::Requests;
-use super::results::Results;
+use super::results::StepResults;
 use super::selection::{Candidate, Selected, fids_of};
 use super::settling::Settling;
 use super::{Context, Progress, recheck, release, relocate};
@@ -30,7 +30,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    pub fn new(selected: Selected) -> Self {
+    pub(super) fn new(selected: Selected) -> Self {
         Self {
             candidates: selected.candidates.into(),
             end: selected.end,
@@ -42,9 +42,14 @@ impl Run {
     }
 
     /// After an error, the candidates of this step stay in the run.
-    pub fn advance(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    pub(super) fn advance(
+        &mut self,
+        context: &Context<'_>,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
         self.requests.poll(context, results)?;
         self.measure(context)?;
+
         if results.has_too_many_errors() {
             Ok(Progress::Ended(RunEnd::TooManyErrors))
         } else if let Some(settling) = self.start_settling(context) {
@@ -66,8 +71,8 @@ impl Run {
         Some(Settling::new(pressure, end_if_full, context.ports.clock.now().mono))
     }
 
-    /// One slow request must not keep new files from being archived, so the wait is limited. The next run selects
-    /// the same files again, and takes over their requests.
+    /// One slow request must not keep new files from being archived, so the wait is limited. The next run
+    /// selects the same files again, and takes over their requests.
     fn wait_for_requests(&mut self, context: &Context<'_>) -> Progress {
         const MIN_WAIT: Duration = Duration::from_secs(900);
         let now = context.ports.clock.now().mono;
@@ -92,7 +97,7 @@ impl Run {
         Ok(())
     }
 
-    fn submit(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    fn submit(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
         let load = context.ports.coordinator.load()?;
         let batch = match self.requests.capacity(context, &load) {
             Err(blocked) => return Ok(Progress::Blocked(blocked)),
@@ -104,28 +109,40 @@ impl Run {
         Ok(Progress::Busy)
     }
 
-    fn operate(&mut self, context: &Context<'_>, results: &mut Results<'_>) -> Result<Progress> {
+    /// Releases or relocates the next batch. These actions need no mover, so they are complete when this
+    /// returns.
+    fn operate(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
         let rule = context.decider.rule;
         let is_release = matches!(rule.action, Action::Release { .. });
         if is_release {
             // A release needs the daemon. While it is down, do not inspect the same files again and again.
             context.ports.coordinator.load()?;
         }
+
+        // The rows in the index can be outdated, so Lustre decides which files are still due.
         let (batch, consumed) = self.next_useful_candidates(context)?;
-        let mut files = recheck::living(context, &batch, results)?;
+        let mut files = recheck::living_files(context, &batch, results)?;
         if let Some(pressure) = &self.pressure {
-            for (candidate, _) in files.extract_if(.., |(_, file)| !pressure.concerns(&file.attributes)) {
+            for (candidate, _) in files.extract_if(.., |(_, file)| !pressure.needs_space_of(&file.attributes))
+            {
                 results.postpone(&candidate, "the file has moved to other OSTs");
             }
         }
+
         let moved = if is_release {
             release::release(context, files, results)?
         } else {
             relocate::relocate(context, files, results)?
         };
+
+        // OSTs report freed space late, so the run keeps its own estimate.
         if let Some(pressure) = &mut self.pressure {
-            moved.iter().for_each(|file| pressure.subtract_allocated(file));
+            for file in &moved {
+                pressure.subtract_allocated(file);
+            }
         }
+
+        // Only now, so that an error above leaves the batch in the run.
         self.candidates.drain(..consumed);
         Ok(Progress::Busy)
     }
@@ -134,20 +151,24 @@ impl Run {
         self.candidates.iter().take(count).copied().collect()
     }
 
-    /// Returns the next batch, and the number of candidates that it uses up. A watermark run passes over files
-    /// whose OSTs have enough space by now, and takes no more files than it needs.
+    /// Returns the next batch, and the number of candidates that it uses up. A watermark run passes over
+    /// files whose OSTs have enough space by now, and takes no more files than it needs.
     fn next_useful_candidates(&self, context: &Context<'_>) -> Result<(Vec<Candidate>, usize)> {
         let next = self.next_candidates(context.decider.rule.limits.parallel);
         let count = next.len();
         let Some(pressure) = &self.pressure else { return Ok((next, count)) };
+
         let mut after_batch = pressure.clone();
         let mut batch = Vec::new();
         for (position, row) in context.ports.index.rows(&fids_of(&next))?.into_iter().enumerate() {
-            let Some(file) = row.map(|row| row.entry.attributes).filter(|file| pressure.concerns(file))
+            let Some(file) = row.map(|row| row.entry.attributes).filter(|file| pressure.needs_space_of(file))
             else {
                 continue;
             };
-            if !after_batch.concerns(&file) {
+
+            // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this
+            // file.
+            if !after_batch.needs_space_of(&file) {
                 return Ok((batch, position));
             }
             after_batch.subtract(&file);

@@ -1,7 +1,7 @@
 //! Drops the old records of deleted files that have no copy.
 //!
-//! An undelete of a tree also needs its directories, symlinks and empty files. These are kept while a file of the same
-//! deleted tree has a copy, unless no such file was deleted at about the same time.
+//! An undelete of a tree also needs its directories, symlinks and empty files. These are kept while a file of
+//! the same deleted tree has a copy, unless no such file was deleted at about the same time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn period(file: &Deleted) -> u64 {
 }
 
 impl Expiry {
-    pub fn new(settled: Uptime, keep: Duration) -> Self {
+    pub(super) fn new(settled: Uptime, keep: Duration) -> Self {
         Self {
             settled,
             keep,
@@ -56,7 +56,7 @@ impl Expiry {
     }
 
     /// Must be called for all pages before [`Self::expire`].
-    pub fn observe(&mut self, page: &[Deleted], index: &dyn Index) -> Result<()> {
+    pub(super) fn observe(&mut self, page: &[Deleted], index: &dyn Index) -> Result<()> {
         let mut parents = BTreeSet::new();
         for file in page {
             if has_copy(file) {
@@ -80,11 +80,11 @@ impl Expiry {
         Ok(())
     }
 
-    pub fn has_old_records(&self) -> bool {
+    pub(super) fn has_old_records(&self) -> bool {
         self.has_old_records
     }
 
-    pub fn expire(&self, page: &[Deleted], index: &dyn Index) -> Result<()> {
+    pub(super) fn expire(&self, page: &[Deleted], index: &dyn Index) -> Result<()> {
         let mut expire_deleted = Vec::new();
         let mut tree_parts = Vec::new();
         for file in page.iter().filter(|file| self.is_old(file)) {
@@ -106,7 +106,8 @@ impl Expiry {
         index.commit(&Transaction { expire_deleted, ..Transaction::default() })
     }
 
-    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of them.
+    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of
+    /// them.
     fn outside_trees_with_copies(&self, files: &[&Deleted], index: &dyn Index) -> Result<Vec<Fid>> {
         // Each element is a file, and the directory above it that is tested next.
         let unknown = files.iter().filter(|file| !self.directories_with_copies.contains(&file.fid));

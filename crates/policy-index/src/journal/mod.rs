@@ -1,8 +1,8 @@
 //! A copy of the records of deleted files outside the index's disk, because a scan cannot rebuild them.
 //!
-//! Each transaction that changes a record also queues its FID in the index, even in `ctool undelete` while the
-//! engine is down. A thread appends the queued records to the journal. A full or hung Lustre therefore delays
-//! no commit and costs no memory, and a crash loses no change.
+//! Each transaction that changes a record also queues its FID in the index, even in `ctool undelete` while
+//! the engine is down. A thread appends the queued records to the journal. A full or hung Lustre therefore
+//! delays no commit and costs no memory, and a crash loses no change.
 
 pub mod format;
 mod writer;
@@ -45,8 +45,8 @@ struct Health {
 }
 
 impl Journal {
-    /// Recovers the records that a new or restored index lacks, and starts the thread. No worker may run before
-    /// this has succeeded. `file_system` is the identity of the mounted file system.
+    /// Recovers the records that a new or restored index lacks, and starts the thread. No worker may run
+    /// before this has succeeded. `file_system` is the identity of the mounted file system.
     pub fn start(database: Database, directory: &Path, file_system: &str) -> ports::Result<Self> {
         let path = directory.join(FILE_NAME);
         let failure = |error| match error {
@@ -83,28 +83,33 @@ impl Drop for Journal {
     }
 }
 
+/// Writes the journal until `stop` is disconnected, or until another engine has taken over.
 fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) {
     loop {
         let result = writer.step();
-        let previous = health.lock().error.clone();
+        let previous_error = health.lock().error.clone();
         let (error, pause) = match result {
-            // The start of a rewrite does not show that the whole journal fits.
-            Ok(Step::Busy) if writer.is_rewriting() => (previous.clone(), Duration::ZERO),
+            // The start of a rewrite does not show that the whole journal fits, so an earlier error stays.
+            Ok(Step::Busy) if writer.is_rewriting() => (previous_error.clone(), Duration::ZERO),
             Ok(Step::Busy) => (None, Duration::ZERO),
             Ok(Step::Idle) => (None, IDLE_INTERVAL),
             Err(Error::Index(ports::Error::Superseded)) => return,
             Err(error) => (Some(describe("write", &writer.path(), &error)), RETRY_INTERVAL),
         };
-        match &error {
-            _ if error == previous => {}
-            Some(error) => tracing::warn!("{error}"),
-            None => tracing::info!("the journal of deleted files is being written again"),
+
+        if error != previous_error {
+            match &error {
+                Some(error) => tracing::warn!("{error}"),
+                None => tracing::info!("the journal of deleted files is being written again"),
+            }
         }
         *health.lock() = Health { last_step: Instant::now(), error };
+
         if stop.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
             break;
         }
     }
+
     // Write the last changes, since the administrator may be about to replace the index.
     let deadline = Instant::now() + STOP_TIMEOUT / 2;
     while matches!(writer.step(), Ok(Step::Busy)) && Instant::now() < deadline {}

@@ -1,8 +1,8 @@
 //! Recovers records from the journal, appends to it, and rewrites it.
 //!
-//! Before the journal changes, the index stores the [`Extent`] that the journal will have. A journal beyond the
-//! stored extents thus has records that the index lacks: the index is new, or comes from a backup. Such a journal
-//! is never overwritten before its records have been recovered.
+//! Before the journal changes, the index stores the [`Extent`] that the journal will have. A journal beyond
+//! the stored extents thus has records that the index lacks: the index is new, or comes from a backup. Such a
+//! journal is never overwritten before its records have been recovered.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -14,6 +14,7 @@ use coordinatool_policy_core::documents::{self, IndexerState};
 use coordinatool_policy_core::ports::{self, Index, PAGE_ROWS, Transaction};
 use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_core::{Fid, Step};
+use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files;
 use serde::{Deserialize, Serialize};
 
@@ -80,8 +81,7 @@ enum State {
 /// A new journal under a temporary name. It is written page by page, because it can be larger than memory.
 #[derive(Debug)]
 struct Rewrite {
-    path: PathBuf,
-    file: File,
+    pending: PendingFile,
     extent: Extent,
     after: Fid,
 }
@@ -89,13 +89,7 @@ struct Rewrite {
 impl Rewrite {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.extent.bytes += bytes.len() as u64;
-        self.file.write_all(bytes)
-    }
-}
-
-impl Drop for Rewrite {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+        self.pending.file().write_all(bytes)
     }
 }
 
@@ -185,7 +179,8 @@ impl Writer {
         Ok(documents::commit(&self.database, DOCUMENT_KEY, &Document { extents }, Transaction::default())?)
     }
 
-    /// The uptimes of another index have no meaning in this one, so the grace periods start again at `uptime`.
+    /// The uptimes of another index have no meaning in this one, so the grace periods start again at
+    /// `uptime`.
     fn replay(&self, mut file: File, uptime: Uptime) -> Result {
         io::Seek::rewind(&mut file)?;
         let (_, mut reader) = Reader::open(BufReader::new(file))?;
@@ -207,7 +202,8 @@ impl Writer {
         }
     }
 
-    /// Returns the new extent, or `None` if the file no longer has the `expected` one.
+    /// Appends the queued records. Returns the new extent, or `None` if the file no longer has the `expected`
+    /// one.
     fn append(&mut self, expected: Extent) -> Result<Option<(Extent, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
@@ -215,8 +211,11 @@ impl Writer {
             self.idle_steps += 1;
             return Ok(Some((expected, Step::Idle)));
         }
+
         self.idle_steps = 0;
         let Some((file, _)) = self.open()?.filter(|(_, found)| *found == expected) else { return Ok(None) };
+
+        // The queue has only FIDs, so the journal gets each record as it is now.
         let fids: Vec<_> =
             batches.iter().flat_map(|batch| &batch.changes).map(|change| change.fid()).collect();
         let mut bytes = Vec::new();
@@ -224,6 +223,9 @@ impl Writer {
             format::write_record(*fid, deleted.as_ref(), &mut bytes);
         }
         let extent = Extent { bytes: expected.bytes + bytes.len() as u64, ..expected };
+
+        // The index stores the new extent first, so that it never seems older than the journal. The FIDs
+        // leave the queue last, so that a crash loses none.
         if !batches.is_empty() {
             self.store_extents(vec![extent])?;
             file.write_all_at(&bytes, expected.bytes)?;
@@ -231,6 +233,7 @@ impl Writer {
             let pop = batches.iter().map(|batch| batch.id).collect();
             self.database.commit(&Transaction { pop, ..Transaction::default() })?;
         }
+
         Ok(Some((extent, if fids.len() < PAGE_ROWS { Step::Idle } else { Step::Busy })))
     }
 
@@ -249,12 +252,13 @@ impl Writer {
                 files::remove_if_there(&path)?;
             }
         }
+
         let generation = coordinatool_system::random()?;
         // With a fixed name, a superseded engine could rename the unfinished file of its successor.
-        let path = self.directory.join(format!("{TEMPORARY_PREFIX}{generation:016x}"));
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        let mut rewrite =
-            Rewrite { path, file, extent: Extent { generation, bytes: 0 }, after: Fid::default() };
+        let temporary = self.directory.join(format!("{TEMPORARY_PREFIX}{generation:016x}"));
+        let pending = PendingFile::open(&self.path(), temporary, File::options().write(true).mode(0o600))?;
+        let mut rewrite = Rewrite { pending, extent: Extent { generation, bytes: 0 }, after: Fid::default() };
+
         let header = Header { version: format::VERSION, file_system: self.file_system.clone(), generation };
         let mut bytes = Vec::new();
         format::write_header(&header, &mut bytes)?;
@@ -265,7 +269,7 @@ impl Writer {
     /// Records that change during the rewrite stay queued, and are appended afterwards.
     fn continue_rewrite(&self, mut rewrite: Rewrite) -> Result<State> {
         let page = self.database.deleted_after(rewrite.after)?;
-        let Some(last) = page.last() else { return self.finish_rewrite(&rewrite) };
+        let Some(last) = page.last() else { return self.finish_rewrite(rewrite) };
         let mut bytes = Vec::new();
         for deleted in &page {
             format::write_record(deleted.fid, Some(deleted), &mut bytes);
@@ -275,11 +279,13 @@ impl Writer {
         Ok(State::Rewriting(rewrite))
     }
 
-    fn finish_rewrite(&self, rewrite: &Rewrite) -> Result<State> {
+    fn finish_rewrite(&self, rewrite: Rewrite) -> Result<State> {
         let extent = rewrite.extent;
-        rewrite.file.sync_all()?;
+        rewrite.pending.file().sync_all()?;
+
+        // A crash can leave either file, so the index must accept both before the rename.
         self.store_extents(self.check_replaceable()?.into_iter().chain([extent]).collect())?;
-        fs::rename(&rewrite.path, self.path())?;
+        rewrite.pending.rename()?;
         File::open(&self.directory)?.sync_all()?;
         Ok(State::Appending { extent, rewrite_at_bytes: extent.bytes + extent.bytes.max(MIN_GROWTH_BYTES) })
     }

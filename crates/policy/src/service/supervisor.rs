@@ -6,20 +6,22 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use coordinatool_base::error::Context;
 use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::ports::{Actions, Error, Index, Result};
 
 use super::engine::{Engine, Role};
 use super::job::Job;
 use super::settings;
-use super::term::{Attempt, Term};
+use super::term::{StartOutcome, Term};
 use super::worker::{MAX_STEP_TIME, Workers};
 
 const NAME: &str = "engine";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An engine that cannot read its index for this long releases its claim, because a standby may be able to.
 const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
-/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by itself.
+/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by
+/// itself.
 const RULES_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct Reload;
@@ -58,22 +60,24 @@ pub fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinH
 }
 
 impl Supervisor {
-    fn step(&mut self) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    fn step(&mut self) -> coordinatool_base::error::Result {
         if self.active.take_if(|active| active.term.has_ended()).is_some() {
             *self.engine.role.lock() = Role::Inactive;
             self.workers.stop_all();
             return Ok(());
         }
+
         self.retry_rules();
         if self.active.is_none() {
             self.try_activate().inspect_err(|_| *self.engine.role.lock() = Role::Inactive)?;
         }
         let Some(active) = &mut self.active else { return Ok(()) };
+
+        // The jobs change with the policy and with the set of MDTs.
         let jobs = Job::all(&self.engine.config(), &active.term);
         self.workers.stop_others(&jobs);
-        self.workers
-            .start_missing(jobs, &self.engine, &active.term)
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        self.workers.start_missing(jobs, &self.engine, &active.term).context("cannot start a thread")?;
+
         match active.check(&self.engine) {
             Err(error @ Error::Superseded) => active.term.end(error),
             result => result?,
@@ -83,12 +87,12 @@ impl Supervisor {
 
     fn try_activate(&mut self) -> Result<()> {
         let role = match Term::try_start(&self.engine)? {
-            Attempt::Started(term) => {
+            StartOutcome::Started(term) => {
                 tracing::info!("this is the active policy engine of {}", self.engine.lustre.fsname());
                 let active = self.active.insert(Active { term, index_failed_since: None });
                 Role::Active(Arc::downgrade(&active.term))
             }
-            Attempt::Standby(reason) => {
+            StartOutcome::Standby(reason) => {
                 if !matches!(self.engine.role(), Role::Standby(previous) if previous == reason) {
                     tracing::info!("waiting as a standby: {reason}");
                 }
@@ -111,7 +115,7 @@ impl Supervisor {
     }
 
     fn reload(&mut self) {
-        let error = settings::reload(&self.engine).err().map(|error| error.replace('\n', "; "));
+        let error = settings::reload(&self.engine).err().map(|error| settings::single_line(&error));
         self.engine.reload_error.lock().clone_from(&error);
         if let Some(active) = &self.active {
             self.workers.stop_others(&Job::all(&self.engine.config(), &active.term));

@@ -34,11 +34,14 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
         let name = lustre.mdt_name(mdt);
         let cursor = load_cursor(config, lustre, mdt);
         check_user(config, &cursor, mdt, &name, findings);
+
+        // The MDT's parameters can be read only on its server.
         if let Some(parameters) = MdtParameters::read(&name) {
             parameters.check(config, mdt, &name, findings);
             continue;
         }
 
+        // From a client, test the changelog instead by changing a file and looking for the records.
         if config.changelog_user.of(mdt).is_some() {
             probe_changelog(lustre, &cursor, mdt, findings);
         }
@@ -48,7 +51,8 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
     if !remote_mdts.is_empty() {
         findings.unchecked.push(format!(
             "the parameters of {}, which only an MDS can read; verify changelog_users, changelog_mask, \
-             migrate_hsm_allowed and hsm.remove_archive_on_last_unlink there, as docs/policy/lustre.md describes",
+             migrate_hsm_allowed and hsm.remove_archive_on_last_unlink there, as docs/policy/lustre.md \
+             describes",
             remote_mdts.join(", ")
         ));
     }
@@ -62,7 +66,7 @@ fn check_user(config: &Config, cursor: &Cursor, mdt: MdtIndex, name: &str, findi
     }
     let user = match setup::changelog_user(config, mdt) {
         Ok(user) => user,
-        Err(error) => return findings.error("changelog_user", error),
+        Err(error) => return findings.error("changelog_user", error.to_string()),
     };
 
     if cursor.user == user && cursor.user_lost {
