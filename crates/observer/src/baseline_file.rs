@@ -11,12 +11,12 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::ranking::Baseline;
 
-pub fn create() -> io::Result<File> {
+pub(crate) fn create() -> io::Result<File> {
     Ok(memfd_create("baseline", MemfdFlags::CLOEXEC)?.into())
 }
 
 /// Runs in the reader process: loads the baseline, calls `read`, and stores the changed baseline.
-pub fn update<T>(read: impl FnOnce(&mut Baseline) -> T) -> io::Result<T> {
+pub(crate) fn update<T>(read: impl FnOnce(&mut Baseline) -> T) -> io::Result<T> {
     let mut file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut bytes = Vec::new();
     file.rewind()?;

@@ -77,7 +77,7 @@ impl Component {
     /// Sets the state. `problem` is discarded if the state is [`Health::Ok`].
     pub fn set_state(&mut self, state: Health, problem: impl Into<String>) {
         self.state = Some(state);
-        self.problem = (state != Health::Ok).then(|| problem.into());
+        self.problem = if state == Health::Ok { None } else { Some(problem.into()) };
     }
 
     /// Adds the component's state and statistics to `metrics`, labeled with `source`.

@@ -50,6 +50,23 @@ impl HsmList {
     }
 }
 
+/// The reason why a listing is missing or incomplete.
+#[derive(Debug, thiserror::Error)]
+pub enum ListError {
+    #[error(
+        "cannot open {path}: it does not exist; either the MDT is being mounted or unmounted, or debugfs is \
+         not mounted at /sys/kernel/debug"
+    )]
+    Missing { path: String },
+    /// A list cannot be opened. [`Parameters`] has recorded this problem, with its path and its cause.
+    #[error("{problem}")]
+    Inaccessible { problem: String },
+    #[error("cannot read {path}: {source}")]
+    Read { path: String, source: io::Error },
+    #[error("cannot print the listing: {0}")]
+    Print(#[source] io::Error),
+}
+
 /// Returns whether `name` can be the name of a Lustre file system.
 pub fn is_fsname(name: &str) -> bool {
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
@@ -60,38 +77,47 @@ pub fn is_fsname(name: &str) -> bool {
 ///
 /// # Errors
 /// Fails if a list cannot be read to its end. The output is then incomplete.
-pub fn print(root: &Path, fsname: &str, list: HsmList) -> Result<(), String> {
+pub fn print(root: &Path, fsname: &str, list: HsmList) -> Result<(), ListError> {
     let files = open_files(&Parameters::below(root), fsname, list)?;
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
     for (path, file) in files {
-        if let Err(error) = copy_parameter(&path, file, &mut output) {
-            // Discard the buffer: while nothing has been printed, the server can still respond with the cause.
+        if let Err(source) = copy_parameter(&path, file, &mut output) {
+            // Discard the buffer: while nothing has been printed, the server can still respond with the
+            // cause.
             drop(output.into_parts());
-            return Err(format!("cannot read {path}: {error}"));
+            return Err(ListError::Read { path, source });
         }
     }
-    output.flush().map_err(|error| format!("cannot print the listing: {error}"))
+    output.flush().map_err(ListError::Print)
 }
 
-fn open_files(parameters: &Parameters, fsname: &str, list: HsmList) -> Result<Vec<(String, File)>, String> {
+/// Opens the files of a listing in the order in which they are printed. Returns each with its path.
+fn open_files(
+    parameters: &Parameters,
+    fsname: &str,
+    list: HsmList,
+) -> Result<Vec<(String, File)>, ListError> {
     let mut files = Vec::new();
     for mdt in parameters.names("mdt") {
         if mdt.rsplit_once("-MDT").is_none_or(|(name, _)| name != fsname) {
             continue;
         }
+
         for name in SETTINGS {
             let path = format!("mdt/{mdt}/{name}");
-            files.extend(parameters.open(&path).map(|file| (path, file)));
+            if let Some(file) = parameters.open(&path) {
+                files.push((path, file));
+            }
         }
+
+        // Omitting a list would make it look empty.
         for name in list.required_files() {
             let path = format!("mdt/{mdt}/{name}");
             let Some(file) = parameters.open(&path) else {
-                return Err(parameters.problems().pop().unwrap_or_else(|| {
-                    format!(
-                        "cannot open {path}: it does not exist; either the MDT is being mounted or unmounted, or \
-                         debugfs is not mounted at /sys/kernel/debug"
-                    )
-                }));
+                return Err(match parameters.problems().pop() {
+                    Some(problem) => ListError::Inaccessible { problem },
+                    None => ListError::Missing { path },
+                });
             };
             files.push((path, file));
         }

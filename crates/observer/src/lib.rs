@@ -11,6 +11,8 @@
 //!
 //! The metric names and labels are the same as in lustrefs-exporter.
 
+#![warn(unreachable_pub)]
+
 mod baseline_file;
 pub mod component;
 pub mod formats;

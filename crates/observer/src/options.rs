@@ -23,17 +23,18 @@ pub struct Options {
     /// read job names and client NIDs
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:32221")]
     pub listen: Vec<SocketAddr>,
-    /// Require TLS and a client certificate with the role web, viewer or admin. The roles server and admin may
-    /// read the HSM lists, which are not served without this option. FILE is this host's NAME.crt
-    /// (role agent); NAME.key and ca.crt must be in the same directory
+    /// Require TLS and a client certificate with the role web, viewer or admin. The roles server and admin
+    /// may read the HSM lists, which are not served without this option. FILE is this host's NAME.crt (role
+    /// agent); NAME.key and ca.crt must be in the same directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
     /// Who may read this server's Lustre, LNet and storage messages and the logs of its coordinatool services
     #[arg(long, value_name = "ACCESS", default_value = "certificate")]
     pub logs: LogAccess,
-    /// Kill a reader process or storage plugin that runs for longer than this. An HSM list may take longer, but must
-    /// not stall for this long
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..), global = true)]
+    /// Kill a reader process or storage plugin that runs for longer than this. An HSM list may take longer,
+    /// but must not stall for this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, global = true)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub deadline: u64,
     /// Directory that contains the storage plugins
     #[arg(long, value_name = "DIR", default_value = coordinatool_system::plugin::FOLDER, global = true)]

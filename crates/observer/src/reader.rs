@@ -5,11 +5,13 @@ use std::collections::btree_map::Entry;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
+use std::string::FromUtf8Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use coordinatool_base::error::{Context, Result};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -22,14 +24,42 @@ use tokio::process::{Child, Command};
 use crate::baseline_file;
 use crate::hsm_lists::{self, HsmList};
 use crate::options::Options;
-use crate::plugins;
+use crate::plugins::{self, PluginError};
 use crate::sources::Source;
 
+/// The start of the error message with which the program, and so each reader process, exits.
+pub const ERROR_PREFIX: &str = "coordinatool-observer: ";
 /// Limit for the output of one reader process.
 const MAX_READING_BYTES: u64 = 256 << 20;
+const MAX_STDERR_BYTES: u64 = 4096;
 /// Metrics are no longer exported once they are older than this many periods. A gap in a graph is better than
 /// a stale value.
 const STALE_AFTER_PERIODS: u32 = 3;
+
+/// The reason why a reading has failed completely.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("cannot start a reader process: {0}")]
+    Start(#[source] io::Error),
+    #[error(transparent)]
+    Wait(io::Error),
+    #[error("timed out after {} s", .0.as_secs())]
+    TimedOut(Duration),
+    /// The reader process has failed without a message.
+    #[error("{0}")]
+    Exited(ExitStatus),
+    /// The reader process has failed with this message.
+    #[error("{stderr}")]
+    Reported { stderr: String },
+    #[error("the reader process exited without output")]
+    NoOutput,
+    #[error(transparent)]
+    NotText(#[from] FromUtf8Error),
+    #[error(transparent)]
+    NotJson(#[from] serde_json::Error),
+    #[error(transparent)]
+    Plugin(#[from] PluginError),
+}
 
 /// The result of one successful reading of a source.
 #[derive(Debug, Clone)]
@@ -48,7 +78,7 @@ pub struct CompletedReading {
 
 /// The state of one source.
 #[derive(Debug, Clone, Default)]
-pub struct State {
+pub struct SourceState {
     /// The latest successful reading.
     pub found: Option<CompletedReading>,
     /// When the running reader process started. `None` between readings.
@@ -65,10 +95,23 @@ struct Problems {
     problems: Vec<String>,
 }
 
-impl State {
+impl SourceState {
     /// Returns whether the last reading failed completely or in part.
     pub(crate) fn is_failing(&self) -> bool {
         self.problem.is_some() || !self.partial_failures.is_empty()
+    }
+
+    /// Stores the result of a reading. After a failure, the previous reading is kept.
+    fn complete_reading(&mut self, origin: &Origin, result: Result<CompletedReading, ReadError>) {
+        self.reading = None;
+        match result {
+            Ok(completed) => {
+                self.problem = None;
+                self.note_partial_failures(origin, &completed.facts);
+                self.found = Some(completed);
+            }
+            Err(error) => self.problem = Some(error.to_string()),
+        }
     }
 
     /// Remembers the partial failures that `facts` lists, and logs those that are new in this reading.
@@ -120,22 +163,24 @@ impl Origin {
 
 /// The state of all sources, shared between the polling tasks and the HTTP server.
 #[derive(Debug, Clone, Default)]
-pub struct Readings(Arc<Mutex<BTreeMap<Origin, State>>>);
+pub struct Readings(Arc<Mutex<BTreeMap<Origin, SourceState>>>);
 
 impl Readings {
     /// Returns the current state of the built-in sources.
-    pub fn all(&self) -> BTreeMap<Source, State> {
-        let own =
-            |(origin, state)| if let Origin::Source(source) = origin { Some((source, state)) } else { None };
-        self.with_plugins().into_iter().filter_map(own).collect()
+    pub fn all(&self) -> BTreeMap<Source, SourceState> {
+        let built_in = self.with_plugins().into_iter().filter_map(|(origin, state)| match origin {
+            Origin::Source(source) => Some((source, state)),
+            Origin::Plugin(_) => None,
+        });
+        built_in.collect()
     }
 
     /// Returns the current state of the built-in sources and the plugins.
-    pub fn with_plugins(&self) -> BTreeMap<Origin, State> {
+    pub fn with_plugins(&self) -> BTreeMap<Origin, SourceState> {
         self.0.lock().clone()
     }
 
-    fn change(&self, origin: &Origin, change: impl FnOnce(&mut State)) {
+    fn change(&self, origin: &Origin, change: impl FnOnce(&mut SourceState)) {
         change(self.0.lock().entry(origin.clone()).or_default());
     }
 
@@ -150,7 +195,7 @@ impl Readings {
     /// Starts a polling task for `origin` unless one is already running.
     fn start_polling_source(&self, origin: Origin, options: &Options) {
         if let Entry::Vacant(entry) = self.0.lock().entry(origin.clone()) {
-            entry.insert(State::default());
+            entry.insert(SourceState::default());
             tokio::spawn(poll_source(self.clone(), origin, options.clone()));
         }
     }
@@ -177,6 +222,7 @@ async fn poll_source(readings: Readings, origin: Origin, options: Options) {
         let since = Instant::now();
         let uptime = uptime();
         readings.change(&origin, |state| state.reading = Some(since));
+
         // A process that is blocked in the kernel cannot be killed until its system call returns. Wait for it
         // to exit, so that readers never pile up.
         let result = match &origin {
@@ -184,20 +230,16 @@ async fn poll_source(readings: Readings, origin: Origin, options: Options) {
             Origin::Plugin(name) if options.plugins.join(name).symlink_metadata().is_err() => break,
             Origin::Plugin(name) => query(name, &options).await,
         };
-        readings.change(&origin, |state| {
-            state.reading = None;
-            state.problem = result.as_ref().err().cloned();
-            if let Ok((facts, metrics)) = result {
-                state.note_partial_failures(&origin, &facts);
-                state.found = Some(CompletedReading {
-                    facts: facts.into(),
-                    metrics,
-                    since,
-                    uptime,
-                    took: since.elapsed(),
-                });
-            }
+
+        let result = result.map(|(facts, metrics)| CompletedReading {
+            facts: facts.into(),
+            metrics,
+            since,
+            uptime,
+            took: since.elapsed(),
         });
+        readings.change(&origin, |state| state.complete_reading(&origin, result));
+
         tokio::time::sleep(options.period.map_or(origin.period(), Duration::from_secs)).await;
     }
     readings.0.lock().remove(&origin);
@@ -211,52 +253,60 @@ pub(crate) fn uptime() -> Duration {
 /// The JSON line and the Prometheus text of one reading.
 type ReaderOutput = (Box<RawValue>, Arc<str>);
 
-async fn query(plugin: &str, options: &Options) -> Result<ReaderOutput, String> {
-    let reading = plugins::query(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
-    let reading = reading.inspect_err(|why| tracing::warn!(plugin, "{}", why.escape_debug()))?;
-    let facts = serde_json::value::to_raw_value(&reading.facts).map_err(|error| error.to_string())?;
-    Ok((facts, reading.metrics.text().into()))
+async fn query(plugin: &str, options: &Options) -> Result<ReaderOutput, ReadError> {
+    let result = plugins::query(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
+    let reading =
+        result.inspect_err(|error| tracing::warn!(plugin, "{}", error.to_string().escape_debug()))?;
+    Ok((serde_json::value::to_raw_value(&reading.facts)?, reading.metrics.text().into()))
 }
 
+/// Reads a source in a child process. `since` is when the reading began.
 async fn read(
     source: Source,
     baseline: &mut Option<File>,
     options: &Options,
     since: Instant,
-) -> Result<ReaderOutput, String> {
-    let mut child = start(source, baseline, options)
-        .map_err(|error| format!("cannot start a reader process: {error}"))?;
+) -> Result<ReaderOutput, ReadError> {
     let deadline = Duration::from_secs(options.deadline);
-    let mut output = Vec::new();
-    let mut error_output = String::new();
-    if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-        let mut stdout = stdout.take(MAX_READING_BYTES);
-        let mut stderr = stderr.take(4096);
-        let both =
-            async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut error_output)) };
-        if tokio::time::timeout(deadline, both).await.is_err() {
-            tracing::warn!(
-                source = source.name(),
-                "reader process timed out after {} s; killing it",
-                options.deadline
-            );
-            // The process is reaped below.
-            let _ = child.start_kill();
-        }
-    }
-    let status = child.wait().await.map_err(|error| error.to_string())?;
+    let mut child = start(source, baseline, options).map_err(ReadError::Start)?;
+    let (stdout, stderr) = collect_output(&mut child, source, deadline).await;
+
+    let status = child.wait().await.map_err(ReadError::Wait)?;
     if !status.success() {
-        let took = since.elapsed();
-        return Err(match error_output.trim() {
-            "" if took >= deadline => format!("timed out after {} s", options.deadline),
-            "" => status.to_string(),
-            error_output => error_output.to_owned(),
+        return Err(match stderr.trim() {
+            "" if since.elapsed() >= deadline => ReadError::TimedOut(deadline),
+            "" => ReadError::Exited(status),
+            stderr => ReadError::Reported { stderr: stderr.to_owned() },
         });
     }
-    let output = String::from_utf8(output).map_err(|error| error.to_string())?;
-    let (facts, metrics) = output.split_once('\n').ok_or("the reader process exited without output")?;
-    let facts = RawValue::from_string(facts.to_owned()).map_err(|error| error.to_string())?;
-    Ok((facts, metrics.into()))
+
+    let stdout = String::from_utf8(stdout)?;
+    let (facts, metrics) = stdout.split_once('\n').ok_or(ReadError::NoOutput)?;
+    Ok((RawValue::from_string(facts.to_owned())?, metrics.into()))
+}
+
+/// Returns the standard output and the standard error of a reader process. Kills the process at the
+/// `deadline`. The caller must still reap it.
+async fn collect_output(child: &mut Child, source: Source, deadline: Duration) -> (Vec<u8>, String) {
+    let mut output = Vec::new();
+    let mut errors = String::new();
+    let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
+        return (output, errors);
+    };
+
+    // Read both pipes at once, because the process blocks while either is full.
+    let mut stdout = stdout.take(MAX_READING_BYTES);
+    let mut stderr = stderr.take(MAX_STDERR_BYTES);
+    let both = async { tokio::join!(stdout.read_to_end(&mut output), stderr.read_to_string(&mut errors)) };
+    if tokio::time::timeout(deadline, both).await.is_err() {
+        tracing::warn!(
+            source = source.name(),
+            "reader process timed out after {} s; killing it",
+            deadline.as_secs()
+        );
+        let _ = child.start_kill();
+    }
+    (output, errors)
 }
 
 /// Starts a reader process. Creates the source's `baseline` file when it is first needed.
@@ -288,25 +338,27 @@ pub(crate) fn command(options: &Options) -> Command {
 ///
 /// # Errors
 /// Fails if another process is still reading the same source, or if standard output is closed.
-pub fn print(source: Source, has_baseline: bool, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+pub fn print(source: Source, has_baseline: bool, root: &Path, run_dir: Option<&Path>) -> Result {
     let _lock = become_reader(source.name(), run_dir)?;
-    if !has_baseline {
-        return source.read(root).print();
-    }
-    let reading = baseline_file::update(|baseline| source.read_since(root, baseline));
-    reading.map_err(|error| format!("cannot keep the counters for the next reading: {error}"))?.print()
+    let reading = if has_baseline {
+        baseline_file::update(|baseline| source.read_since(root, baseline))
+            .context("cannot keep the counters for the next reading")?
+    } else {
+        source.read(root)
+    };
+    Ok(reading.print()?)
 }
 
 /// Runs in the reader process: prints the HSM settings and lists of the MDTs of `fsname`.
 ///
 /// # Errors
 /// Fails if another process is still reading the same list, or if the listing is incomplete.
-pub fn print_hsm(fsname: &str, list: HsmList, root: &Path, run_dir: Option<&Path>) -> Result<(), String> {
+pub fn print_hsm(fsname: &str, list: HsmList, root: &Path, run_dir: Option<&Path>) -> Result {
     let _lock = become_reader(&format!("hsm_{}", list.name()), run_dir)?;
-    hsm_lists::print(root, fsname, list)
+    Ok(hsm_lists::print(root, fsname, list)?)
 }
 
-fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>, String> {
+fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>> {
     // Do not outlive the parent process.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     run_dir.map(|directory| lock(source, directory)).transpose()
@@ -314,12 +366,12 @@ fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>, S
 
 /// Takes the lock of a source. The lock is held until this process exits, so a restarted observer cannot
 /// start a second reader while the first one hangs.
-fn lock(source: &str, directory: &Path) -> Result<File, String> {
+fn lock(source: &str, directory: &Path) -> Result<File> {
     let path = directory.join(format!("{source}.lock"));
-    let failed = |error: io::Error| format!("cannot create the lock file {}: {error}", path.display());
-    fs::create_dir_all(directory).map_err(failed)?;
-    let file = File::create(&path).map_err(failed)?;
+    let file = fs::create_dir_all(directory)
+        .and_then(|()| File::create(&path))
+        .with_context(|| format!("cannot create the lock file {}", path.display()))?;
     flock(&file, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|_| "a reader process of a previous observer is still blocked on this source".to_owned())?;
+        .map_err(|_| "a reader process of a previous observer is still blocked on this source")?;
     Ok(file)
 }

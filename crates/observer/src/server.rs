@@ -21,7 +21,7 @@ use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::hsm_stream::{self, HsmStreams, ListingBody};
+use crate::hsm_stream::{self, HsmStreams, ListingBody, StreamError};
 use crate::logs::{self, Cursor, Logs};
 use crate::metrics::{Family, Metrics, merge};
 use crate::options::{LogAccess, Options};
@@ -65,31 +65,21 @@ pub struct LogService {
 impl LogService {
     pub fn start(options: &Options) -> Self {
         let highest_role = options.certificate.as_ref().map(|_| Role::Admin);
-        let logs = may_read_logs(options.logs, highest_role).then(|| Logs::start(&options.root));
+        let logs =
+            if may_read_logs(options.logs, highest_role) { Some(Logs::start(&options.root)) } else { None };
         Self { access: options.logs, logs }
     }
 
     async fn respond(&self, query: Option<&str>, role: Option<Role>) -> Response<Full<Bytes>> {
-        let refuse = |code, text: &str| {
-            response(code, "application/json", serde_json::json!({"errors": [text]}).to_string())
+        let logs = match &self.logs {
+            Some(logs) if may_read_logs(self.access, role) => logs,
+            _ => return json_error(StatusCode::FORBIDDEN, why_logs_are_forbidden(self.access, role)),
         };
-        let Some(logs) = self.logs.as_ref().filter(|_| may_read_logs(self.access, role)) else {
-            let text = match (self.access, role) {
-                (LogAccess::Off, _) => "the observer runs with --logs off",
-                (_, Some(_)) => "the logs require a certificate with the role web or admin",
-                (_, None) => {
-                    "the observer does not serve logs without authentication; start it with --certificate, or on \
-                     a trusted network with --logs public"
-                }
-            };
-            return refuse(StatusCode::FORBIDDEN, text);
-        };
+
         let cursor = query.and_then(|query| Cursor::parse(query.strip_prefix("after=")?));
         if query.is_some() && cursor.is_none() {
-            return refuse(
-                StatusCode::BAD_REQUEST,
-                "the query must be after=CURSOR, with the cursor of a response",
-            );
+            let text = "the query must be after=CURSOR, with the cursor of a response";
+            return json_error(StatusCode::BAD_REQUEST, text);
         }
         response(StatusCode::OK, "application/json", logs.json_after(cursor).await)
     }
@@ -101,6 +91,17 @@ fn may_read_logs(access: LogAccess, role: Option<Role>) -> bool {
         LogAccess::Certificate => matches!(role, Some(Role::Web | Role::Admin)),
         LogAccess::Public => matches!(role, None | Some(Role::Web | Role::Admin | Role::ReadOnly)),
         LogAccess::Off => false,
+    }
+}
+
+fn why_logs_are_forbidden(access: LogAccess, role: Option<Role>) -> &'static str {
+    match (access, role) {
+        (LogAccess::Off, _) => "the observer runs with --logs off",
+        (_, Some(_)) => "the logs require a certificate with the role web or admin",
+        (_, None) => {
+            "the observer does not serve logs without authentication; start it with --certificate, or on a \
+             trusted network with --logs public"
+        }
     }
 }
 
@@ -153,8 +154,8 @@ async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, content: &Conten
     let (stream, peer) = tokio::time::timeout(HEADER_TIMEOUT, tls.accept_any_role(stream)).await??;
     let Some(access) = Access::of(peer.role) else {
         tracing::warn!(
-            "rejected the connection: the certificate of {peer} has none of the roles web, viewer, server and \
-             admin"
+            "rejected the connection: the certificate of {peer} has none of the roles web, viewer, server \
+             and admin"
         );
         return Ok(());
     };
@@ -167,53 +168,87 @@ async fn serve_http(
     role: Option<Role>,
     content: &Content,
 ) -> io::Result<()> {
-    let respond = service_fn(|request: Request<Incoming>| async move {
-        let response = if request.uri().path().starts_with(hsm_stream::PATH_PREFIX) {
-            match respond_with_listing(&request, access, &content.hsm).await {
-                Ok(listing) => {
-                    response(StatusCode::OK, PLAIN_TEXT, String::new()).map(|_| Either::Right(listing))
-                }
-                Err((code, text)) => plain(code, format!("{text}\n")).map(Either::Left),
-            }
-        } else if access == Access::HsmLists {
-            let text = "Forbidden. A certificate with the role server may only read the HSM lists.\n";
-            plain(StatusCode::FORBIDDEN, text.into()).map(Either::Left)
-        } else if request.uri().path() == logs::PATH && request.method() == Method::GET {
-            content.logs.respond(request.uri().query(), role).await.map(Either::Left)
-        } else {
-            respond(&request, &content.readings).map(Either::Left)
-        };
-        Ok::<_, Infallible>(response)
+    let service = service_fn(|request: Request<Incoming>| async move {
+        Ok::<_, Infallible>(route(&request, access, role, content).await)
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    server.serve_connection(TokioIo::new(stream), respond).await.map_err(io::Error::other)
+    server.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
 }
 
-async fn respond_with_listing(
+/// Only the body of an HSM listing is streamed.
+async fn route(
+    request: &Request<Incoming>,
+    access: Access,
+    role: Option<Role>,
+    content: &Content,
+) -> Response<Either<Full<Bytes>, ListingBody>> {
+    let path = request.uri().path();
+    if path.starts_with(hsm_stream::PATH_PREFIX) {
+        return match open_listing(request, access, &content.hsm).await {
+            Ok(listing) => plain(StatusCode::OK, String::new()).map(|_| Either::Right(listing)),
+            Err(error) => plain(error.status(), format!("{error}\n")).map(Either::Left),
+        };
+    }
+
+    let response = if access == Access::HsmLists {
+        let text = "Forbidden. A certificate with the role server may only read the HSM lists.\n";
+        plain(StatusCode::FORBIDDEN, text.into())
+    } else if path == logs::PATH && request.method() == Method::GET {
+        content.logs.respond(request.uri().query(), role).await
+    } else {
+        respond(request, &content.readings)
+    };
+    response.map(Either::Left)
+}
+
+/// The reason why a request for an HSM listing is not served.
+#[derive(Debug, thiserror::Error)]
+enum ListingError {
+    #[error(
+        "Forbidden. The HSM lists require an observer with --certificate, and a client certificate with the \
+         role server or admin."
+    )]
+    Forbidden,
+    #[error("Method not allowed. Use GET.")]
+    WrongMethod,
+    #[error("Use HTTP/1.1. With HTTP/1.0, a truncated list would look complete.")]
+    WrongVersion,
+    #[error("Not found. The paths are /api/v1/hsm/FSNAME/ followed by settings, active_requests or actions.")]
+    NotFound,
+    #[error(transparent)]
+    Unavailable(#[from] StreamError),
+}
+
+impl ListingError {
+    fn status(&self) -> StatusCode {
+        match self {
+            Self::Forbidden => StatusCode::FORBIDDEN,
+            Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Self::WrongVersion => StatusCode::HTTP_VERSION_NOT_SUPPORTED,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+async fn open_listing(
     request: &Request<Incoming>,
     access: Access,
     hsm: &HsmStreams,
-) -> Result<ListingBody, (StatusCode, String)> {
-    let refuse = |code, text: &str| Err((code, text.to_owned()));
+) -> Result<ListingBody, ListingError> {
     if access == Access::Metrics {
-        let text = "Forbidden. The HSM lists require an observer with --certificate, and a client certificate with the role \
-                    server or admin.";
-        return refuse(StatusCode::FORBIDDEN, text);
+        return Err(ListingError::Forbidden);
     }
     if request.method() != Method::GET {
-        return refuse(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed. Use GET.");
+        return Err(ListingError::WrongMethod);
     }
     if request.version() != Version::HTTP_11 {
-        let text = "Use HTTP/1.1. With HTTP/1.0, a truncated list would look complete.";
-        return refuse(StatusCode::HTTP_VERSION_NOT_SUPPORTED, text);
+        return Err(ListingError::WrongVersion);
     }
-    let Some((fsname, list)) = hsm_stream::parse_path(request.uri().path()) else {
-        let text =
-            "Not found. The paths are /api/v1/hsm/FSNAME/ followed by settings, active_requests or actions.";
-        return refuse(StatusCode::NOT_FOUND, text);
-    };
-    hsm.open(fsname, list).await.map_err(|cause| (StatusCode::SERVICE_UNAVAILABLE, cause))
+
+    let (fsname, list) = hsm_stream::parse_path(request.uri().path()).ok_or(ListingError::NotFound)?;
+    Ok(hsm.open(fsname, list).await?)
 }
 
 fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>> {
@@ -232,6 +267,10 @@ fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>
             "Not found. The available paths are /metrics, /api/v1/observer and /api/v1/logs.\n".into(),
         ),
     }
+}
+
+fn json_error(code: StatusCode, text: &str) -> Response<Full<Bytes>> {
+    response(code, "application/json", serde_json::json!({"errors": [text]}).to_string())
 }
 
 fn plain(code: StatusCode, text: String) -> Response<Full<Bytes>> {

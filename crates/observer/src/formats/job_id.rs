@@ -18,7 +18,11 @@ impl UserField {
     pub fn of(format: &str) -> Option<Self> {
         let (before, after) = format.split_once("%u")?;
         let separator = before.chars().next_back().or(after.chars().next()).unwrap_or('.');
-        format.split(separator).any(|field| field == "%u").then(|| Self {
+        if format.split(separator).all(|field| field != "%u") {
+            return None;
+        }
+
+        Some(Self {
             separator,
             fields_before: before.matches(separator).count(),
             fields_after: after.matches(separator).count(),

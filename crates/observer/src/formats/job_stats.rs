@@ -76,43 +76,57 @@ impl Entry {
 
 /// Returns the entries in the order of the file. An id can occur more than once: Lustre 2.12 prints every
 /// unprintable character as `?` (`lprocfs_jobstats_seq_show`, lustre/obdclass/lprocfs_jobstats.c).
-pub fn entries(mut file: impl BufRead) -> impl Iterator<Item = io::Result<Entry>> {
-    let mut current: Option<Entry> = None;
-    let mut line = Vec::new();
-    std::iter::from_fn(move || {
+pub fn entries(file: impl BufRead) -> impl Iterator<Item = io::Result<Entry>> {
+    let mut reader = EntryReader { file, line: Vec::new(), current: None };
+    std::iter::from_fn(move || reader.next_entry().transpose())
+}
+
+struct EntryReader<R> {
+    file: R,
+    /// The buffer for one line, which is reused.
+    line: Vec<u8>,
+    /// The entry whose lines are being read.
+    current: Option<Entry>,
+}
+
+impl<R: BufRead> EntryReader<R> {
+    /// An entry is complete when the next one begins, or when the file ends.
+    fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         loop {
-            line.clear();
-            match file.read_until(b'\n', &mut line) {
-                Ok(0) => return current.take().map(Ok),
-                Ok(_) => {}
-                Err(error) => return Some(Err(error)),
+            self.line.clear();
+            if self.file.read_until(b'\n', &mut self.line)? == 0 {
+                return Ok(self.current.take());
             }
-            // Fast path: most lines describe an operation that the job never performed, so the first field,
-            // `samples`, is 0.
-            if memchr::memchr(b',', &line)
-                .is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
-            {
+            if has_no_samples(&self.line) {
                 continue;
             }
-            let text = String::from_utf8_lossy(&line);
+
+            let text = String::from_utf8_lossy(&self.line);
             if let Some(id) = text.strip_prefix("- job_id:") {
                 let next = Entry { id: job_id(id), ..Entry::default() };
-                if let Some(complete) = current.replace(next) {
-                    return Some(Ok(complete));
+                if let Some(complete) = self.current.replace(next) {
+                    return Ok(Some(complete));
                 }
-            } else if let Some(entry) = &mut current {
+            } else if let Some(entry) = &mut self.current {
                 match operation(&text) {
                     Some(operation) => entry.operations.push(operation),
                     None => entry.parse_time(&text),
                 }
             }
         }
-    })
+    }
+}
+
+/// Most lines describe an operation that the job never performed, so that the first field, `samples`, is 0.
+/// This recognizes them without decoding the line.
+fn has_no_samples(line: &[u8]) -> bool {
+    memchr::memchr(b',', line).is_some_and(|comma| line[0] == b' ' && line[..comma].ends_with(b" 0"))
 }
 
 /// Returns a job id as Lustre 2.16 prints it, without quotes.
 ///
-/// Lustre 2.15.2 and later 2.15 releases also escape `:` and `/`, which sites use to separate the fields of an id.
+/// Lustre 2.15.2 and later 2.15 releases also escape `:` and `/`, which sites use to separate the fields of
+/// an id.
 fn job_id(printed: &str) -> String {
     let id = printed.trim().trim_matches('"');
     if id.contains('\\') { id.replace(r"\x3A", ":").replace(r"\x2F", "/") } else { id.to_owned() }
@@ -133,7 +147,11 @@ fn operation(line: &str) -> Option<Operation> {
         };
         *value = number.trim_ascii_end().trim_end_matches('}').trim_ascii().parse().ok()?;
     }
-    (samples > 0).then(|| Operation { name: name.trim().trim_end_matches(':').to_owned(), samples, values })
+
+    if samples == 0 {
+        return None;
+    }
+    Some(Operation { name: name.trim().trim_end_matches(':').to_owned(), samples, values })
 }
 
 #[cfg(test)]
@@ -145,9 +163,12 @@ mod tests {
         for (id, bytes) in jobs {
             text += &format!(
                 "- job_id:          {id}\n  snapshot_time:   1797637664.407097293 secs.nsecs\n\
-                 \x20 read_bytes:      {{ samples:           0, unit: bytes, min:        0, max:        0, sum:                0 }}\n\
-                 \x20 write_bytes:     {{ samples:           2, unit: bytes, min:        1, max:        7, sum:  {bytes}, sumsq:  1, hist: {{ 512K: 82 }} }}\n\
-                 \x20 sync:            {{ samples:           1, unit: usecs, min:        5, max:        5, sum:  5, sumsq:  25 }}\n"
+                 \x20 read_bytes:      {{ samples:           0, unit: bytes, min:        0, max:        0, \
+                 sum:                0 }}\n\
+                 \x20 write_bytes:     {{ samples:           2, unit: bytes, min:        1, max:        7, \
+                 sum:  {bytes}, sumsq:  1, hist: {{ 512K: 82 }} }}\n\
+                 \x20 sync:            {{ samples:           1, unit: usecs, min:        5, max:        5, \
+                 sum:  5, sumsq:  25 }}\n"
             );
         }
         text

@@ -5,12 +5,11 @@
 /// drivers/md/dm-mpath.c).
 pub fn failed_paths(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split_whitespace();
-    let is_device = |word: &str| {
-        word.split_once(':')
-            .is_some_and(|(major, minor)| [major, minor].iter().all(|n| n.parse::<u32>().is_ok()))
-    };
-    words
-        .clone()
-        .zip(words.skip(1))
-        .filter_map(move |(path, state)| (state == "F" && is_device(path)).then_some(path))
+    let pairs = words.clone().zip(words.skip(1));
+    pairs.filter(|(path, state)| *state == "F" && is_device_number(path)).map(|(path, _)| path)
+}
+
+fn is_device_number(word: &str) -> bool {
+    word.split_once(':')
+        .is_some_and(|(major, minor)| major.parse::<u32>().is_ok() && minor.parse::<u32>().is_ok())
 }

@@ -24,30 +24,38 @@ pub struct Interface {
 
 /// Parses the output of `lnetctl net show -v 4`.
 pub fn interfaces(text: &str) -> Vec<Interface> {
-    let mut found: Vec<Interface> = Vec::new();
+    let mut interfaces: Vec<Interface> = Vec::new();
     for line in text.lines() {
         let Some((name, value)) = line.trim_start_matches([' ', '-']).split_once(':') else { continue };
         let value = value.trim();
+
+        // Each interface begins with its NID.
         if name == "nid" {
-            found.push(Interface { nid: value.to_owned(), ..Interface::default() });
-            continue;
+            interfaces.push(Interface { nid: value.to_owned(), ..Interface::default() });
+        } else if let Some(interface) = interfaces.last_mut() {
+            interface.set_field(name, value);
         }
-        let Some(interface) = found.last_mut() else { continue };
-        let number = || value.parse::<u64>().ok();
+    }
+    interfaces
+}
+
+impl Interface {
+    fn set_field(&mut self, name: &str, value: &str) {
+        let number = value.parse::<u64>().ok();
         match name {
-            "status" => value.clone_into(&mut interface.status),
-            "send_count" => interface.send_count = number(),
-            "recv_count" => interface.recv_count = number(),
-            "drop_count" => interface.drop_count = number(),
-            "health value" => interface.health = number(),
+            "status" => value.clone_into(&mut self.status),
+            "send_count" => self.send_count = number,
+            "recv_count" => self.recv_count = number,
+            "drop_count" => self.drop_count = number,
+            "health value" => self.health = number,
             "interrupts" | "dropped" | "aborted" | "no route" | "timeouts" | "error" => {
-                interface.error_count =
-                    interface.error_count.into_iter().chain(number()).reduce(u64::saturating_add);
+                if let Some(errors) = number {
+                    self.error_count = Some(self.error_count.unwrap_or(0).saturating_add(errors));
+                }
             }
             _ => {}
         }
     }
-    found
 }
 
 /// Returns the numeric fields in the output of `lnetctl stats show` or `lnetctl global show`, by name.
@@ -66,10 +74,13 @@ mod tests {
 
     #[test]
     fn parses_interfaces() {
-        let text = "net:\n-     net type: lo\n      local NI(s):\n      -     nid: 0@lo\n            status: up\n\
-            \x20           statistics:\n                  send_count: 78394\n                  recv_count: 5\n\
+        let text = "net:\n-     net type: lo\n      local NI(s):\n      -     nid: 0@lo\n            \
+            status: up\n\
+            \x20           statistics:\n                  send_count: 78394\n                  recv_count: \
+            5\n\
             \x20           health stats:\n                  health value: 1000\n timeouts: 3\n error: 4\n\
-            -     net type: tcp\n      local NI(s):\n      -     nid: 192.168.77.1@tcp\n            status: down\n";
+            -     net type: tcp\n      local NI(s):\n      -     nid: 192.168.77.1@tcp\n            status: \
+            down\n";
         let found = interfaces(text);
         assert_eq!(found.len(), 2);
         assert_eq!((found[0].error_count, found[1].error_count, found[1].drop_count), (Some(7), None, None));

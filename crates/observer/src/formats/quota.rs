@@ -28,7 +28,7 @@ pub fn records<const N: usize>(text: &str, names: [&str; N]) -> Vec<(u64, [u64; 
 pub fn field(fields: &str, name: &str) -> Option<u64> {
     fields.split([',', '{', '}']).find_map(|field| {
         let (found, value) = field.split_once(':')?;
-        (found.trim() == name).then(|| value.trim().parse().ok())?
+        if found.trim() == name { value.trim().parse().ok() } else { None }
     })
 }
 
@@ -38,11 +38,13 @@ mod tests {
 
     #[test]
     fn users() {
-        let text = "usr_accounting:\n- id:      0\n  usage:   { inodes:          410, kbytes:         1824 }\n\
+        let text = "usr_accounting:\n- id:      0\n  usage:   { inodes:          410, kbytes:         1824 \
+            }\n\
             - id:      1337\n  usage:   { inodes: 1, kbytes: 2 }\n";
         assert_eq!(records(text, ["kbytes", "inodes"]), [(0, [1824, 410]), (1337, [2, 1])]);
         assert!(records("- id: 5\n  usage: { inodes: 1, kbytes: }", ["kbytes", "inodes"]).is_empty());
-        let limits = "global_pool0_dt_usr\n- id:      7\n  limits:  { hard: 309200, soft: 307200, granted: 1025032, time: 1687277628 }\n";
+        let limits = "global_pool0_dt_usr\n- id:      7\n  limits:  { hard: 309200, soft: 307200, granted: \
+            1025032, time: 1687277628 }\n";
         assert_eq!(records(limits, ["hard", "granted"]), [(7, [309200, 1025032])]);
     }
 }

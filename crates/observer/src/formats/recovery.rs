@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn states() {
-        let text = "status: RECOVERING\nrecovery_start: 1620920843\ntime_remaining: 119\nconnected_clients: 3/7\n\
+        let text = "status: RECOVERING\nrecovery_start: 1620920843\ntime_remaining: 119\n\
+            connected_clients: 3/7\n\
             req_replay_clients: 0\nlock_repay_clients: 0\ncompleted_clients: 3\nevicted_clients: 1\n";
         let expected = Recovery {
             status: "RECOVERING".into(),

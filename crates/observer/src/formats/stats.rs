@@ -41,11 +41,18 @@ fn operation(line: &str) -> Option<Operation<'_>> {
     let mut words = line.split_ascii_whitespace();
     let name = words.next()?;
     let samples = words.next()?.parse().ok()?;
-    words.next().filter(|word| *word == "samples")?;
+    if words.next()? != "samples" {
+        return None;
+    }
     let unit = words.next()?.strip_prefix('[')?.strip_suffix(']')?;
+
     let [min, max, sum] = std::array::from_fn(|_| words.next()?.parse::<u64>().ok());
-    let values = min.zip(max).zip(sum).map(|((min, max), sum)| Values { min, max, sum });
-    Some(Operation { name, samples, unit, values, sum: sum.filter(|_| !unit.starts_with("req")) })
+    let values = match (min, max, sum) {
+        (Some(min), Some(max), Some(sum)) => Some(Values { min, max, sum }),
+        _ => None,
+    };
+    let sum = if unit.starts_with("req") { None } else { sum };
+    Some(Operation { name, samples, unit, values, sum })
 }
 
 /// Returns the Unix time at which the counters were last reset. Older Lustre versions do not report it.
@@ -97,7 +104,8 @@ mod tests {
 
     #[test]
     fn times() {
-        let new = "snapshot_time             1797637663.67 secs.nsecs\nstart_time                1797637612.2 secs.nsecs\n";
+        let new = "snapshot_time             1797637663.67 secs.nsecs\n\
+            start_time                1797637612.2 secs.nsecs\n";
         assert_eq!(start_time(new), Some(1_797_637_612));
         assert_eq!(start_time("\nsnapshot_time:  1.5\nstart_time:  7.5 secs.nsecs\n"), Some(7));
         assert_eq!(

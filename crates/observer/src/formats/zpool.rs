@@ -11,58 +11,98 @@ const ERROR_COUNTERS: [&str; 3] = ["read_errors", "write_errors", "checksum_erro
 /// Returns the pools and their vdevs. `block_device` maps a path under `/dev` to the component id of its
 /// block device.
 pub fn components(text: &str, block_device: impl Fn(&str) -> Option<String>) -> Vec<Component> {
-    let mut found: Vec<Component> = Vec::new();
-    let mut ids = HashSet::new();
-    // The path from the pool to the most recent vdev. Each entry is an indentation and an index into `found`.
-    let mut above: Vec<(usize, usize)> = Vec::new();
-    let mut in_tree = false;
-    let mut class = None;
+    let mut parser = Parser::default();
     for line in text.lines() {
+        parser.parse_line(line, &block_device);
+    }
+    parser.components
+}
+
+#[derive(Default)]
+struct Parser<'a> {
+    components: Vec<Component>,
+    vdev_ids: HashSet<String>,
+    /// The path in the device tree from the current pool to the most recent vdev.
+    ancestors: Vec<TreeNode>,
+    /// Whether the lines are those of the device tree.
+    is_in_tree: bool,
+    /// The most recent heading in the device tree, such as `logs` or `spares`.
+    class: Option<&'a str>,
+}
+
+#[derive(Clone, Copy)]
+struct TreeNode {
+    indentation: usize,
+    /// The index in [`Parser::components`].
+    index: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn parse_line(&mut self, line: &'a str, block_device: impl Fn(&str) -> Option<String>) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let indentation = line.len() - line.trim_start().len();
-        let pool = above.first().copied();
-        match (&words[..], pool) {
-            (["pool:", name @ ..], _) => {
-                let name = name.join(" ");
-                (above, in_tree, class) = (vec![(0, found.len())], false, None);
-                found.push(Component {
-                    name: Some(name.clone()),
-                    ..Component::new(format!("zfs:{name}"), "pool")
-                });
-            }
+        if let ["pool:", name @ ..] = &words[..] {
+            self.begin_pool(name.join(" "));
+            return;
+        }
+        let Some(&root) = self.ancestors.first() else { return };
+        let pool = &mut self.components[root.index];
+
+        match &words[..] {
             // A suspended pool is reported only in this line; the device tree still shows ONLINE.
-            (["state:", state], Some((_, pool))) => found[pool].set_state(health(state), *state),
-            (["NAME", "STATE", ..], Some(_)) => (above[0].0, in_tree) = (indentation, true),
-            ([], _) => in_tree = false,
+            ["state:", state] => pool.set_state(health(state), *state),
             // Data that ZFS could not repair leaves every state at ONLINE.
-            (["errors:", count, "data", "errors,", ..], Some((_, pool))) => {
-                found[pool].count("data_errors", number(count));
-                degrade(
-                    &mut found[pool],
-                    format!("{count} permanent data errors; run `zpool status -v` to list them"),
-                );
+            ["errors:", count, "data", "errors,", ..] => {
+                pool.count("data_errors", number(count));
+                degrade(pool, format!("{count} permanent data errors; run `zpool status -v` to list them"));
             }
-            ([name], Some(_)) if in_tree => class = Some(*name),
-            ([_, _, counters @ ..], Some((top, pool))) if in_tree && indentation <= top => {
-                count_errors(&mut found[pool], counters);
+
+            // The tree reaches from its header to an empty line. The pool's own row is not indented further.
+            ["NAME", "STATE", ..] => {
+                self.ancestors[0].indentation = indentation;
+                self.is_in_tree = true;
             }
-            ([path, state, rest @ ..], Some((_, pool))) if in_tree => {
-                let mut vdev = vdev(&found[pool].id, class, path, state, rest);
+            [] => self.is_in_tree = false,
+            _ if !self.is_in_tree => {}
+            [heading] => self.class = Some(heading),
+            [_pool, _state, counters @ ..] if indentation <= root.indentation => {
+                count_errors(pool, counters);
+            }
+            [path, state, rest @ ..] => {
+                let vdev = vdev(&pool.id, self.class, path, state, rest);
                 // A spare that is in use is listed twice: in its vdev and under `spares`.
-                if !ids.insert(vdev.id.clone()) {
-                    continue;
+                if self.vdev_ids.insert(vdev.id.clone()) {
+                    self.add_vdev(vdev, block_device(path), indentation, root);
                 }
-                vdev.depends_on.extend(block_device(path));
-                above.retain(|(depth, _)| *depth < indentation);
-                let parent = above.last().map_or(pool, |(_, parent)| *parent);
-                found[parent].depends_on.push(vdev.id.clone());
-                above.push((indentation, found.len()));
-                found.push(vdev);
             }
-            _ => {}
         }
     }
-    found
+
+    fn begin_pool(&mut self, name: String) {
+        self.ancestors = vec![TreeNode { indentation: 0, index: self.components.len() }];
+        self.is_in_tree = false;
+        self.class = None;
+        let id = format!("zfs:{name}");
+        self.components.push(Component { name: Some(name), ..Component::new(id, "pool") });
+    }
+
+    /// Adds a vdev below the nearest row that is indented less.
+    fn add_vdev(
+        &mut self,
+        mut vdev: Component,
+        block_device: Option<String>,
+        indentation: usize,
+        root: TreeNode,
+    ) {
+        vdev.depends_on.extend(block_device);
+
+        self.ancestors.retain(|node| node.indentation < indentation);
+        let parent = self.ancestors.last().unwrap_or(&root);
+        self.components[parent.index].depends_on.push(vdev.id.clone());
+
+        self.ancestors.push(TreeNode { indentation, index: self.components.len() });
+        self.components.push(vdev);
+    }
 }
 
 /// Creates the component for a vdev. `class` is the heading that it is listed under, if any, such as `logs`,
@@ -128,8 +168,12 @@ fn count_errors(component: &mut Component, words: &[&str]) -> usize {
 fn number(word: &str) -> Option<u64> {
     let power = (1..).zip("KMGTPE".chars()).find_map(|(power, unit)| Some((word.strip_suffix(unit)?, power)));
     let (digits, power) = power.unwrap_or((word, 0));
-    let number: f64 =
-        digits.parse().ok().filter(|_| digits.starts_with(|first: char| first.is_ascii_digit()))?;
+
+    // `f64` would also accept words such as `inf`.
+    if !digits.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let number: f64 = digits.parse().ok()?;
     Some((number * 1024_f64.powi(power)) as u64)
 }
 

@@ -29,7 +29,7 @@ impl fmt::Display for Cursor {
     }
 }
 
-pub struct Batch<'a> {
+pub(crate) struct Batch<'a> {
     pub lines: Vec<&'a Line>,
     pub cursor: Cursor,
     /// The number of lines after the client's cursor that have already left the buffer.
@@ -37,30 +37,30 @@ pub struct Batch<'a> {
 }
 
 #[derive(Debug)]
-pub struct Buffer {
+pub(crate) struct Buffer {
     lines: VecDeque<Line>,
     end: Cursor,
     limiters: BTreeMap<Stream, Limiter>,
 }
 
 impl Buffer {
-    pub fn new(started_us: u64) -> Self {
+    pub(crate) fn new(started_us: u64) -> Self {
         Self { lines: VecDeque::new(), end: Cursor { started_us, position: 0 }, limiters: BTreeMap::new() }
     }
 
-    pub fn end(&self) -> Cursor {
+    pub(crate) fn end(&self) -> Cursor {
         self.end
     }
 
     /// Adds a line, subject to the rate limit. Returns whether the buffer changed.
-    pub fn add(&mut self, stream: Stream, line: Line) -> bool {
+    pub(crate) fn add(&mut self, stream: Stream, line: Line) -> bool {
         let limiter = self.limiters.entry(stream).or_default();
         let lines = [limiter.take_summary(line.time_us), limiter.admit(line)];
         self.extend(lines.into_iter().flatten())
     }
 
     /// Adds the summary of a storm that no further line has followed. Returns whether the buffer changed.
-    pub fn report_dropped(&mut self, now_us: u64) -> bool {
+    pub(crate) fn report_dropped(&mut self, now_us: u64) -> bool {
         let lines: Vec<_> = self.limiters.values_mut().filter_map(|one| one.take_summary(now_us)).collect();
         self.extend(lines)
     }
@@ -78,7 +78,7 @@ impl Buffer {
     }
 
     /// Returns the next lines. Without a cursor of this buffer, it starts at the oldest line.
-    pub fn after(&self, cursor: Option<Cursor>) -> Batch<'_> {
+    pub(crate) fn after(&self, cursor: Option<Cursor>) -> Batch<'_> {
         let oldest = self.end.position - self.lines.len() as u64;
         let cursor = cursor.filter(|cursor| cursor.started_us == self.end.started_us);
         let wanted = cursor.map_or(oldest, |cursor| cursor.position);

@@ -1,6 +1,8 @@
 //! Parses the entries that `journalctl --output=json` prints, and selects those that the observer serves.
 //! systemd.journal-fields(7) describes the fields.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 /// Longer messages are cut. The kernel has about the same limit.
@@ -17,9 +19,9 @@ const KERNEL_PREFIXES: [(&str, &[&str]); 4] = [
     ("lnet", &["LNet", "mlx4_", "mlx5_", "hfi1", "infiniband ", "bnxt_re", "cxi_"]),
     ("storage", &[
         "LDISKFS", "JBD2", "Aborting journal", "Quota error", "ZFS", "SPL", "zio ", "WARNING: Pool",
-        "WARNING: MMP", "sd ", "scsi ", "ses ", "nvme", "ata", "md:", "md/", "device-mapper:", "Buffer I/O error",
-        "blk_update_request:", "print_req_error:", "mpt3sas", "mpi3mr", "megaraid_sas", "smartpqi", "qla2xxx",
-        "lpfc", "rport-",
+        "WARNING: MMP", "sd ", "scsi ", "ses ", "nvme", "ata", "md:", "md/", "device-mapper:",
+        "Buffer I/O error", "blk_update_request:", "print_req_error:", "mpt3sas", "mpi3mr", "megaraid_sas",
+        "smartpqi", "qla2xxx", "lpfc", "rport-",
     ]),
     ("kernel", &[
         "Linux version ", "Kernel panic", "BUG:", "kernel BUG", "watchdog:", "INFO: task ", "Out of memory",
@@ -84,37 +86,41 @@ enum Message {
 impl Entry {
     /// Returns `None` if the observer does not serve this entry.
     pub fn line(&self, stream: Stream) -> Option<Line> {
-        let mut text = match &self.message {
-            Message::Text(text) => text.trim().to_owned(),
-            Message::Bytes(bytes) => String::from_utf8_lossy(bytes).trim().to_owned(),
+        let time_us = self.time_us.parse().ok()?;
+        let message = match &self.message {
+            Message::Text(text) => Cow::Borrowed(text.as_str()),
+            Message::Bytes(bytes) => String::from_utf8_lossy(bytes),
         };
-        let mut severity = match self.priority.as_deref() {
+        let message = message.trim();
+
+        let (source, severity, text) = match stream {
+            Stream::Kernel => {
+                let text = self.whole_kernel_message(message);
+                (kernel_source(&text)?, self.severity(), text)
+            }
+            Stream::Daemons => {
+                let (severity, text) = split_level(message).unwrap_or((self.severity(), message));
+                (self.own_service()?, severity, text.to_owned())
+            }
+        };
+        Some(Line { time_us, source: source.to_owned(), severity, text: cut(text) })
+    }
+
+    /// The priorities are those of syslog(3).
+    fn severity(&self) -> Severity {
+        match self.priority.as_deref() {
             Some("0" | "1" | "2" | "3") => Severity::Error,
             Some("4") => Severity::Warning,
             _ => Severity::Info,
-        };
-        let source = match stream {
-            Stream::Kernel => {
-                // journald splits the first word off a line that root writes to /dev/kmsg.
-                if let Some(word) = self.identifier.as_ref().filter(|word| *word != "kernel") {
-                    text = format!("{word}: {text}");
-                }
-                kernel_source(&text)?
-            }
-            Stream::Daemons => {
-                if let Some((level, rest)) = split_level(&text) {
-                    severity = level;
-                    text = rest.to_owned();
-                }
-                self.own_service()?
-            }
-        };
-        Some(Line {
-            time_us: self.time_us.parse().ok()?,
-            source: source.to_owned(),
-            severity,
-            text: cut(text),
-        })
+        }
+    }
+
+    /// journald splits the first word off a line that root writes to /dev/kmsg. This puts it back.
+    fn whole_kernel_message(&self, message: &str) -> String {
+        match self.identifier.as_deref() {
+            None | Some("kernel") => message.to_owned(),
+            Some(first_word) => format!("{first_word}: {message}"),
+        }
     }
 
     /// Any user can log under any identifier, but only journald sets the fields that start with `_`.
@@ -179,7 +185,8 @@ mod tests {
     #[test]
     fn a_user_cannot_log_in_the_name_of_a_daemon() {
         let from = |pid: &str, unit: &str| {
-            let fields = json!({"MESSAGE": " WARN late", "_PID": pid, "_SYSTEMD_UNIT": unit, "UNIT": "coordinatool.service"});
+            let fields = json!({"MESSAGE": " WARN late", "_PID": pid, "_SYSTEMD_UNIT": unit,
+                "UNIT": "coordinatool.service"});
             line(Stream::Daemons, fields)
                 .map(|line| format!("{} {:?} {}", line.source, line.severity, line.text))
         };

@@ -1,6 +1,7 @@
 //! Runs `journalctl`, and restarts it at the last cursor if it exits.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use coordinatool_base::text::one_line;
@@ -38,14 +39,24 @@ fn matches(stream: Stream) -> &'static [&'static str] {
     }
 }
 
-pub async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
+#[derive(Debug, thiserror::Error)]
+enum JournalctlError {
+    #[error(transparent)]
+    Run(#[from] RunError),
+    #[error("{status}: {}", one_line(.stderr))]
+    Failed { status: ExitStatus, stderr: String },
+    #[error("exited unexpectedly")]
+    Exited,
+}
+
+pub(crate) async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
     let subject = match stream {
         Stream::Kernel => "the kernel log",
         Stream::Daemons => "the daemons' logs",
     };
     let mut reader = Reader { stream, root, logs, cursor: None, partial: Vec::new() };
     loop {
-        let cause = reader.follow().await.err().unwrap_or_else(|| "exited unexpectedly".to_owned());
+        let cause = reader.follow().await.err().unwrap_or(JournalctlError::Exited);
         reader.logs.set_problem(stream, Some(format!("cannot read {subject}: journalctl: {cause}")));
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -62,17 +73,23 @@ struct Reader {
 }
 
 impl Reader {
-    async fn follow(&mut self) -> Result<(), String> {
+    async fn follow(&mut self) -> Result<(), JournalctlError> {
         // Catch up in a separate run, because `--follow` shows only the current boot (seen with systemd 252).
         let backlog = format!("--lines={BACKLOG_ENTRIES}");
         self.run(&[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
-        let is_missing = self.stream == Stream::Kernel && self.cursor.is_none();
-        let problem = "the journal has no kernel messages; check Storage and ReadKMsg in journald.conf";
-        self.logs.set_problem(self.stream, is_missing.then(|| problem.to_owned()));
+
+        // Every kernel logs messages while it boots, so a journal without any does not record them.
+        let problem = if self.stream == Stream::Kernel && self.cursor.is_none() {
+            Some("the journal has no kernel messages; check Storage and ReadKMsg in journald.conf".to_owned())
+        } else {
+            None
+        };
+        self.logs.set_problem(self.stream, problem);
+
         self.run(&["--follow", "--no-tail"]).await
     }
 
-    async fn run(&mut self, options: &[&str]) -> Result<(), String> {
+    async fn run(&mut self, options: &[&str]) -> Result<(), JournalctlError> {
         let mut command = program::command("journalctl");
         command.args(["--quiet", "--all", "--output=json"]).arg(format!("--output-fields={FIELDS}"));
         if self.root != Path::new("/") {
@@ -80,12 +97,14 @@ impl Reader {
         }
         command.args(self.cursor.iter().map(|cursor| format!("--after-cursor={cursor}")));
         command.args(options).args(matches(self.stream));
+
         self.partial.clear();
         let mut errors = Output::new(Keep::Last(MAX_STDERR_BYTES));
-        let running = Running::start(&mut command, b"").map_err(|error| error.to_string())?;
-        let status =
-            running.finish(self, &mut errors, Duration::MAX).await.map_err(|error| error.to_string())?;
-        if status.success() { Ok(()) } else { Err(format!("{status}: {}", one_line(&errors.text()))) }
+        let status = Running::start(&mut command, b"")?.finish(self, &mut errors, Duration::MAX).await?;
+        if !status.success() {
+            return Err(JournalctlError::Failed { status, stderr: errors.text().to_string() });
+        }
+        Ok(())
     }
 
     fn accept(&mut self, entry: Entry) {

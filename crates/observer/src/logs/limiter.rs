@@ -10,7 +10,7 @@ const MAX_LINES_PER_WINDOW: usize = 500;
 const MAX_SIMILAR_PER_WINDOW: usize = 50;
 
 #[derive(Debug, Default)]
-pub struct Limiter {
+pub(crate) struct Limiter {
     window: u64,
     passed: usize,
     /// The number of passed lines, by their words without digits.
@@ -22,7 +22,7 @@ pub struct Limiter {
 
 impl Limiter {
     /// Returns the line unless it exceeds a limit.
-    pub fn admit(&mut self, line: Line) -> Option<Line> {
+    pub(crate) fn admit(&mut self, line: Line) -> Option<Line> {
         if line.time_us / WINDOW_US != self.window {
             self.window = line.time_us / WINDOW_US;
             self.passed = 0;
@@ -43,8 +43,11 @@ impl Limiter {
     }
 
     /// Returns a line that counts the dropped lines, once their window has ended.
-    pub fn take_summary(&mut self, now_us: u64) -> Option<Line> {
-        let last = self.last_dropped.take_if(|_| now_us / WINDOW_US != self.window)?;
+    pub(crate) fn take_summary(&mut self, now_us: u64) -> Option<Line> {
+        if now_us / WINDOW_US == self.window {
+            return None;
+        }
+        let last = self.last_dropped.take()?;
         let count = std::mem::take(&mut self.dropped);
         let text =
             cut(format!("Lines dropped by the observer's rate limit: {count}. The last one: {}", last.text));

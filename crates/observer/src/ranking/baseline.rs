@@ -24,7 +24,7 @@ pub(super) struct TargetBaseline {
 }
 
 impl TargetBaseline {
-    pub fn push(&mut self, key: u64, counts: &Counts) {
+    pub(crate) fn push(&mut self, key: u64, counts: &Counts) {
         let mut encoded = Vec::with_capacity(64);
         for (column, count) in (0..).zip(counts.0).filter(|(_, count)| *count > 0) {
             encoded.push(column);
@@ -35,7 +35,7 @@ impl TargetBaseline {
         self.entries.append(&mut encoded);
     }
 
-    pub fn index(&self) -> Index<'_> {
+    pub(crate) fn index(&self) -> Index<'_> {
         let mut rest = &self.entries[..];
         let next = || {
             let key = u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?);
@@ -49,7 +49,7 @@ impl TargetBaseline {
 pub(super) struct Index<'a>(HashMap<u64, &'a [u8]>);
 
 impl Index<'_> {
-    pub fn get(&self, key: u64) -> Option<Counts> {
+    pub(crate) fn get(&self, key: u64) -> Option<Counts> {
         let mut rest = *self.0.get(&key)?;
         let mut counts = Counts::default();
         while let Some(column) = rest.split_off_first() {

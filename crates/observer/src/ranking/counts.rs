@@ -18,10 +18,10 @@ const COLUMNS: usize = WRITE_BYTES + 1;
 
 /// The calls of each of [`OPERATIONS`], followed by the bytes read and the bytes written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts(pub [u64; COLUMNS]);
+pub(crate) struct Counts(pub [u64; COLUMNS]);
 
 impl Counts {
-    pub fn of(operations: &[Operation]) -> Self {
+    pub(crate) fn of(operations: &[Operation]) -> Self {
         let mut counts = Self::default();
         let mut add = |column: usize, count| counts.0[column] = counts.0[column].saturating_add(count);
         for operation in operations {
@@ -47,7 +47,7 @@ impl Counts {
     }
 
     /// Returns `None` if a counter has decreased, which means that Lustre has restarted the counters.
-    pub fn rates_since(&self, before: &Self, seconds: f32) -> Option<Rates> {
+    pub(crate) fn rates_since(&self, before: &Self, seconds: f32) -> Option<Rates> {
         let mut rates = Rates::default();
         for (column, rate) in rates.0.iter_mut().enumerate() {
             *rate = self.0[column].checked_sub(before.0[column])? as f32 / seconds;
@@ -55,15 +55,15 @@ impl Counts {
         Some(rates)
     }
 
-    pub fn operations(&self) -> u64 {
+    pub(crate) fn operations(&self) -> u64 {
         self.0[..READ_BYTES].iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.0[READ_BYTES].saturating_add(self.0[WRITE_BYTES])
     }
 
-    pub fn to_json(self, id: &str) -> Value {
+    pub(crate) fn to_json(self, id: &str) -> Value {
         json!({
             "id": id,
             "operations": self.operations(),
@@ -75,27 +75,27 @@ impl Counts {
 
 /// The increase of each column of [`Counts`] per second.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Rates([f32; COLUMNS]);
+pub(crate) struct Rates([f32; COLUMNS]);
 
 impl Rates {
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.0.iter_mut().zip(&other.0).for_each(|(sum, rate)| *sum += rate);
     }
 
-    pub fn operations(&self) -> f32 {
+    pub(crate) fn operations(&self) -> f32 {
         self.0[..READ_BYTES].iter().sum()
     }
 
-    pub fn bytes(&self) -> f32 {
+    pub(crate) fn bytes(&self) -> f32 {
         self.0[READ_BYTES] + self.0[WRITE_BYTES]
     }
 
     /// Returns the operations, the bytes read and the bytes written.
-    pub fn summary(&self) -> [f64; 3] {
+    pub(crate) fn summary(&self) -> [f64; 3] {
         [self.operations(), self.0[READ_BYTES], self.0[WRITE_BYTES]].map(rounded)
     }
 
-    pub fn by_operation(&self) -> Map<String, Value> {
+    pub(crate) fn by_operation(&self) -> Map<String, Value> {
         let used = OPERATIONS.into_iter().zip(self.0).filter(|(_, rate)| *rate > 0.0);
         used.map(|(name, rate)| (name.to_owned(), rounded(rate).into())).collect()
     }

@@ -1,8 +1,8 @@
 //! Ranks jobs, users and clients by their rates since the previous reading, without I/O.
 //!
 //! Every entry of every target is compared with the [`Baseline`], and the sums per user and per file system
-//! are computed before any list is shortened. A new job, a job that is spread over many targets and a user with
-//! many small jobs are therefore all ranked correctly.
+//! are computed before any list is shortened. A new job, a job that is spread over many targets and a user
+//! with many small jobs are therefore all ranked correctly.
 
 mod baseline;
 mod counts;
@@ -55,6 +55,26 @@ struct FileSystemSums {
     users: Sums<MAX_ACTIVE_USERS>,
 }
 
+#[derive(Debug, Default)]
+struct TargetSums {
+    total: Rates,
+    users: Sums<MAX_ACTIVE_USERS>,
+}
+
+impl TargetSums {
+    /// Returns the JSON of a target's rates over the last `seconds`.
+    fn to_json(&self, busiest: &[(Entry, Rates)], seconds: f32) -> Value {
+        let active = busiest.iter().filter(|(_, rates)| rates.operations() > 0.0).take(MAX_RATES_PER_TARGET);
+        let users = self.users.top(MAX_RATES_PER_TARGET);
+        json!({
+            "seconds": seconds,
+            "total": self.total.summary(),
+            "top": active.map(|(entry, rates)| row(&entry.id, rates)).collect::<Value>(),
+            "users": users.map(|(id, rates)| row(id, rates)).collect::<Value>(),
+        })
+    }
+}
+
 #[derive(Debug)]
 pub struct RankedTarget {
     /// The busiest entries, each id once. Idle entries with the highest totals fill the list.
@@ -88,16 +108,13 @@ impl Ranker {
         entries: impl Iterator<Item = Result<Entry, E>>,
     ) -> Result<RankedTarget, E> {
         let before = self.before.0.remove(target).filter(|before| before.read_at < now);
-        let interval = before.as_ref().map(|before| Interval {
-            counts: before.index(),
-            is_truncated: before.is_truncated,
-            seconds: (now - before.read_at).as_secs_f32(),
-        });
+        let interval = before.as_ref().map(|before| Interval::since(before, now));
+
+        // The entries are streamed. Only their counters, the sums and the candidates stay in memory.
         let mut next = TargetBaseline { read_at: now, ..TargetBaseline::default() };
         let mut keys = Keys::default();
         let mut candidates = Candidates::default();
-        let mut users = Sums::<MAX_ACTIVE_USERS>::default();
-        let mut total = Rates::default();
+        let mut sums = TargetSums::default();
         let mut entry_count = 0;
         for entry in entries {
             let entry = entry?;
@@ -109,57 +126,62 @@ impl Ranker {
             } else {
                 next.is_truncated = true;
             }
+
             let rates = interval.as_ref().and_then(|interval| interval.rates(key, &entry, &counts));
-            if let Some(rates) = rates.filter(|rates| rates.operations() > 0.0) {
-                let file_system = self.file_system.get_or_insert_default();
-                total.add(&rates);
-                file_system.ids.add(&entry.id, &rates);
-                if let Some(user) = self.user_field.and_then(|field| field.user(&entry.id)) {
-                    users.add(user, &rates);
-                    file_system.users.add(user, &rates);
-                }
+            let rates = rates.unwrap_or_default();
+            if rates.operations() > 0.0 {
+                self.add_to_sums(&mut sums, &entry.id, &rates);
             }
-            candidates.add(entry, rates.unwrap_or_default());
+            candidates.add(entry, rates);
         }
 
+        // The first reading of a target has totals, but no rates.
         let busiest = candidates.take_busiest();
         let totals = busiest.iter().map(|(entry, _)| Counts::of(&entry.operations).to_json(&entry.id));
         let mut facts = json!({ "target": target, "busiest": totals.collect::<Value>() });
         if let Some(interval) = interval {
-            self.file_system.get_or_insert_default().total.add(&total);
-            let active =
-                busiest.iter().filter(|(_, rates)| rates.operations() > 0.0).take(MAX_RATES_PER_TARGET);
-            facts["current"] = json!({
-                "seconds": interval.seconds,
-                "total": total.summary(),
-                "top": active.map(|(entry, rates)| row(&entry.id, rates)).collect::<Value>(),
-                "users": users.top(MAX_RATES_PER_TARGET).map(|(id, rates)| row(id, rates)).collect::<Value>(),
-            });
+            self.file_system.get_or_insert_default().total.add(&sums.total);
+            facts["current"] = sums.to_json(&busiest, interval.seconds);
         }
+
         let exceeds_limit = next.is_truncated;
-        self.free_baseline_bytes = self.free_baseline_bytes.saturating_sub(next.entries.len());
-        next.entries.shrink_to_fit();
-        self.next.0.insert(target.to_owned(), next);
+        self.keep_for_next_reading(target, next);
         let busiest = busiest.into_iter().map(|(entry, _)| entry).collect();
         Ok(RankedTarget { busiest, entry_count, exceeds_limit, facts })
     }
 
-    /// Returns the JSON of the sums over the targets since the last call, or `None` if none of them has rates.
+    /// Adds the rates of an active entry to the sums of its target and of its file system.
+    fn add_to_sums(&mut self, target: &mut TargetSums, id: &str, rates: &Rates) {
+        let file_system = self.file_system.get_or_insert_default();
+        target.total.add(rates);
+        file_system.ids.add(id, rates);
+        if let Some(user) = self.user_field.and_then(|field| field.user(id)) {
+            target.users.add(user, rates);
+            file_system.users.add(user, rates);
+        }
+    }
+
+    fn keep_for_next_reading(&mut self, target: &str, mut baseline: TargetBaseline) {
+        self.free_baseline_bytes = self.free_baseline_bytes.saturating_sub(baseline.entries.len());
+        baseline.entries.shrink_to_fit();
+        self.next.0.insert(target.to_owned(), baseline);
+    }
+
+    /// Returns the JSON of the sums over the targets since the last call, or `None` if none of them has
+    /// rates.
     pub fn finish_file_system(&mut self) -> Option<Value> {
         let sums = self.file_system.take()?;
-        let detailed_row = |(id, rates): (&str, &Rates), user_field: Option<UserField>| {
-            let mut row = row(id, rates);
-            row["by_operation"] = rates.by_operation().into();
-            if let Some(user) = user_field.and_then(|field| field.user(id)) {
-                row["user"] = user.into();
-            }
-            row
-        };
-        let top = sums.ids.top(MAX_RATES_PER_FILE_SYSTEM).map(|sum| detailed_row(sum, self.user_field));
-        let users = sums.users.top(MAX_RATES_PER_FILE_SYSTEM).map(|sum| detailed_row(sum, None));
-        Some(
-            json!({ "total": sums.total.summary(), "top": top.collect::<Value>(), "users": users.collect::<Value>() }),
-        )
+        let top = sums
+            .ids
+            .top(MAX_RATES_PER_FILE_SYSTEM)
+            .map(|(id, rates)| detailed_row(id, rates, self.user_field.and_then(|field| field.user(id))));
+        let users =
+            sums.users.top(MAX_RATES_PER_FILE_SYSTEM).map(|(id, rates)| detailed_row(id, rates, None));
+        Some(json!({
+            "total": sums.total.summary(),
+            "top": top.collect::<Value>(),
+            "users": users.collect::<Value>(),
+        }))
     }
 
     /// Returns the baseline for the next reading.
@@ -172,6 +194,15 @@ fn row(id: &str, rates: &Rates) -> Value {
     json!({ "id": id, "rates": rates.summary() })
 }
 
+fn detailed_row(id: &str, rates: &Rates, user: Option<&str>) -> Value {
+    let mut row = row(id, rates);
+    row["by_operation"] = rates.by_operation().into();
+    if let Some(user) = user {
+        row["user"] = user.into();
+    }
+    row
+}
+
 /// The time since the previous reading of a target, and the counters at its start.
 struct Interval<'a> {
     counts: baseline::Index<'a>,
@@ -179,7 +210,12 @@ struct Interval<'a> {
     seconds: f32,
 }
 
-impl Interval<'_> {
+impl<'a> Interval<'a> {
+    fn since(before: &'a TargetBaseline, now: Duration) -> Self {
+        let seconds = (now - before.read_at).as_secs_f32();
+        Self { counts: before.index(), is_truncated: before.is_truncated, seconds }
+    }
+
     /// Returns `None` if the entry's counters at the start of the interval are unknown.
     fn rates(&self, key: u64, entry: &Entry, counts: &Counts) -> Option<Rates> {
         if let Some(rates) = self.counts.get(key).and_then(|before| counts.rates_since(&before, self.seconds))
@@ -189,7 +225,10 @@ impl Interval<'_> {
         // The previous reading may have missed an old entry. Its totals must not appear as a spike.
         let is_new =
             entry.elapsed_seconds.is_none_or(|elapsed| elapsed as f32 <= self.seconds + READ_DELAY_SECONDS);
-        counts.rates_since(&Counts::default(), self.seconds).filter(|_| is_new && !self.is_truncated)
+        if !is_new || self.is_truncated {
+            return None;
+        }
+        counts.rates_since(&Counts::default(), self.seconds)
     }
 }
 

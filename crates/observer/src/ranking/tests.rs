@@ -3,7 +3,8 @@ use crate::formats::{job_id, job_stats};
 
 fn job(id: &str, writes: u64, bytes: u64) -> String {
     format!(
-        "- job_id: {id}\n  write_bytes: {{ samples: {writes}, unit: bytes, min: {writes}, max: {bytes}, sum: {bytes} }}\n"
+        "- job_id: {id}\n  write_bytes: {{ samples: {writes}, unit: bytes, min: {writes}, max: {bytes}, \
+         sum: {bytes} }}\n"
     )
 }
 

@@ -6,7 +6,7 @@ use super::counts::Rates;
 
 /// Returns the indexes of the `limit` busiest items, given each item's weight by operations and by bytes.
 /// The two rankings take turns, so the result has the first `limit / 2` items of both.
-pub fn busiest<W: Ord>(weights: &[[W; 2]], limit: usize) -> Vec<usize> {
+pub(crate) fn busiest<W: Ord>(weights: &[[W; 2]], limit: usize) -> Vec<usize> {
     let [by_operations, by_bytes] = [0, 1].map(|ranking| {
         let compare = |a: &usize, b: &usize| weights[*b][ranking].cmp(&weights[*a][ranking]).then(a.cmp(b));
         let mut order: Vec<_> = (0..weights.len()).collect();
@@ -23,7 +23,7 @@ pub fn busiest<W: Ord>(weights: &[[W; 2]], limit: usize) -> Vec<usize> {
 }
 
 /// Returns the weights for [`busiest`]. The bits of non-negative floats sort like their values.
-pub fn weights(rates: &Rates) -> [(u32, u32); 2] {
+pub(crate) fn weights(rates: &Rates) -> [(u32, u32); 2] {
     let operations = rates.operations().to_bits();
     let bytes = rates.bytes().to_bits();
     [(operations, bytes), (bytes, operations)]
@@ -31,10 +31,10 @@ pub fn weights(rates: &Rates) -> [(u32, u32); 2] {
 
 /// Sums of rates by id. They are exact for up to `MAX_IDS` ids. Beyond that, the least busy ids are dropped.
 #[derive(Debug, Default)]
-pub struct Sums<const MAX_IDS: usize>(HashMap<Box<str>, Rates>);
+pub(crate) struct Sums<const MAX_IDS: usize>(HashMap<Box<str>, Rates>);
 
 impl<const MAX_IDS: usize> Sums<MAX_IDS> {
-    pub fn add(&mut self, id: &str, rates: &Rates) {
+    pub(crate) fn add(&mut self, id: &str, rates: &Rates) {
         if let Some(sum) = self.0.get_mut(id) {
             sum.add(rates);
             return;
@@ -47,7 +47,7 @@ impl<const MAX_IDS: usize> Sums<MAX_IDS> {
         self.0.insert(id.into(), *rates);
     }
 
-    pub fn top(&self, limit: usize) -> impl Iterator<Item = (&str, &Rates)> {
+    pub(crate) fn top(&self, limit: usize) -> impl Iterator<Item = (&str, &Rates)> {
         let all: Vec<_> = self.0.iter().map(|(id, rates)| (&**id, rates)).collect();
         let weights: Vec<_> =
             all.iter().map(|(id, rates)| weights(rates).map(|weight| (weight, *id))).collect();

@@ -11,7 +11,7 @@ use crate::parameters::Parameters;
 /// The flags that a target reports about itself, as in `lfs df -v`. A flag is `None` if it is unreadable or
 /// this Lustre version lacks it.
 #[derive(Debug, Serialize)]
-pub struct Flags {
+pub(crate) struct Flags {
     degraded: Option<bool>,
     no_create: Option<bool>,
     /// Set by an operator.
@@ -22,7 +22,7 @@ pub struct Flags {
 }
 
 /// Reads the flags from the parameter directories of a target's service and backing device.
-pub fn flags(parameters: &Parameters, service: &str, disk: &str) -> Flags {
+pub(crate) fn flags(parameters: &Parameters, service: &str, disk: &str) -> Flags {
     let flag = |directory, name| parameters.number(&format!("{directory}/{name}")).map(|value| value != 0);
     Flags {
         degraded: flag(service, "degraded"),
@@ -37,7 +37,7 @@ pub fn flags(parameters: &Parameters, service: &str, disk: &str) -> Flags {
 
 /// A target on which an MDT of this server creates no objects.
 #[derive(Debug, Serialize)]
-pub struct Restriction {
+pub(crate) struct Restriction {
     target: String,
     /// The MDT's device for the target, such as `testfs0-OST0001-osc-MDT0000`.
     osp: String,
@@ -53,7 +53,7 @@ enum Reason {
 }
 
 /// Returns the restriction of the device `osp`, if it has one.
-pub fn restriction(
+pub(crate) fn restriction(
     parameters: &Parameters,
     osp: &str,
     active: Option<u64>,
@@ -71,7 +71,7 @@ pub fn restriction(
 }
 
 /// Returns the OSTs of each pool that an MDT of this server knows, by `FSNAME.POOL`.
-pub fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
     let mut pools = BTreeMap::new();
     for device in parameters.names("lod") {
         let Some((file_system, _)) = device.rsplit_once("-MDT") else { continue };

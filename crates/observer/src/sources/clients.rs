@@ -1,6 +1,7 @@
 //! The `clients` source: the clients that are connected to this server's targets.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -9,7 +10,7 @@ use crate::formats::job_stats::Entry;
 use crate::formats::stats::{self, Operation};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
-use crate::ranking::Baseline;
+use crate::ranking::{Baseline, Ranker};
 
 static CONNECTED: Family =
     Family::gauge("lustre_connected_clients", "Clients that have mounted the file system");
@@ -24,30 +25,51 @@ static BYTES: Family =
     Family::counter("lustre_client_export_bytes_total", "Bytes transferred by each of the busiest clients");
 
 /// Adds the client metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
-    ranked::read(parameters, baseline, None, |Target { name, component, directory }, ranker, now| {
-        let exports = format!("{directory}/exports");
-        let nids = parameters.names(&exports);
-        let connected = (*component == "mdt")
-            .then(|| nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum());
-        if let Some(clients) = connected {
-            metrics.add(&CONNECTED, &[("component", component), ("target", name)], clients);
-        }
-        let read_stats = |nid: &str| parameters.text(&format!("{exports}/{nid}/stats"));
-        let entries = nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(nid)?)));
-        let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
-        if ranked.exceeds_limit {
-            parameters.note_problem(format!("too many clients on {name} to rank all of them"));
-        }
-        // The metrics also need the units. Reading a few files again is cheaper than keeping all of them.
-        for client in &ranked.busiest {
-            for operation in stats::operations(&read_stats(&client.id).unwrap_or_default()) {
-                add(operation, component, &client.id, name, metrics);
-            }
-        }
-        ranked.facts["clients"] = connected.into();
-        Some(ranked.facts)
+pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
+    ranked::read(parameters, baseline, None, |target, ranker, now| {
+        Some(read_target(parameters, target, ranker, now, metrics))
     })
+}
+
+fn read_target(
+    parameters: &Parameters,
+    target: &Target,
+    ranker: &mut Ranker,
+    now: Duration,
+    metrics: &mut Metrics,
+) -> Value {
+    let Target { name, component, directory } = target;
+    let exports = format!("{directory}/exports");
+    let nids = parameters.names(&exports);
+
+    let mut connected = None;
+    if *component == "mdt" {
+        let count = nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum();
+        metrics.add(&CONNECTED, &[("component", component), ("target", name)], count);
+        connected = Some(count);
+    }
+
+    let entries =
+        nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(parameters, &exports, nid)?)));
+    let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
+    if ranked.exceeds_limit {
+        parameters.note_problem(format!("too many clients on {name} to rank all of them"));
+    }
+
+    // The metrics also need the units. Reading a few files again is cheaper than keeping all of them.
+    for client in &ranked.busiest {
+        let text = read_stats(parameters, &exports, &client.id).unwrap_or_default();
+        for operation in stats::operations(&text) {
+            add(operation, component, &client.id, name, metrics);
+        }
+    }
+
+    ranked.facts["clients"] = connected.into();
+    ranked.facts
+}
+
+fn read_stats(parameters: &Parameters, exports: &str, nid: &str) -> Option<String> {
+    parameters.text(&format!("{exports}/{nid}/stats"))
 }
 
 /// Counts the client mounts of one NID. UUIDs that end in `_UUID` belong to other servers and are not

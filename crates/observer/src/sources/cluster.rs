@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::command::{CommandError, is_installed, output_of};
 use crate::parameters::Parameters;
 
-/// Exit codes of `crm_mon` while Pacemaker is stopped: `CRM_EX_DISCONNECT` from version 2.0 on, `ENOTCONN` before.
+/// Exit codes of `crm_mon` while Pacemaker is stopped: `CRM_EX_DISCONNECT` from version 2.0 on, `ENOTCONN`
+/// before.
 const NOT_RUNNING: [i32; 2] = [102, 107];
 
 /// A Pacemaker node.
@@ -35,12 +36,12 @@ struct Resource {
 
 /// Returns the cluster status, or an empty object if Pacemaker is not installed or not running. Pacemaker
 /// often stays installed after a migration.
-pub fn read(parameters: &Parameters) -> Value {
+pub(crate) fn read(parameters: &Parameters) -> Value {
     if !is_installed("crm_mon") {
         return json!({});
     }
     let found = match crm_mon() {
-        Ok(xml) => parse(&xml),
+        Ok(xml) => parse(&xml).map_err(|error| format!("cannot parse the output of crm_mon: {error}")),
         Err(error) if is_stopped(&error) => Ok(json!({})),
         Err(error) => Err(error.to_string()),
     };
@@ -63,20 +64,22 @@ fn is_stopped(error: &CommandError) -> bool {
     error.exit_code().is_some_and(|code| NOT_RUNNING.contains(&code))
 }
 
-fn parse(text: &str) -> Result<Value, String> {
-    let document =
-        Document::parse(text).map_err(|error| format!("cannot parse the output of crm_mon: {error}"))?;
+fn parse(text: &str) -> Result<Value, roxmltree::Error> {
     // The root element is `crm_mon` (up to Pacemaker 2.0) or `pacemaker-result`. Both have the same children.
-    let all = |parent: &str, name: &str| {
-        let inside = document
-            .descendants()
-            .filter(|node| node.has_tag_name(parent))
-            .flat_map(|node| node.descendants());
-        inside.filter(|node| node.has_tag_name(name)).collect::<Vec<_>>()
-    };
-    let hosts: Vec<Host> = all("nodes", "node").into_iter().map(host).collect();
-    let resources: Vec<Resource> = all("resources", "resource").into_iter().map(resource).collect();
+    let document = Document::parse(text)?;
+    let hosts: Vec<Host> = elements(&document, "nodes", "node").map(host).collect();
+    let resources: Vec<Resource> = elements(&document, "resources", "resource").map(resource).collect();
     Ok(json!({ "hosts": hosts, "resources": resources }))
+}
+
+/// Returns the elements called `name` at any depth inside the elements called `section`.
+fn elements<'a>(
+    document: &'a Document<'a>,
+    section: &'a str,
+    name: &'a str,
+) -> impl Iterator<Item = Node<'a, 'a>> {
+    let sections = document.descendants().filter(move |node| node.has_tag_name(section));
+    sections.flat_map(|section| section.descendants()).filter(move |node| node.has_tag_name(name))
 }
 
 fn text(node: Node<'_, '_>, name: &str) -> String {
@@ -125,7 +128,8 @@ mod tests {
         let found = parse(text).unwrap();
         assert_eq!(
             found["hosts"][1],
-            json!({ "name": "oss2", "online": false, "standby": false, "maintenance": false, "unclean": true })
+            json!({ "name": "oss2", "online": false, "standby": false, "maintenance": false,
+                "unclean": true })
         );
         assert_eq!(
             found["hosts"].as_array().unwrap().len(),
@@ -133,6 +137,6 @@ mod tests {
             "a node element inside a resource must not count as a host"
         );
         assert_eq!(found["resources"][0]["hosts"], json!(["oss1"]));
-        assert!(parse("<a").unwrap_err().starts_with("cannot parse the output of crm_mon: "));
+        assert!(parse("<a").is_err());
     }
 }

@@ -8,7 +8,7 @@ const MAX_MESSAGE_CHARS: usize = 300;
 
 /// A program could not be started, or exited with an error.
 #[derive(Debug)]
-pub struct CommandError {
+pub(crate) struct CommandError {
     command_line: String,
     /// `None` if the program could not be started.
     status: Option<ExitStatus>,
@@ -17,7 +17,7 @@ pub struct CommandError {
 }
 
 impl CommandError {
-    pub fn exit_code(&self) -> Option<i32> {
+    pub(crate) fn exit_code(&self) -> Option<i32> {
         self.status?.code()
     }
 }
@@ -32,7 +32,7 @@ impl fmt::Display for CommandError {
 }
 
 /// Runs a program and returns its standard output.
-pub fn output_of(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
+pub(crate) fn output_of(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
     let error = |status, message| CommandError {
         command_line: format!("{program} {}", arguments.join(" ")),
         status,
@@ -51,7 +51,7 @@ pub fn output_of(program: &str, arguments: &[&str]) -> Result<String, CommandErr
 }
 
 /// Returns whether a program is in `PATH`. A missing optional program, such as `zpool`, is not an error.
-pub fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }

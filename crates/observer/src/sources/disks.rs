@@ -21,7 +21,7 @@ struct Disk {
 }
 
 /// Returns the JSON of this source. It has no metrics, because node_exporter exports the same counters.
-pub fn read(parameters: &Parameters, root: &Path) -> Value {
+pub(crate) fn read(parameters: &Parameters, root: &Path) -> Value {
     let targets = parameters.names("osd-ldiskfs");
     let disks: BTreeMap<_, _> =
         targets.iter().filter_map(|target| Some((target, disk(parameters, root, target)?))).collect();

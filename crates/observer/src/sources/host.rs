@@ -77,14 +77,31 @@ static LOCK_SERVICES: [(&str, Family, Family); 2] = [
 ];
 
 /// Adds the host metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
-    for (family, parameter) in
-        [(&MEMORY, "memused"), (&MEMORY_MAX, "memused_max"), (&NETWORK_MEMORY, "lnet_memused")]
-    {
+pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+    add_memory_metrics(parameters, metrics);
+    add_service_metrics(parameters, metrics);
+    let health = health(parameters, metrics);
+    let version = parameters.text("version").map(|text| version(&text).to_owned());
+
+    json!({
+        "version": version,
+        "health": health,
+        "load": proc_file(root, "loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
+        "cpu_ticks": cpu_ticks(&proc_file(root, "stat")),
+        "memory_used": memory_used(&proc_file(root, "meminfo")),
+    })
+}
+
+fn add_memory_metrics(parameters: &Parameters, metrics: &mut Metrics) {
+    let sizes = [(&MEMORY, "memused"), (&MEMORY_MAX, "memused_max"), (&NETWORK_MEMORY, "lnet_memused")];
+    for (family, parameter) in sizes {
         if let Some(bytes) = parameters.number(parameter) {
             metrics.add(family, &[], bytes);
         }
     }
+}
+
+fn add_service_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     for (path, family) in &SERVICES {
         let text = parameters.text(path).unwrap_or_default();
         for operation in stats::operations(&text) {
@@ -92,6 +109,7 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             metrics.add(family, &labels, operation.samples);
         }
     }
+
     for (path, family, start) in &LOCK_SERVICES {
         let text = parameters.text(path).unwrap_or_default();
         if let Some(time) = stats::start_time(&text) {
@@ -101,16 +119,11 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             metrics.add(family, &[("operation", operation.name)], operation.samples);
         }
     }
-    let health = health(parameters, metrics);
-    let version = parameters.text("version").map(|text| version(&text).to_owned());
-    let proc = |name| fs::read_to_string(root.join("proc").join(name)).unwrap_or_default();
-    json!({
-        "version": version,
-        "health": health,
-        "load": proc("loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
-        "cpu_ticks": cpu_ticks(&proc("stat")),
-        "memory_used": memory_used(&proc("meminfo")),
-    })
+}
+
+/// Returns an empty text if the file cannot be read. The values from it are then reported as unknown.
+fn proc_file(root: &Path, name: &str) -> String {
+    fs::read_to_string(root.join("proc").join(name)).unwrap_or_default()
 }
 
 /// Returns the busy and total CPU ticks from `/proc/stat`. The fourth and fifth fields are idle time. Fields

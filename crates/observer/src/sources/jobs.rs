@@ -30,7 +30,7 @@ static OPERATIONS: Family = Family::counter("lustre_job_stats_total", "Number of
 const READ_BUFFER_BYTES: usize = 256 << 10;
 
 /// Adds the job metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
+pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
     ranked::read(parameters, baseline, user_field(parameters), |target, ranker, now| {
         let name = &target.name;
         let file = parameters.open(&format!("{}/job_stats", target.directory))?;

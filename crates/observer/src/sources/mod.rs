@@ -15,7 +15,7 @@ mod storage;
 mod targets;
 mod usage;
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
@@ -66,10 +66,10 @@ impl Reading {
     ///
     /// # Errors
     /// Fails if standard output cannot be written.
-    pub fn print(self) -> Result<(), String> {
-        let mut out = std::io::stdout().lock();
-        let written = write!(out, "{}\n{}", self.facts, self.metrics.text()).and_then(|()| out.flush());
-        written.map_err(|error| error.to_string())
+    pub fn print(self) -> io::Result<()> {
+        let mut stdout = io::stdout().lock();
+        write!(stdout, "{}\n{}", self.facts, self.metrics.text())?;
+        stdout.flush()
     }
 }
 
@@ -124,8 +124,11 @@ impl Source {
             Self::Storage => storage::read(&parameters, root, &mut metrics),
             Self::Cluster => cluster::read(&parameters),
         };
+
         let problems = parameters.problems();
-        if let (Value::Object(facts), false) = (&mut facts, problems.is_empty()) {
+        if !problems.is_empty()
+            && let Value::Object(facts) = &mut facts
+        {
             facts.insert("problems".into(), problems.into());
         }
         Reading { facts, metrics }

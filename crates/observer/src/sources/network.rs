@@ -26,33 +26,43 @@ static BYTES: [(&str, Family); 3] = [
 
 /// Adds the LNet metrics and returns the interfaces. On a host that has neither `lnetctl` nor the LNet
 /// module, the list is empty and no error is recorded.
-pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
-    let lnetctl = |arguments: &[&str]| {
-        output_of("lnetctl", arguments).map_err(|error| parameters.note_problem(error.to_string())).ok()
-    };
+pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let has_lnet = is_installed("lnetctl") || root.join("sys/module/lnet").exists();
-    let shown = if has_lnet { lnetctl(&["net", "show", "-v", "4"]) } else { None };
-    let Some(shown) = shown else { return json!({ "interfaces": [] }) };
-    let interfaces = interfaces(&shown);
+    let networks = if has_lnet { lnetctl(parameters, &["net", "show", "-v", "4"]) } else { None };
+    let Some(networks) = networks else { return json!({ "interfaces": [] }) };
+
+    let interfaces = interfaces(&networks);
     if interfaces.is_empty() {
         // A configured LNet has at least the loopback interface.
         parameters.note_problem("lnetctl net show lists no interface: LNet is not configured".to_owned());
     }
-    let counted = lnetctl(&["stats", "show"]).unwrap_or_default();
-    let settings = lnetctl(&["global", "show"]).unwrap_or_default();
     for interface in &interfaces {
         measure(interface, metrics);
     }
-    let counted = numbers(&counted);
+
+    add_global_metrics(parameters, metrics);
+    json!({ "interfaces": interfaces })
+}
+
+/// Returns the output of `lnetctl`, or records its failure as a problem.
+fn lnetctl(parameters: &Parameters, arguments: &[&str]) -> Option<String> {
+    output_of("lnetctl", arguments).inspect_err(|error| parameters.note_problem(error.to_string())).ok()
+}
+
+/// Adds the metrics that belong to no single interface.
+fn add_global_metrics(parameters: &Parameters, metrics: &mut Metrics) {
+    let statistics = lnetctl(parameters, &["stats", "show"]).unwrap_or_default();
+    let statistics = numbers(&statistics);
     for (name, family) in &BYTES {
-        if let Some(bytes) = counted.get(name) {
+        if let Some(bytes) = statistics.get(name) {
             metrics.add(family, &[], *bytes);
         }
     }
+
+    let settings = lnetctl(parameters, &["global", "show"]).unwrap_or_default();
     if let Some(sensitivity) = numbers(&settings).get("health_sensitivity") {
         metrics.add(&SENSITIVITY, &[], *sensitivity);
     }
-    json!({ "interfaces": interfaces })
 }
 
 fn measure(interface: &Interface, metrics: &mut Metrics) {

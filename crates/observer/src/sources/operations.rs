@@ -19,7 +19,7 @@ static TIME_TOTAL: Family =
 
 /// The four metric families that describe either reads or writes.
 #[derive(Debug)]
-pub struct Transfers {
+pub(crate) struct Transfers {
     /// Number of transfers.
     pub samples: Family,
     /// Size of the smallest transfer.
@@ -32,7 +32,7 @@ pub struct Transfers {
 
 impl Transfers {
     /// Adds one series to each of the four families.
-    pub fn add(
+    pub(crate) fn add(
         &'static self,
         labels: &[(&str, &str)],
         samples: u64,
@@ -123,7 +123,7 @@ static MOUNT_START: Family = Family::gauge(
 );
 
 /// Adds the metrics from an OST's `stats` file.
-pub fn add_ost_metrics(text: &str, target: &str, metrics: &mut Metrics) {
+pub(crate) fn add_ost_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     start(text, "ost", target, metrics);
     for operation in stats::operations(text) {
         let labels = |name| [("component", "ost"), ("operation", name), ("target", target)];
@@ -139,7 +139,7 @@ pub fn add_ost_metrics(text: &str, target: &str, metrics: &mut Metrics) {
 }
 
 /// Adds the cache metrics from the `stats` file of an OST's backing device (OSD).
-pub fn add_cache_metrics(text: &str, target: &str, metrics: &mut Metrics) {
+pub(crate) fn add_cache_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     for operation in stats::operations(text) {
         if let Some((name, family)) = CACHE.iter().find(|(name, _)| *name == operation.name) {
             metrics.add(
@@ -152,7 +152,7 @@ pub fn add_cache_metrics(text: &str, target: &str, metrics: &mut Metrics) {
 }
 
 /// Adds the metrics from an MDT's `md_stats` file.
-pub fn add_mdt_metrics(text: &str, target: &str, metrics: &mut Metrics) {
+pub(crate) fn add_mdt_metrics(text: &str, target: &str, metrics: &mut Metrics) {
     start(text, "mdt", target, metrics);
     for operation in stats::operations(text) {
         let labels = [("component", "mdt"), ("operation", operation.name), ("target", target)];
@@ -174,7 +174,7 @@ fn start(text: &str, component: &str, target: &str, metrics: &mut Metrics) {
 
 /// The JSON representation of `brw_stats`. A bucket is its upper bound, its reads and its writes.
 #[derive(Debug, Default, Serialize)]
-pub struct BulkIo {
+pub(crate) struct BulkIo {
     request_pages: Vec<[u64; 3]>,
     disk_bytes: Vec<[u64; 3]>,
     /// An estimate of the total time that writes have waited for the disk. The `write` time in `stats` ends
@@ -201,7 +201,7 @@ impl BulkIo {
 }
 
 /// Adds the bulk I/O histograms of a target's backing device (OSD).
-pub fn add_bulk_io_metrics(
+pub(crate) fn add_bulk_io_metrics(
     parameters: &Parameters,
     directory: &str,
     target: &[(&str, &str); 2],
@@ -226,7 +226,7 @@ pub fn add_bulk_io_metrics(
 }
 
 /// Adds the operation counts of this host's client mounts.
-pub fn add_client_mount_metrics(parameters: &Parameters, metrics: &mut Metrics) {
+pub(crate) fn add_client_mount_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     for name in parameters.names("llite") {
         let text = parameters.text(&format!("llite/{name}/stats")).unwrap_or_default();
         if let Some(time) = stats::start_time(&text) {

@@ -12,7 +12,7 @@ const MAX_IDS: usize = 50_000;
 
 /// The tables by file system and quota type.
 #[derive(Debug, Default)]
-pub struct Quotas(BTreeMap<(String, &'static str), Table>);
+pub(crate) struct Quotas(BTreeMap<(String, &'static str), Table>);
 
 #[derive(Debug, Default)]
 struct Table {
@@ -34,7 +34,7 @@ impl Quotas {
     }
 
     /// Adds a target's `acct_*` file. As in `lfs quota`, space counts on all targets and files on MDTs only.
-    pub fn add_usage(&mut self, target: &str, kind: &'static str, text: &str) {
+    pub(crate) fn add_usage(&mut self, target: &str, kind: &'static str, text: &str) {
         // Without this header, the file was unreadable or accounting is off.
         if !text.contains("_accounting:") {
             return;
@@ -52,8 +52,12 @@ impl Quotas {
     }
 
     /// Adds a `glb-*` file from a `directory` of the quota master. The limits of OST pools are ignored.
-    pub fn add_limits(&mut self, master: &str, directory: &str, kind: &'static str, text: &str) {
-        let Some(table) = self.table(master, kind).filter(|_| !text.is_empty()) else { return };
+    pub(crate) fn add_limits(&mut self, master: &str, directory: &str, kind: &'static str, text: &str) {
+        let Some(table) = self.table(master, kind) else { return };
+        // The file was unreadable, so the limits stay unknown.
+        if text.is_empty() {
+            return;
+        }
         let limits = match directory {
             "dt-0x0" => &mut table.space_limits,
             "md-0x0" => &mut table.file_limits,
@@ -62,7 +66,7 @@ impl Quotas {
         *limits = Some(records(text, ["soft", "hard", "time"]));
     }
 
-    pub fn into_json(self) -> Value {
+    pub(crate) fn into_json(self) -> Value {
         let tables = self.0.into_iter().map(|((file_system, kind), table)| {
             let mut usage: Vec<_> = table.usage.into_iter().filter(|(_, used)| *used != [0, 0]).collect();
             let truncated = usage.len() > MAX_IDS;

@@ -10,7 +10,7 @@ use crate::parameters::Parameters;
 use crate::ranking::{Baseline, Ranker};
 use crate::reader::uptime;
 
-pub struct Target {
+pub(crate) struct Target {
     pub name: String,
     /// `mdt` or `ost`.
     pub component: &'static str,
@@ -20,7 +20,7 @@ pub struct Target {
 
 /// Returns the JSON of a source and updates its baseline. `read_target` is called with the time on the
 /// monotonic clock, and returns the JSON of one target.
-pub fn read(
+pub(crate) fn read(
     parameters: &Parameters,
     baseline: &mut Baseline,
     user_field: Option<UserField>,

@@ -131,7 +131,23 @@ struct Target {
 }
 
 /// Adds the target metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+    let targets = mounted_targets(parameters, root, metrics);
+    add_lock_metrics(parameters, metrics);
+    let restrictions = read_peers(parameters, metrics);
+    operations::add_client_mount_metrics(parameters, metrics);
+
+    // This directory has one file per file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and two for
+    // the MGS's own logs.
+    let mut file_systems = parameters.names("mgs/MGS/live");
+    file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
+
+    let pools = allocation::pools(parameters);
+    json!({ "targets": targets, "mgs_of": file_systems, "restrictions": restrictions, "pools": pools })
+}
+
+/// Each mounted target has a directory below `osd-ldiskfs` or `osd-zfs`.
+fn mounted_targets(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Vec<Target> {
     let mounts = lustre_mounts(&fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default());
     let mut targets = Vec::new();
     for directory in parameters.names("") {
@@ -142,31 +158,36 @@ pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Valu
             }
         }
     }
+    targets
+}
+
+fn add_lock_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     for namespace in parameters.names("ldlm/namespaces") {
         // Target namespaces are named like mdt-testfs0-MDT0000_UUID or filter-testfs0-OST0000_UUID. All
         // others belong to clients.
         let target = namespace.strip_prefix("mdt-").or_else(|| namespace.strip_prefix("filter-"));
         let Some(target) = target.and_then(|name| name.strip_suffix("_UUID")) else { continue };
         let Some(component) = component(target) else { continue };
+
         let labels = [("component", component), ("target", target)];
         numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
     }
+}
+
+/// Adds the metrics of the MDTs' connections to other targets, and returns those on which no objects are
+/// created.
+fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<allocation::Restriction> {
     let mut restrictions = Vec::new();
     for name in parameters.names("osp") {
         // A name such as testfs0-OST0001-osc-MDT0000 is an MDT's connection to an OST.
         let Some(component) = name.rsplit('-').nth(2).and_then(component) else { continue };
+
         let labels = [("component", component), ("target", &*name)];
         let [active, max_create_count] =
             numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
         restrictions.extend(allocation::restriction(parameters, &name, active, max_create_count));
     }
-    operations::add_client_mount_metrics(parameters, metrics);
-    // This directory has one file per file system (`lproc_mgs_add_live`, lustre/mgs/lproc_mgs.c), and two for
-    // the MGS's own logs.
-    let mut file_systems = parameters.names("mgs/MGS/live");
-    file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
-    let pools = allocation::pools(parameters);
-    json!({ "targets": targets, "mgs_of": file_systems, "restrictions": restrictions, "pools": pools })
+    restrictions
 }
 
 /// Exports the `wanted` parameters of `directory` as metrics, and returns their values in the same order.
@@ -210,23 +231,20 @@ fn target(
     // Older Lustre versions do not count evictions (`eviction_count_show`,
     // lustre/obdclass/lprocfs_status_server.c).
     let [evictions] = numbers(parameters, &service, &EVICTIONS, &labels, metrics);
-    let text =
-        parameters.text(&format!("{service}/{}", if component == "mdt" { "md_stats" } else { "stats" }));
+
+    let stats_file = if component == "mdt" { "md_stats" } else { "stats" };
+    let stats = parameters.text(&format!("{service}/{stats_file}"));
     match component {
         "ost" => {
             numbers(parameters, &service, &GRANTS, &labels, metrics);
-            operations::add_cache_metrics(
-                &parameters.text(&format!("{disk}/stats")).unwrap_or_default(),
-                &name,
-                metrics,
-            );
-            operations::add_ost_metrics(text.as_deref().unwrap_or_default(), &name, metrics);
+            let disk_stats = parameters.text(&format!("{disk}/stats")).unwrap_or_default();
+            operations::add_cache_metrics(&disk_stats, &name, metrics);
+            operations::add_ost_metrics(stats.as_deref().unwrap_or_default(), &name, metrics);
         }
-        "mdt" => {
-            operations::add_mdt_metrics(text.as_deref().unwrap_or_default(), &name, metrics);
-        }
+        "mdt" => operations::add_mdt_metrics(stats.as_deref().unwrap_or_default(), &name, metrics),
         _ => {}
     }
+
     let recovery = parameters.text(&format!("{service}/recovery_status")).map(|text| Recovery::parse(&text));
     if let Some(recovery) = &recovery {
         recovery.measure(component, &name, metrics);
@@ -246,7 +264,7 @@ fn target(
         free_inodes,
         exports,
         evictions,
-        operations: text.as_deref().and_then(operation_totals),
+        operations: stats.as_deref().and_then(operation_totals),
         dirty_bytes: parameters.number(&format!("{service}/tot_dirty")),
         pending_bytes: parameters.number(&format!("{service}/tot_pending")),
         flags: allocation::flags(parameters, &service, &disk),

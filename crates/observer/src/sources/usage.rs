@@ -29,34 +29,40 @@ static GRANTED: Family = Family::gauge(
 const KINDS: [(&str, &str); 3] = [("usr", "user"), ("grp", "group"), ("prj", "project")];
 
 /// Adds the quota metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
+pub(crate) fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     let mut quotas = Quotas::default();
-    for directory in parameters.names("") {
-        if !directory.starts_with("osd-") {
-            continue;
-        }
-        for target in parameters.names(&directory) {
-            let Some(component) = component(&target) else { continue };
-            for (_, kind) in KINDS {
-                let path = format!("{directory}/{target}/quota_slave/acct_{kind}");
-                let text = parameters.text(&path).unwrap_or_default();
-                quotas.add_usage(&target, kind, &text);
-                for (id, [inodes, kilobytes]) in records(&text, ["inodes", "kbytes"]) {
-                    let id = id.to_string();
-                    let labels =
-                        [("accounting", kind), ("component", component), ("id", &*id), ("target", &*target)];
-                    metrics.add(&USED_INODES, &labels, inodes);
-                    metrics.add(&USED_SPACE, &labels, kilobytes);
-                }
-            }
+
+    // Each target accounts for the usage on its own backing device.
+    for backend in parameters.names("").iter().filter(|directory| directory.starts_with("osd-")) {
+        for target in parameters.names(backend) {
+            usage(parameters, backend, &target, &mut quotas, metrics);
         }
     }
+
+    // Only the quota master has the limits.
     for master in parameters.names("qmt") {
         for pool in parameters.names(&format!("qmt/{master}")) {
             limits(parameters, &master, &pool, &mut quotas, metrics);
         }
     }
     quotas.into_json()
+}
+
+/// Adds the usage on one target. `backend` is the directory of its backing device, such as `osd-zfs`.
+fn usage(parameters: &Parameters, backend: &str, target: &str, quotas: &mut Quotas, metrics: &mut Metrics) {
+    let Some(component) = component(target) else { return };
+    for (_, kind) in KINDS {
+        let text =
+            parameters.text(&format!("{backend}/{target}/quota_slave/acct_{kind}")).unwrap_or_default();
+        quotas.add_usage(target, kind, &text);
+
+        for (id, [inodes, kilobytes]) in records(&text, ["inodes", "kbytes"]) {
+            let id = id.to_string();
+            let labels = [("accounting", kind), ("component", component), ("id", &*id), ("target", target)];
+            metrics.add(&USED_INODES, &labels, inodes);
+            metrics.add(&USED_SPACE, &labels, kilobytes);
+        }
+    }
 }
 
 /// Adds the quota limits of one pool. `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or
@@ -68,16 +74,14 @@ fn limits(
     quotas: &mut Quotas,
     metrics: &mut Metrics,
 ) {
-    let Some((manager, pool)) =
-        directory.split_once('-').filter(|(manager, _)| ["dt", "md"].contains(manager))
-    else {
-        return;
-    };
+    let Some((manager @ ("dt" | "md"), pool)) = directory.split_once('-') else { return };
     let pool = if pool == "0x0" { "" } else { pool };
+
     for (file, kind) in KINDS {
         let text = parameters.text(&format!("qmt/{master}/{directory}/glb-{file}")).unwrap_or_default();
         quotas.add_limits(master, directory, kind, &text);
-        for (id, limits) in records(&text, ["hard", "soft", "granted"]) {
+
+        for (id, [hard, soft, granted]) in records(&text, ["hard", "soft", "granted"]) {
             let id = id.to_string();
             let labels = [
                 ("accounting", kind),
@@ -86,9 +90,9 @@ fn limits(
                 ("pool", pool),
                 ("target", master),
             ];
-            for (family, limit) in [&HARD, &SOFT, &GRANTED].into_iter().zip(limits) {
-                metrics.add(family, &labels, limit);
-            }
+            metrics.add(&HARD, &labels, hard);
+            metrics.add(&SOFT, &labels, soft);
+            metrics.add(&GRANTED, &labels, granted);
         }
     }
 }

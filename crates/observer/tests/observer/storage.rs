@@ -155,7 +155,8 @@ fn the_example_plugin_reports_the_same_disks_as_linux() {
     // disk's health check to failed.
     let printed = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/smartctl.jsonl");
     let smartctl = format!(
-        "#!/bin/sh\nfor last; do :; done\ngrep \"argv[^]]*$last\\\"\" {} | sed '/scsi_debug/s/\"passed\":true/\"passed\":false/'\n",
+        "#!/bin/sh\nfor last; do :; done\ngrep \"argv[^]]*$last\\\"\" {} | sed \
+         '/scsi_debug/s/\"passed\":true/\"passed\":false/'\n",
         printed.display()
     );
     server.program("smartctl", &smartctl);
@@ -171,7 +172,8 @@ fn the_example_plugin_reports_the_same_disks_as_linux() {
     assert_eq!(drives[0].actions, ["locate"]);
     server.program("ledctl", "#!/bin/sh\necho ledctl \"$@\"\n");
     let reported = |action: &str, arguments: serde_json::Value| {
-        let request = serde_json::json!({"action": action, "change": "locate", "component": "ZA1", "arguments": arguments});
+        let request = serde_json::json!({"action": action, "change": "locate", "component": "ZA1",
+            "arguments": arguments});
         let path = format!("{}:/usr/bin:/bin", server.0.path().join("bin").display());
         let mut shell = Command::new("sh");
         shell.args(["-c", "echo \"$0\" | smart", &request.to_string()]).env("PATH", path);

@@ -1,6 +1,7 @@
 //! Runs the observer on a recording of a server with Lustre 2.15.8 and ZFS 2.1.11.
 //!
-//! In `data/zfs-2.15.txt`, a line `==> PATH <==` starts a file, and `==> $ COMMAND <==` starts the output of a program.
+//! In `data/zfs-2.15.txt`, a line `==> PATH <==` starts a file, and `==> $ COMMAND <==` starts the output of
+//! a program.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;

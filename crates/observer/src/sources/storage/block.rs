@@ -9,25 +9,17 @@ use crate::component::{Component, Health, plain_wwid};
 
 /// Returns all block components by id, which is the kernel name. `failed_paths` has the device numbers of the
 /// paths that multipath has marked as failed.
-pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<String, Component> {
+pub(crate) fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<String, Component> {
     let mut all = BTreeMap::new();
     for name in entries(block) {
-        let directory = block.join(&name);
-        let mut device = device(&directory, &name);
-        if text(&directory, "dev").is_some_and(|number| failed_paths.contains(&*number))
-            && !is_failed(&device)
-        {
-            device.set_state(Health::Failed, "multipath marked this path as failed");
+        for component in device_with_parts(&block.join(&name), &name, failed_paths) {
+            all.insert(component.id.clone(), component);
         }
-        // Skip empty devices, such as unused loop devices. Keep failed disks, which can also report size 0.
-        if !device.attributes.contains_key("bytes") && !is_failed(&device) {
-            continue;
-        }
-        let others: Vec<_> =
-            partitions(&directory, &name).chain(enclosure(&directory, &mut device)).collect();
-        all.extend(others.into_iter().chain([device]).map(|one| (one.id.clone(), one)));
     }
     join_nvme_paths(&mut all);
+
+    // The health of these devices depends on their members. Each is taken out of the map while it is updated,
+    // because the update needs the map.
     for id in all.keys().cloned().collect::<Vec<_>>() {
         let Some(mut device) = all.remove(&id) else { continue };
         match device.kind.as_str() {
@@ -37,14 +29,36 @@ pub fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<Strin
         }
         all.insert(id, device);
     }
+
+    // This needs the final health of each disk.
     for (id, device) in &mut all {
         count_scsi_errors(device, &block.join(id));
     }
     all
 }
 
-/// `ioerr_cnt` counts every SCSI command with a non-zero result (`scsi_complete` in drivers/scsi/scsi_lib.c), including the
-/// optional commands that a healthy disk rejects when it is probed. It is reported as I/O errors only for an unhealthy disk.
+/// Returns a block device with its partitions and its enclosure, or nothing if the device is unused.
+fn device_with_parts(directory: &Path, name: &str, failed_paths: &BTreeSet<&str>) -> Vec<Component> {
+    let mut device = device(directory, name);
+    let is_failed_path = text(directory, "dev").is_some_and(|number| failed_paths.contains(&*number));
+    if is_failed_path && !is_failed(&device) {
+        device.set_state(Health::Failed, "multipath marked this path as failed");
+    }
+
+    // Skip empty devices, such as unused loop devices. Keep failed disks, which can also report size 0.
+    if !device.attributes.contains_key("bytes") && !is_failed(&device) {
+        return Vec::new();
+    }
+
+    let mut components: Vec<_> = partitions(directory, name).collect();
+    components.extend(enclosure(directory, &mut device));
+    components.push(device);
+    components
+}
+
+/// `ioerr_cnt` counts every SCSI command with a non-zero result (`scsi_complete` in drivers/scsi/scsi_lib.c),
+/// including the optional commands that a healthy disk rejects when it is probed. It is reported as I/O
+/// errors only for an unhealthy disk.
 fn count_scsi_errors(disk: &mut Component, directory: &Path) {
     let count = text(directory, "device/ioerr_cnt");
     let count = count.and_then(|count| u64::from_str_radix(count.strip_prefix("0x")?, 16).ok());
@@ -73,33 +87,43 @@ fn device(directory: &Path, name: &str) -> Component {
     // The creator of a device mapper device puts a prefix before the UUID: `mpath-` (multipathd), `LVM-`, or
     // `part1-` (kpartx).
     let uuid = text(directory, "dm/uuid").unwrap_or_default();
-    let (maker, id) = uuid.split_once('-').unwrap_or_default();
-    let kind = match maker {
+    let (creator, mapped_id) = uuid.split_once('-').unwrap_or_default();
+    let kind = match creator {
         "mpath" => "multipath",
         "LVM" => "logical volume",
-        _ if maker.starts_with("part") => "partition",
+        _ if creator.starts_with("part") => "partition",
         _ if directory.join("dm").exists() => "mapped device",
         _ if directory.join("md").exists() => "raid",
         _ => "disk",
     };
+
     let mut device = sized(directory, name, kind);
-    device.name = text(directory, "dm/name").map(|name| format!("/dev/mapper/{name}")).or(device.name);
+    if let Some(mapped_name) = text(directory, "dm/name") {
+        device.name = Some(format!("/dev/mapper/{mapped_name}"));
+    }
     device.depends_on = entries(&directory.join("slaves"));
+
+    // The UUID of a multipath device has the WWID of its paths.
     let wwid = text(directory, "device/wwid").or_else(|| text(directory, "wwid"));
-    device.wwid = plain_wwid(if kind == "multipath" { id } else { wwid.as_deref().unwrap_or_default() });
+    device.wwid =
+        plain_wwid(if kind == "multipath" { mapped_id } else { wwid.as_deref().unwrap_or_default() });
     device.describe("model", text(directory, "device/model"));
     device.describe("serial", text(directory, "device/serial").or_else(|| text(directory, "serial")));
-    // The state names come from `sdev_states` in drivers/scsi/scsi_sysfs.c and `nvme_sysfs_show_state` in
-    // drivers/nvme/host.
+
     if let Some(state) = text(directory, "device/state") {
-        let health = match state.as_str() {
-            "offline" | "transport-offline" | "dead" => Health::Failed,
-            "blocked" | "connecting" | "resetting" => Health::Degraded,
-            _ => Health::Ok,
-        };
-        device.set_state(health, state);
+        device.set_state(health_of_disk(&state), state);
     }
     device
+}
+
+/// The state names come from `sdev_states` in drivers/scsi/scsi_sysfs.c and `nvme_sysfs_show_state` in
+/// drivers/nvme/host.
+fn health_of_disk(state: &str) -> Health {
+    match state {
+        "offline" | "transport-offline" | "dead" => Health::Failed,
+        "blocked" | "connecting" | "resetting" => Health::Degraded,
+        _ => Health::Ok,
+    }
 }
 
 fn partitions<'a>(directory: &'a Path, disk: &'a str) -> impl Iterator<Item = Component> + use<'a> {
@@ -163,34 +187,46 @@ fn set_multipath_health(device: &mut Component, all: &BTreeMap<String, Component
 /// Sets the health of an md array and its members. The files are described in the kernel's
 /// Documentation/admin-guide/md.rst.
 fn set_array_health(array: &mut Component, md: &Path, all: &mut BTreeMap<String, Component>) {
+    mark_faulty_members(array, md, all);
+
+    let level = text(md, "level");
+    let action = text(md, "sync_action").filter(|action| action != "idle");
+    let missing = number(md, "degraded").unwrap_or(0);
+    if missing > 0 {
+        let health =
+            if missing > tolerated_failures(level.as_deref()) { Health::Failed } else { Health::Degraded };
+        let rebuild = if action.as_deref() == Some("recover") { "; rebuild in progress" } else { "" };
+        let disks = number(md, "raid_disks").unwrap_or(missing);
+        array.set_state(health, format!("{missing} of {disks} disks missing{rebuild}"));
+    } else if text(md, "array_state").is_some_and(|state| state == "broken") {
+        array.set_state(Health::Failed, "broken");
+    } else {
+        array.set_state(Health::Ok, "");
+    }
+
+    array.describe("level", level);
+    array.describe("action", action);
+    array.count("mismatches", number(md, "mismatch_cnt"));
+}
+
+/// A member that has already failed keeps its own, more specific problem.
+fn mark_faulty_members(array: &Component, md: &Path, all: &mut BTreeMap<String, Component>) {
     for id in &array.depends_on {
         let state = text(md, &format!("dev-{id}/state")).unwrap_or_default();
-        let faulty = state.split(',').any(|word| word == "faulty");
-        if let Some(member) = all.get_mut(id).filter(|member| faulty && !is_failed(member)) {
+        if state.split(',').any(|word| word == "faulty")
+            && let Some(member) = all.get_mut(id)
+            && !is_failed(member)
+        {
             member.set_state(Health::Failed, format!("marked faulty in {}", array.id));
         }
     }
-    let level = text(md, "level");
-    let missing = number(md, "degraded").unwrap_or(0);
-    let tolerated_failures = match level.as_deref() {
+}
+
+fn tolerated_failures(raid_level: Option<&str>) -> u64 {
+    match raid_level {
         Some("raid4" | "raid5") => 1,
         Some("raid6") => 2,
         // md never removes the last working copy of a mirror.
         _ => u64::MAX,
-    };
-    let is_broken = text(md, "array_state").is_some_and(|state| state == "broken");
-    let action = text(md, "sync_action").filter(|action| action != "idle");
-    match missing {
-        0 if is_broken => array.set_state(Health::Failed, "broken"),
-        0 => array.set_state(Health::Ok, ""),
-        _ => {
-            let health = if missing > tolerated_failures { Health::Failed } else { Health::Degraded };
-            let rebuilt = if action.as_deref() == Some("recover") { "; rebuild in progress" } else { "" };
-            let disks = number(md, "raid_disks").unwrap_or(missing);
-            array.set_state(health, format!("{missing} of {disks} disks missing{rebuilt}"));
-        }
     }
-    array.describe("level", level);
-    array.describe("action", action);
-    array.count("mismatches", number(md, "mismatch_cnt"));
 }

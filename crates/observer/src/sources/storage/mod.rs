@@ -49,35 +49,47 @@ struct Pool {
 }
 
 /// Adds the storage metrics and returns the JSON of this source.
-pub fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
     let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
-    let query = |program, arguments: &[&str]| {
-        let answer = if is_installed(program) { output_of(program, arguments) } else { Ok(String::new()) };
-        answer.unwrap_or_else(|error| {
-            // The ZFS tools can be installed on a server that does not use ZFS (`libzfs_error_init` in OpenZFS).
-            if !error.message.contains("ZFS modules") {
-                parameters.note_problem(error.to_string());
-            }
-            String::new()
-        })
-    };
-    let pools = zpools(&query("zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
-    let has_multipath =
-        devices.iter().filter_map(|device| device.wwid.as_ref()).any(|id| id.starts_with("mpath-"));
-    let paths =
-        if has_multipath { query("dmsetup", &["status", "--target", "multipath"]) } else { String::new() };
-    let vdevs = if pools.is_empty() { String::new() } else { query("zpool", &["status", "-P"]) };
+    let pools = zpools(&query(parameters, "zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
 
-    let block_devices = block::components(&block, &multipath::failed_paths(&paths).collect());
-    let zfs = zpool::components(&vdevs, |path| {
+    // Run the other programs only on a server that has something for them to report.
+    let mut multipath_status = String::new();
+    if devices.iter().filter_map(|device| device.wwid.as_ref()).any(|id| id.starts_with("mpath-")) {
+        multipath_status = query(parameters, "dmsetup", &["status", "--target", "multipath"]);
+    }
+    let mut pool_status = String::new();
+    if !pools.is_empty() {
+        pool_status = query(parameters, "zpool", &["status", "-P"]);
+    }
+
+    let block_devices = block::components(&block, &multipath::failed_paths(&multipath_status).collect());
+    let zfs = zpool::components(&pool_status, |path| {
         let real = root.join(path.strip_prefix('/')?).canonicalize().ok()?;
         Some(real.file_name()?.to_str()?.to_owned()).filter(|name| block_devices.contains_key(name))
     });
     let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
-    components.iter().for_each(|component| component.measure("storage", metrics));
+    for component in &components {
+        component.measure("storage", metrics);
+    }
+
     json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": pools, "components": components })
+}
+
+/// Returns the output of an optional program. It is empty if the program is not installed or fails.
+fn query(parameters: &Parameters, program: &str, arguments: &[&str]) -> String {
+    if !is_installed(program) {
+        return String::new();
+    }
+    output_of(program, arguments).unwrap_or_else(|error| {
+        // The ZFS tools can be installed on a server that does not use ZFS (`libzfs_error_init` in OpenZFS).
+        if !error.message.contains("ZFS modules") {
+            parameters.note_problem(error.to_string());
+        }
+        String::new()
+    })
 }
 
 fn device(block: &Path, name: String) -> Option<Device> {
@@ -97,28 +109,30 @@ fn device(block: &Path, name: String) -> Option<Device> {
 
 /// Returns the Lustre target and client mounts in `/proc/self/mounts`, which escapes a space as `\040`.
 pub(super) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
-    let mount = |line: &str| {
-        let mut words = line.split(' ');
-        let source = words.next()?;
-        let path = words.next()?;
-        let kind = words.next()?;
-        let plain = |text: &str| text.replace("\\040", " ");
-        kind.starts_with("lustre").then(|| Mount { source: plain(source), path: plain(path) })
-    };
-    mounts.lines().filter_map(mount).collect()
+    let mut found = Vec::new();
+    for line in mounts.lines() {
+        if let [source, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..]
+            && kind.starts_with("lustre")
+        {
+            found.push(Mount { source: source.replace("\\040", " "), path: path.replace("\\040", " ") });
+        }
+    }
+    found
 }
 
 fn zpools(text: &str) -> Vec<Pool> {
-    let pool = |line: &str| {
-        let mut columns = line.split('\t');
-        Some(Pool {
-            name: columns.next()?.to_owned(),
-            bytes: columns.next()?.parse().ok(),
-            free_bytes: columns.next()?.parse().ok(),
-            health: columns.next()?.to_owned(),
-        })
-    };
-    text.lines().filter_map(pool).collect()
+    text.lines().filter_map(zpool).collect()
+}
+
+/// Parses a line of `zpool list -Hp -o name,size,free,health`.
+fn zpool(line: &str) -> Option<Pool> {
+    let mut columns = line.split('\t');
+    Some(Pool {
+        name: columns.next()?.to_owned(),
+        bytes: columns.next()?.parse().ok(),
+        free_bytes: columns.next()?.parse().ok(),
+        health: columns.next()?.to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -150,8 +164,10 @@ mod tests {
         assert_eq!(
             found["devices"],
             json!([
-                { "name": "dm-0", "mapped_as": "/dev/mapper/mpatha", "bytes": 1 << 20, "model": null, "wwid": null, "consists_of": ["sda"] },
-                { "name": "sda", "mapped_as": null, "bytes": 1 << 20, "model": "VIRTUAL DISK", "wwid": "naa.600", "consists_of": [] },
+                { "name": "dm-0", "mapped_as": "/dev/mapper/mpatha", "bytes": 1 << 20, "model": null,
+                    "wwid": null, "consists_of": ["sda"] },
+                { "name": "sda", "mapped_as": null, "bytes": 1 << 20, "model": "VIRTUAL DISK",
+                    "wwid": "naa.600", "consists_of": [] },
             ])
         );
         assert_eq!(found["mounts"], json!([{ "source": "/dev/dm-0", "path": "/mnt/a b" }]));
