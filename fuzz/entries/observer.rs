@@ -11,7 +11,7 @@ use coordinatool_observer::plugins;
 use coordinatool_observer::ranking::{Baseline, Ranker};
 use coordinatool_web::activity::ranking::Selection;
 use coordinatool_web::activity::record::Record;
-use coordinatool_web::address::Address;
+use coordinatool_web::url::Url;
 use coordinatool_web::config::Config;
 use coordinatool_web::logs::explain;
 use coordinatool_web::site::Server;
@@ -79,11 +79,11 @@ pub fn storage(data: &[u8]) {
     let pools = zpool::components(&text, |_| None);
     let is_listed = |id: &String| pools.iter().any(|one| one.id == *id);
     assert!(pools.iter().flat_map(|one| &one.depends_on).all(is_listed));
-    if let Ok(components) = plugins::answer::parse(data) {
+    if let Ok(components) = plugins::output::parse(data) {
         let again = serde_json::to_vec(&serde_json::json!({ "components": components })).unwrap();
         let names =
             |all: &[Component]| all.iter().map(|one| (one.id.clone(), one.wwid.clone())).collect::<Vec<_>>();
-        assert_eq!(names(&plugins::answer::parse(&again).unwrap()), names(&components));
+        assert_eq!(names(&plugins::output::parse(&again).unwrap()), names(&components));
     }
 }
 
@@ -108,15 +108,15 @@ pub fn journal_entry(data: &[u8]) {
 /// Checks that every error in `web.conf` is reported with its location.
 pub fn page_config(data: &[u8]) {
     if let Err(why) = Config::parse("web.conf".as_ref(), data) {
-        assert!(why.starts_with("web.conf:"), "{why}");
+        assert!(why.to_string().starts_with("web.conf:"), "{why}");
     }
 }
 
 /// Checks that a web UI URL survives a round trip and never selects a range of more than a year.
 pub fn page_address(data: &[u8]) {
-    let address = Address::new(&String::from_utf8_lossy(data));
-    assert_eq!(Widget::of(&Address::new(&address.to_string())), Widget::of(&address));
-    let range = coordinatool_web::time::range(&address, 1_800_000_000);
+    let url = Url::new(&String::from_utf8_lossy(data));
+    assert_eq!(Widget::from_url(&Url::new(&url.to_string())), Widget::from_url(&url));
+    let range = coordinatool_web::time::range(&url, 1_800_000_000);
     assert!((60..=366 * 86_400).contains(&(range.end - range.start)));
 }
 

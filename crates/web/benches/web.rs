@@ -149,7 +149,8 @@ async fn open_pages(page: &WebUi) {
 /// Measures the time from a command on the manager's local socket until all browser tabs show its effect.
 fn tabs(site: &Site<'_>) {
     const NOTE: &str = "window.seen = [], new MutationObserver(() => \
-        seen.push([+live.dataset.revision, Date.now(), !!document.querySelector('#groups .warning')])).observe(live, {attributes: true})";
+        seen.push([+live.dataset.revision, Date.now(), !!document.querySelector('#groups \
+        .warning')])).observe(live, {attributes: true})";
     let browser = Browser::start(site.page, Input::Mouse);
     browser.log_in("operator", "/");
     let tabs =

@@ -25,7 +25,8 @@ use support::site::{HOSTS, PAGES, Plan, Site};
 #[command(bin_name = "tests/demo_web.sh")]
 struct Options {
     /// Number of OSTs in the simulated site
-    #[arg(long, value_name = "N", default_value_t = 24, value_parser = clap::value_parser!(u16).range(2..=4000))]
+    #[arg(long, value_name = "N", default_value_t = 24)]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..=4000))]
     osts: u16,
     /// Play this incident instead of occasional crashes
     #[arg(long, value_name = "NAME", conflicts_with = "shots")]

@@ -4,24 +4,25 @@
 
 use std::io;
 
-use Scope::{
+use ActionScope::{
     Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Policy,
     Request, Resource, Rule, Target,
 };
+use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::status::Status;
 use coordinatool_http_client::address::segment;
 use coordinatool_policy_core::status::RuleStatus;
 use serde_json::{Value, json};
 
-use crate::address::Address;
 use crate::auth::Role::{self, Administrator, Operator};
 use crate::collect::Apis;
 use crate::disk_choice::DiskChoice;
 use crate::site::{Site, manager};
+use crate::url::Url;
 
 /// The type of object that an action applies to. The lowercase variant name is the `on` parameter of the URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum ActionScope {
     Group,
     Resource,
     Host,
@@ -49,19 +50,19 @@ pub enum Scope {
     Rule,
 }
 
-impl Scope {
+impl ActionScope {
     fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 
-    pub fn is_ha(self) -> bool {
+    pub(crate) fn is_ha(self) -> bool {
         !matches!(self, Mover | Archive | Failed | Request | Daemon | Policy | Rule)
     }
 }
 
 #[derive(Debug)]
-pub struct Verb {
-    scopes: &'static [Scope],
+pub(crate) struct Verb {
+    scopes: &'static [ActionScope],
     /// The verb's name in the API.
     pub name: &'static str,
     pub title: &'static str,
@@ -70,7 +71,7 @@ pub struct Verb {
 }
 
 const fn verb(
-    scopes: &'static [Scope],
+    scopes: &'static [ActionScope],
     name: &'static str,
     title: &'static str,
     required_role: Role,
@@ -81,99 +82,145 @@ const fn verb(
 
 #[rustfmt::skip]
 static VERBS: &[Verb] = &[
-    verb(&[Group], "move", "Move", Operator, "Moves the group to another host. Clients block until its targets have recovered there."),
-    verb(&[Group, Resource], "start", "Start", Operator, "Starts this group or resource, together with its dependencies."),
-    verb(&[Group, Resource], "stop", "Stop", Operator, "Stops this group or resource and its dependents, and keeps them stopped. Clients block in the \
+    verb(&[Group], "move", "Move", Operator,
+        "Moves the group to another host. Clients block until its targets have recovered there."),
+    verb(&[Group, Resource], "start", "Start", Operator,
+        "Starts this group or resource, together with its dependencies."),
+    verb(&[Group, Resource], "stop", "Stop", Operator,
+        "Stops this group or resource and its dependents, and keeps them stopped. Clients block in the \
          meantime."),
-    verb(&[Group], "manage", "Manage", Operator, "The manager resumes control of the group and keeps it running."),
-    verb(&[Group], "unmanage", "Unmanage", Operator, "The manager only monitors the group and does not fail it over."),
-    verb(&[Host], "failback", "Fail back", Operator, "Moves all groups whose home is this host back to it."),
-    verb(&[Host], "deactivate", "Deactivate", Operator, "Moves all groups off this host and starts no new ones on it."),
-    verb(&[Host], "leave", "Leave", Operator, "Stops all groups on this host, including those that cannot run on any other host."),
-    verb(&[Host], "activate", "Activate", Operator, "Allows this host to run groups again."),
-    verb(&[Group, Host, Cluster], "maintenance", "Maintenance", Operator, "The manager takes no automatic action on this group, host or cluster during the maintenance \
+    verb(&[Group], "manage", "Manage", Operator,
+        "The manager resumes control of the group and keeps it running."),
+    verb(&[Group], "unmanage", "Unmanage", Operator,
+        "The manager only monitors the group and does not fail it over."),
+    verb(&[Host], "failback", "Fail back", Operator,
+        "Moves all groups whose home is this host back to it."),
+    verb(&[Host], "deactivate", "Deactivate", Operator,
+        "Moves all groups off this host and starts no new ones on it."),
+    verb(&[Host], "leave", "Leave", Operator,
+        "Stops all groups on this host, including those that cannot run on any other host."),
+    verb(&[Host], "activate", "Activate", Operator,
+        "Allows this host to run groups again."),
+    verb(&[Group, Host, Cluster], "maintenance", "Maintenance", Operator,
+        "The manager takes no automatic action on this group, host or cluster during the maintenance \
          period."),
-    verb(&[Group, Resource, Host, Cluster], "clear", "Clear failures", Operator, "Clears the recorded failures, so that the manager retries the failed resources."),
-    verb(&[Host], "power", "Power", Administrator, "Queries or switches the host's power through its fence devices."),
-    verb(&[Host], "fence", "Fence", Administrator, "Powers the host off immediately and starts its groups on other hosts."),
-    verb(&[Host], "reset", "Reset fencing", Administrator, "Allows automatic fencing of this host again."),
+    verb(&[Group, Resource, Host, Cluster], "clear", "Clear failures", Operator,
+        "Clears the recorded failures, so that the manager retries the failed resources."),
+    verb(&[Host], "power", "Power", Administrator,
+        "Queries or switches the host's power through its fence devices."),
+    verb(&[Host], "fence", "Fence", Administrator,
+        "Powers the host off immediately and starts its groups on other hosts."),
+    verb(&[Host], "reset", "Reset fencing", Administrator,
+        "Allows automatic fencing of this host again."),
     verb(&[Host], "confirm_off", "Confirm powered off", Administrator,
-        "Tells the manager that this host is powered off. If it is still running, two servers will \
-             mount the same target and corrupt it. Check the host in person first."),
-    verb(&[Cluster], "reload", "Reload", Administrator, "The manager reloads its configuration."),
+        "Tells the manager that this host is powered off. If it is still running, two servers will mount \
+         the same target and corrupt it. Check the host in person first."),
+    verb(&[Cluster], "reload", "Reload", Administrator,
+        "The manager reloads its configuration."),
     verb(&[Cluster], "takeover", "Take over", Administrator,
-        "Agents then accept operations only from this manager. Make sure that the other manager is \
-             no longer running."),
-    verb(&[Cluster], "clear_events", "Clear events", Administrator, "Empties the list shown by `ctool ha events`. The history is kept."),
+        "Agents then accept operations only from this manager. Make sure that the other manager is no \
+         longer running."),
+    verb(&[Cluster], "clear_events", "Clear events", Administrator,
+        "Empties the list shown by `ctool ha events`. The history is kept."),
     verb(&[FileSystem], "create", "Create", Administrator,
-        "Formats the devices of the new file system, mounts the targets in order \
-             and keeps them running."),
-    verb(&[FileSystem], "extend", "Extend", Administrator, "Formats the devices of the file system's new targets and puts those targets into service."),
-    verb(&[FileSystem], "start", "Start", Administrator, "Mounts all targets of the file system in order."),
-    verb(&[FileSystem], "stop", "Stop", Administrator, "Drains HSM requests, then unmounts all targets of the file system in order."),
+        "Formats the devices of the new file system, mounts the targets in order and keeps them running."),
+    verb(&[FileSystem], "extend", "Extend", Administrator,
+        "Formats the devices of the file system's new targets and puts those targets into service."),
+    verb(&[FileSystem], "start", "Start", Administrator,
+        "Mounts all targets of the file system in order."),
+    verb(&[FileSystem], "stop", "Stop", Administrator,
+        "Drains HSM requests, then unmounts all targets of the file system in order."),
     verb(&[FileSystem], "nids", "Change NIDs", Administrator,
-        "Drains HSM requests, stops the file system, applies the NIDs from its file in ha.d and \
-             starts it again."),
-    verb(&[Parameter], "set", "Set", Administrator, "Stores the parameter on the MGS, which distributes it to servers and clients."),
-    verb(&[Parameter], "unset", "Unset", Administrator, "Removes the parameter from the MGS, which then no longer distributes it."),
+        "Drains HSM requests, stops the file system, applies the NIDs from its file in ha.d and starts it \
+         again."),
+    verb(&[Parameter], "set", "Set", Administrator,
+        "Stores the parameter on the MGS, which distributes it to servers and clients."),
+    verb(&[Parameter], "unset", "Unset", Administrator,
+        "Removes the parameter from the MGS, which then no longer distributes it."),
     // The web UI cannot also remove the OST, because only a Lustre client can verify that no files remain on
     // it.
     verb(&[Target], "retire", "Retire", Administrator,
-        "Stops creating new objects on this OST. The remaining steps run on a Lustre client; the \
-             file system's page under Configure then shows the commands."),
-    verb(&[Target], "check", "Check", Administrator, "Runs e2fsck on a stopped target."),
+        "Stops creating new objects on this OST. The remaining steps run on a Lustre client; the file \
+         system's page under Configure then shows the commands."),
+    verb(&[Target], "check", "Check", Administrator,
+        "Runs e2fsck on a stopped target."),
     verb(&[Component], "storage", "Change", Administrator,
         "Runs an action of the storage plugin. Only the plugin checks whether this is safe for the \
-             targets on the component."),
-    verb(&[Scope::Site], "shutdown", "Shut down", Administrator, "Drains HSM requests, stops all resources and shuts down the servers."),
-    verb(&[Scope::Site], "start", "Start", Administrator, "Powers on the servers and starts the resources that the shutdown stopped."),
-    verb(&[Command], "pause", "Pause", Operator, "Lets the running steps finish and starts no new ones."),
-    verb(&[Command], "resume", "Resume", Operator, "Continues the paused command with its remaining steps."),
-    verb(&[Command], "cancel", "Cancel", Administrator, "Kills the running steps. Completed steps are not rolled back."),
-    verb(&[Command], "retry", "Retry", Administrator, "Runs the failed or cancelled jobs again."),
-    verb(&[Mover], "drain", "Drain", Operator, "The mover finishes its running requests and receives no new ones."),
-    verb(&[Mover], "undrain", "Undrain", Operator, "The mover receives requests again."),
-    verb(&[Mover], "limit", "Limit", Operator, "Limits the number of requests that the mover runs at the same time."),
-    verb(&[Mover], "release", "Unquarantine", Operator, "Ends the mover's quarantine immediately."),
-    verb(&[Archive], "resume", "Resume", Operator, "Resumes the paused archive, so that movers try to write to it again immediately."),
-    verb(&[Failed], "retry", "Retry", Operator, "Resubmits the failed requests to the MDT."),
-    verb(&[Failed], "forget", "Forget", Administrator, "Removes the failed requests from the list without retrying them."),
-    verb(&[Request], "cancel", "Cancel", Operator, "Cancels all requests for this file. Processes that are waiting to read it get an error."),
-    verb(&[Daemon], "lock", "Lock or unlock", Administrator, "While the daemon is locked, it dispatches no requests."),
-    verb(&[Daemon], "switchover", "Switch over", Operator, "Makes a standby the active daemon. The current daemon becomes a standby, and running copies continue."),
-    verb(&[Policy], "pause", "Pause all rules", Operator, "No rule starts further actions. Started actions finish, and the index stays current."),
-    verb(&[Policy], "resume", "Resume all rules", Operator, "The rules run again, except those that were paused individually."),
-    verb(&[Policy], "scan", "Scan", Operator, "Reads every directory to refresh the index. This loads the MDTs, and can take hours."),
-    verb(&[Rule], "run", "Run", Operator, "Runs the rule now, and retries the files that failed earlier. In dry-run mode, the rule only counts files."),
-    verb(&[Rule], "pause", "Pause", Operator, "The rule starts no further actions. Started actions finish."),
-    verb(&[Rule], "resume", "Resume", Operator, "The paused rule runs again."),
+         targets on the component."),
+    verb(&[ActionScope::Site], "shutdown", "Shut down", Administrator,
+        "Drains HSM requests, stops all resources and shuts down the servers."),
+    verb(&[ActionScope::Site], "start", "Start", Administrator,
+        "Powers on the servers and starts the resources that the shutdown stopped."),
+    verb(&[Command], "pause", "Pause", Operator,
+        "Lets the running steps finish and starts no new ones."),
+    verb(&[Command], "resume", "Resume", Operator,
+        "Continues the paused command with its remaining steps."),
+    verb(&[Command], "cancel", "Cancel", Administrator,
+        "Kills the running steps. Completed steps are not rolled back."),
+    verb(&[Command], "retry", "Retry", Administrator,
+        "Runs the failed or cancelled jobs again."),
+    verb(&[Mover], "drain", "Drain", Operator,
+        "The mover finishes its running requests and receives no new ones."),
+    verb(&[Mover], "undrain", "Undrain", Operator,
+        "The mover receives requests again."),
+    verb(&[Mover], "limit", "Limit", Operator,
+        "Limits the number of requests that the mover runs at the same time."),
+    verb(&[Mover], "release", "Unquarantine", Operator,
+        "Ends the mover's quarantine immediately."),
+    verb(&[Archive], "resume", "Resume", Operator,
+        "Resumes the paused archive, so that movers try to write to it again immediately."),
+    verb(&[Failed], "retry", "Retry", Operator,
+        "Resubmits the failed requests to the MDT."),
+    verb(&[Failed], "forget", "Forget", Administrator,
+        "Removes the failed requests from the list without retrying them."),
+    verb(&[Request], "cancel", "Cancel", Operator,
+        "Cancels all requests for this file. Processes that are waiting to read it get an error."),
+    verb(&[Daemon], "lock", "Lock or unlock", Administrator,
+        "While the daemon is locked, it dispatches no requests."),
+    verb(&[Daemon], "switchover", "Switch over", Operator,
+        "Makes a standby the active daemon. The current daemon becomes a standby, and running copies \
+         continue."),
+    verb(&[Policy], "pause", "Pause all rules", Operator,
+        "No rule starts further actions. Started actions finish, and the index stays current."),
+    verb(&[Policy], "resume", "Resume all rules", Operator,
+        "The rules run again, except those that were paused individually."),
+    verb(&[Policy], "scan", "Scan", Operator,
+        "Reads every directory to refresh the index. This loads the MDTs, and can take hours."),
+    verb(&[Rule], "run", "Run", Operator,
+        "Runs the rule now, and retries the files that failed earlier. In dry-run mode, the rule only \
+         counts files."),
+    verb(&[Rule], "pause", "Pause", Operator,
+        "The rule starts no further actions. Started actions finish."),
+    verb(&[Rule], "resume", "Resume", Operator,
+        "The paused rule runs again."),
     verb(&[Rule], "enable", "Enable", Administrator,
-        "Ends dry-run mode: from its next run, the rule deletes data from the OSTs or copies from the archive. \
-             Check its files with `ctool policy preview` first."),
-    verb(&[Rule], "disable", "Disable", Operator, "Returns a rule that deletes copies of data to dry-run mode."),
+        "Ends dry-run mode: from its next run, the rule deletes data from the OSTs or copies from the \
+         archive. Check its files with `ctool policy preview` first."),
+    verb(&[Rule], "disable", "Disable", Operator,
+        "Returns a rule that deletes copies of data to dry-run mode."),
 ];
 
 /// Returns the verbs that `role` may use on objects of `scope`.
-pub fn verbs(scope: Scope, role: Role) -> impl Iterator<Item = &'static Verb> {
+pub(crate) fn verbs(scope: ActionScope, role: Role) -> impl Iterator<Item = &'static Verb> {
     VERBS.iter().filter(move |verb| verb.scopes.contains(&scope) && verb.required_role <= role)
 }
 
-pub fn address(at: &str, scope: Scope, name: &str, verb: &str) -> Address {
-    Address::new("/order").with("at", at).with("on", scope.name()).with("name", name).with("do", verb)
+pub(crate) fn url(at: &str, scope: ActionScope, name: &str, verb: &str) -> Url {
+    Url::new("/order").with("at", at).with("on", scope.name()).with("name", name).with("do", verb)
 }
 
 /// Converts the command line that a manager's alert recommends into the URL of the equivalent action and the
 /// role that it requires. Returns `None` if there is no such action.
 ///
 /// Older managers recommend `coordinatool-client ...` and newer ones `ctool ...`. Both forms are accepted.
-pub fn from_alert_command(at: &str, status: &Status, command: &str) -> Option<(Address, Role)> {
+pub(crate) fn from_alert_command(at: &str, status: &Status, command: &str) -> Option<(Url, Role)> {
     let (program, arguments) = command.split_once(' ')?;
     if !matches!(program, "ctool" | "coordinatool-client") {
         return None;
     }
     if let Some((verb, name)) = arguments.strip_prefix("fs ").and_then(|rest| rest.split_once(' ')) {
         let verb = verbs(FileSystem, Administrator).find(|known| known.name == verb)?;
-        return Some((address(at, FileSystem, name, verb.name), verb.required_role));
+        return Some((url(at, FileSystem, name, verb.name), verb.required_role));
     }
     let words: Vec<_> = arguments.strip_prefix("ha ")?.split(' ').collect();
     let (verb, name, value) = match words[..] {
@@ -190,7 +237,7 @@ pub fn from_alert_command(at: &str, status: &Status, command: &str) -> Option<(A
         _ => Resource,
     };
     let verb = verbs(scope, Administrator).find(|known| known.name == verb.replace('-', "_"))?;
-    Some((address(at, scope, name, verb.name).with("value", value), verb.required_role))
+    Some((url(at, scope, name, verb.name).with("value", value), verb.required_role))
 }
 
 /// Returns the actions that a plugin on `host` offers for the component `part`, given as `PLUGIN_PREFIX/ID`.
@@ -201,18 +248,101 @@ fn plugin_actions<'a>(site: &'a Site, host: &str, part: &str) -> Option<&'a [Str
     Some(&nodes.find(|node| node.component().id == id)?.component().actions)
 }
 
+/// Returns the verb and the scope that the URL parameters `do` and `on` name, if they can be combined.
+fn verb_in_url(url: &Url) -> Option<(&'static Verb, ActionScope)> {
+    VERBS.iter().filter(|verb| verb.name == url.get("do")).find_map(|verb| {
+        let scope = verb.scopes.iter().find(|scope| scope.name() == url.get("on"))?;
+        Some((verb, *scope))
+    })
+}
+
+/// A value that the user can choose for an action.
 #[derive(Debug)]
-pub struct Action {
+pub(crate) struct Choice {
+    pub value: String,
+    pub label: String,
+}
+
+impl Choice {
+    fn new(value: &str, label: &str) -> Self {
+        Self { value: value.to_owned(), label: label.to_owned() }
+    }
+
+    /// Returns a choice whose label is its value.
+    fn plain(value: &str) -> Self {
+        Self::new(value, value)
+    }
+}
+
+/// Returns the choices of a verb that do not depend on the state of the site.
+fn fixed_choices(verb: &Verb) -> Vec<Choice> {
+    let choices: &[(&str, &str)] = match verb.name {
+        "maintenance" => &[
+            ("3600", "1 hour"),
+            ("14400", "4 hours"),
+            ("86400", "1 day"),
+            ("604800", "1 week"),
+            ("0", "End maintenance"),
+        ],
+        "fence" | "deactivate" => &[("", "Only if the safety checks pass"), ("force", "Force")],
+        "nids" => &[
+            ("", "Keep the configuration logs"),
+            ("writeconf", "Regenerate the configuration logs (writeconf)"),
+        ],
+        "check" => &[("", "Check only"), ("repair", "Repair")],
+        "power" => &[("status", "Query status"), ("on", "On"), ("off", "Off")],
+        "lock" => &[("locked", "Lock"), ("unlocked", "Unlock")],
+        "limit" => return ["1", "2", "4", "8", "16", "32", "64", "none"].map(Choice::plain).into(),
+        _ => &[],
+    };
+    choices.iter().map(|(value, label)| Choice::new(value, label)).collect()
+}
+
+/// Returns the hosts to which a group can move, or `None` if the cluster has no such group.
+fn move_choices(cluster: &Status, group: &str) -> Option<Vec<Choice>> {
+    let group = cluster.groups.iter().find(|known| known.id.as_str() == group)?;
+    let current_host = group.location.as_ref().map(HostId::as_str);
+
+    let mut choices = vec![Choice::new("", "Best available host")];
+    choices.extend(manager::hosts(group).filter(|host| Some(*host) != current_host).map(Choice::plain));
+    Some(choices)
+}
+
+/// Returns the standbys that can replace the daemon at the address `at`, or `None` if it has never responded.
+fn switchover_choices(site: &Site, at: &str) -> Option<Vec<Choice>> {
+    let status = site.daemons.get(at)?.status.as_ref()?;
+    let standbys = status.failover.iter().flat_map(|group| group.standbys());
+
+    let mut choices = vec![Choice::new("", "Any healthy standby")];
+    choices.extend(standbys.filter(|standby| standby.healthy).map(|standby| Choice::plain(&standby.name)));
+    Some(choices)
+}
+
+/// Returns the value in the URL, or else the default. A value that is not among the `choices` is added to
+/// them, so that the confirmation page shows what will be sent.
+fn select_value(url: &Url, choices: &mut Vec<Choice>) -> String {
+    let value = url.get("value");
+    if value.is_empty() {
+        return choices.first().map(|default| default.value.clone()).unwrap_or_default();
+    }
+    if choices.iter().all(|choice| choice.value != value) {
+        choices.push(Choice::plain(value));
+    }
+    value.to_owned()
+}
+
+#[derive(Debug)]
+pub(crate) struct Action {
     /// The address of the manager or daemon.
     pub at: String,
-    pub scope: Scope,
+    pub scope: ActionScope,
     pub name: String,
     /// The parameter name or storage component. Empty for all other scopes.
     pub part: String,
     pub verb: &'static Verb,
     pub value: String,
-    /// The selectable values, each with its label. The first is the default.
-    pub choices: Vec<(String, String)>,
+    /// The selectable values. The first is the default.
+    pub choices: Vec<Choice>,
     /// The user has chosen to skip the check that [`Self::caution`] describes.
     pub is_forced: bool,
     /// The user has chosen to [stop](Self::stops) the file system even if HSM requests are still running.
@@ -228,103 +358,70 @@ pub struct Action {
 impl Action {
     /// Parses an action from its URL. Returns `None` if the verb is unknown, or if its manager or daemon has
     /// never responded.
-    pub fn of(address: &Address, site: &Site) -> Option<Self> {
-        let [at, name] = ["at", "name"].map(|name| address.get(name).to_owned());
-        let named = VERBS.iter().filter(|verb| verb.name == address.get("do"));
-        let (verb, scope) = named
-            .flat_map(|verb| verb.scopes.iter().map(move |scope| (verb, *scope)))
-            .find(|(_, scope)| scope.name() == address.get("on"))?;
-        let part = if matches!(scope, Parameter | Component) { address.get("part") } else { "" }.to_owned();
-        let cluster = site.managers.get(&at).and_then(|manager| manager.status.as_ref());
-        let policy = site.engines.get(&at).and_then(|engine| engine.status.as_ref());
+    pub(crate) fn from_url(url: &Url, site: &Site) -> Option<Self> {
+        let (verb, scope) = verb_in_url(url)?;
+        let at = url.get("at");
+        let cluster = site.managers.get(at).and_then(|manager| manager.status.as_ref());
+        let policy = site.engines.get(at).and_then(|engine| engine.status.as_ref());
         let owner = match scope {
             Policy | Rule => &policy?.engine.fsname,
             _ if scope.is_ha() => &cluster?.cluster,
-            _ => &site.daemons.get(&at)?.status.as_ref()?.fsname,
+            _ => &site.daemons.get(at)?.status.as_ref()?.fsname,
         };
+
+        // Ignore the name in the URL for site-wide actions, so that a crafted link cannot disguise one as an
+        // action on a harmless object.
+        let is_site_wide = matches!(scope, Cluster | ActionScope::Site | Daemon | Policy);
+        let name = if is_site_wide { owner.as_str() } else { url.get("name") };
+        let part = if matches!(scope, Parameter | Component) { url.get("part") } else { "" };
         let rule = match scope {
             Rule => Some(policy?.rules.iter().find(|rule| rule.name == name)?.clone()),
             _ => None,
         };
-        // Ignore the name in the URL for site-wide actions, so that a crafted link cannot disguise one as an
-        // action on a harmless object.
-        let name =
-            if matches!(scope, Cluster | Scope::Site | Daemon | Policy) { owner.clone() } else { name };
-        let choices = match verb.name {
-            "move" => {
-                let group = cluster?.groups.iter().find(|group| group.id.as_str() == name)?;
-                let others = manager::hosts(group)
-                    .filter(|host| group.location.as_ref().is_none_or(|now| now.as_str() != *host));
-                std::iter::once(("", "Best available host")).chain(others.map(|host| (host, host))).collect()
-            }
-            "maintenance" => vec![
-                ("3600", "1 hour"),
-                ("14400", "4 hours"),
-                ("86400", "1 day"),
-                ("604800", "1 week"),
-                ("0", "End maintenance"),
-            ],
-            "fence" | "deactivate" => vec![("", "Only if the safety checks pass"), ("force", "Force")],
-            "nids" => vec![
-                ("", "Keep the configuration logs"),
-                ("writeconf", "Regenerate the configuration logs (writeconf)"),
-            ],
-            "check" => vec![("", "Check only"), ("repair", "Repair")],
+
+        let mut choices = match verb.name {
+            "move" => move_choices(cluster?, name)?,
+            "switchover" => switchover_choices(site, at)?,
             "storage" => {
-                plugin_actions(site, &name, &part)?.iter().map(|action| (&**action, &**action)).collect()
+                plugin_actions(site, name, part)?.iter().map(|action| Choice::plain(action)).collect()
             }
-            "power" => vec![("status", "Query status"), ("on", "On"), ("off", "Off")],
-            "limit" => ["1", "2", "4", "8", "16", "32", "64", "none"].map(|most| (most, most)).into(),
-            "lock" => vec![("locked", "Lock"), ("unlocked", "Unlock")],
-            "switchover" => {
-                let group = site.daemons.get(&at)?.status.as_ref()?.failover.iter();
-                let healthy = group.flat_map(|group| group.standbys()).filter(|standby| standby.healthy);
-                let named = healthy.map(|standby| (&*standby.name, &*standby.name));
-                std::iter::once(("", "Any healthy standby")).chain(named).collect()
-            }
-            _ => Vec::new(),
+            _ => fixed_choices(verb),
         };
-        let mut choices: Vec<(String, String)> =
-            choices.into_iter().map(|(value, title)| (value.into(), title.into())).collect();
-        let value = match address.get("value") {
-            "" => choices.first().map(|(value, _)| value.clone()).unwrap_or_default(),
-            value => value.to_owned(),
-        };
-        if !value.is_empty() && choices.iter().all(|(known, _)| *known != value) {
-            choices.push((value.clone(), value.clone()));
-        }
-        let [is_forced, is_urgent] = ["force", "urgent"].map(|name| address.get(name) == "yes");
-        let has_disks = verb.name == "create" && !address.get("disks").is_empty();
-        let disks = has_disks.then(|| DiskChoice::all_in(address));
+        let value = select_value(url, &mut choices);
+        let has_disks = verb.name == "create" && !url.get("disks").is_empty();
+
         Some(Self {
-            at,
+            at: at.to_owned(),
             scope,
-            name,
-            part,
+            name: name.to_owned(),
+            part: part.to_owned(),
             verb,
             value,
             choices,
-            is_forced,
-            is_urgent,
+            is_forced: url.get("force") == "yes",
+            is_urgent: url.get("urgent") == "yes",
             owner: owner.clone(),
-            disks,
+            disks: if has_disks { Some(DiskChoice::all_in(url)) } else { None },
             rule,
         })
     }
 
     /// Returns whether the action stops entire file systems.
-    pub fn stops(&self) -> bool {
-        matches!((self.scope, self.verb.name), (FileSystem, "stop" | "nids") | (Scope::Site, "shutdown"))
+    pub(crate) fn stops(&self) -> bool {
+        matches!(
+            (self.scope, self.verb.name),
+            (FileSystem, "stop" | "nids") | (ActionScope::Site, "shutdown")
+        )
     }
 
     /// Returns whether the action ends by starting entire file systems.
-    pub fn starts(&self) -> bool {
-        matches!((self.scope, self.verb.name), (FileSystem | Scope::Site, "start" | "nids"))
+    pub(crate) fn starts(&self) -> bool {
+        matches!((self.scope, self.verb.name), (FileSystem | ActionScope::Site, "start" | "nids"))
     }
 
     /// Returns the label of the non-forced option, which states the check that the manager applies. Used for
     /// actions where force is a separate choice from `value`.
-    pub fn caution(&self) -> Option<&'static str> {
+    pub(crate) fn caution(&self) -> Option<&'static str> {
         match (self.scope, self.verb.name) {
             _ if self.stops() => Some("Only if no clients are mounted"),
             (Parameter, "set") => Some("Only if the name and value are valid"),
@@ -334,19 +431,24 @@ impl Action {
 
     /// Returns whether the preview stays the same as long as the cluster state does. The preview of `retire`
     /// does not, because it includes the OST's space usage.
-    pub fn has_stable_preview(&self) -> bool {
+    pub(crate) fn has_stable_preview(&self) -> bool {
         self.verb.name != "retire"
     }
 
     /// Returns the name that the user must type to confirm a dangerous action, or `None` if no typed
     /// confirmation is needed.
-    pub fn confirmation_name(&self) -> Option<&str> {
-        let is_named = matches!(self.scope, Host | FileSystem | Parameter | Target | Component | Rule);
-        (self.verb.required_role == Administrator).then_some(if is_named { &self.name } else { &self.owner })
+    pub(crate) fn confirmation_name(&self) -> Option<&str> {
+        if self.verb.required_role != Administrator {
+            return None;
+        }
+        match self.scope {
+            Host | FileSystem | Parameter | Target | Component | Rule => Some(&self.name),
+            _ => Some(&self.owner),
+        }
     }
 
     /// Returns a description of the affected object, for display.
-    pub fn object(&self) -> String {
+    pub(crate) fn object(&self) -> String {
         match self.scope {
             Parameter => format!("{} of {}", self.part, self.name),
             Component => format!("{} on {}", self.part, self.name),
@@ -358,42 +460,41 @@ impl Action {
     }
 
     /// Returns the URL of the page that shows the affected object.
-    pub fn page(&self) -> Address {
-        let configure = |path, name| Address::new(path).with("at", &self.at).with("name", name);
+    pub(crate) fn page(&self) -> Url {
+        let configure = |path, name| Url::new(path).with("at", &self.at).with("name", name);
         match self.scope {
-            Group | Resource | Host | Cluster => Address::new("/ha"),
+            Group | Resource | Host | Cluster => Url::new("/ha"),
             FileSystem => configure("/configure/fs", &*self.name),
             Parameter => configure("/configure/parameters", &self.name),
             Target => configure("/configure/fs", self.name.rsplit_once('-').map_or("", |(system, _)| system)),
-            Component => Address::new("/storage"),
-            Scope::Site => configure("/configure/servers", ""),
-            Command => Address::of_command(&self.at, &self.name),
-            Mover | Archive | Failed | Request | Daemon => Address::of("/hsm", &self.owner),
-            Policy | Rule => Address::of("/data", &self.owner),
+            Component => Url::new("/storage"),
+            ActionScope::Site => configure("/configure/servers", ""),
+            Command => Url::of_command(&self.at, &self.name),
+            Mover | Archive | Failed | Request | Daemon => Url::of("/hsm", &self.owner),
+            Policy | Rule => Url::of("/data", &self.owner),
         }
     }
 
     /// Returns the URL to redirect to after the API has accepted the action: the command's page if it runs as
     /// jobs, otherwise the object's page.
-    pub fn page_after(&self, answer: &Value) -> Address {
-        let has_jobs = matches!(self.scope, FileSystem | Parameter | Target | Component | Scope::Site);
-        answer["command"]
-            .as_u64()
-            .filter(|_| has_jobs)
-            .map_or_else(|| self.page(), |id| Address::of_command(&self.at, id))
+    pub(crate) fn page_after(&self, response: &Value) -> Url {
+        let has_jobs = matches!(self.scope, FileSystem | Parameter | Target | Component | ActionScope::Site);
+        match response["command"].as_u64() {
+            Some(id) if has_jobs => Url::of_command(&self.at, id),
+            _ => self.page(),
+        }
     }
 
-    /// Returns the path and body of the API request. Validating the value is left to the API.
-    fn request(&self, reason: &str) -> (String, Value) {
+    /// Returns the path of the API request.
+    fn api_path(&self) -> String {
         let name = segment(&self.name);
-        let value = &self.value;
-        let place = match self.scope {
+        let object = match self.scope {
             Group => format!("ha/groups/{name}"),
             Host | Component => format!("ha/hosts/{name}"),
             Resource | Cluster => "ha".to_owned(),
             FileSystem | Parameter => format!("ha/file-systems/{name}"),
             Target => format!("ha/targets/{name}"),
-            Scope::Site => "ha/site".to_owned(),
+            ActionScope::Site => "ha/site".to_owned(),
             Command => format!("ha/commands/{name}"),
             Mover => format!("hsm/movers/{name}"),
             Archive => format!("hsm/archives/{name}"),
@@ -402,12 +503,36 @@ impl Action {
             Policy => "policy".to_owned(),
             Rule => format!("policy/rules/{name}"),
         };
+
+        // `set` and `unset` share one route. The body tells them apart.
+        let verb = if self.scope == Parameter { "parameters" } else { self.verb.name };
+        format!("/api/v1/{object}/{verb}")
+    }
+
+    /// Returns the body of the API request.
+    fn api_body(&self, reason: &str) -> Value {
+        let mut body = self.api_arguments();
+        if self.caution().is_some() {
+            body["force"] = self.is_forced.into();
+        }
+        if self.scope.is_ha() && !reason.is_empty() {
+            body["reason"] = reason.into();
+        }
+        body
+    }
+
+    /// Returns the fields of the request body that are specific to the verb, or null if there are none.
+    fn api_arguments(&self) -> Value {
+        let value = &self.value;
+        // Validating the value is left to the API, so a value that is not a number is sent as text.
         let number = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
-        let mut body = match (self.scope, self.verb.name) {
+
+        match (self.scope, self.verb.name) {
             (Resource, _) => json!({"target": self.name}),
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
-            (Parameter, verb) => json!({"name": self.part, "value": (verb == "set").then_some(value)}),
+            (Parameter, "set") => json!({"name": self.part, "value": value}),
+            (Parameter, _) => json!({"name": self.part, "value": null}),
             (Component, _) => {
                 let (plugin, component) = self.part.split_once('/').unwrap_or_default();
                 json!({"plugin": plugin, "component": component, "action": value})
@@ -420,24 +545,25 @@ impl Action {
             (_, "maintenance") => json!({"seconds": number}),
             (_, "fence" | "deactivate") => json!({"force": value == "force"}),
             (_, "power") => json!({"action": value}),
-            (_, "limit") => json!({"max": (value != "none").then_some(number)}),
+            (_, "limit") if value == "none" => json!({"max": null}),
+            (_, "limit") => json!({"max": number}),
             (_, "lock") => json!({"lock": value}),
             _ => Value::Null,
-        };
-        if self.caution().is_some() {
-            body["force"] = self.is_forced.into();
         }
-        if self.scope.is_ha() && !reason.is_empty() {
-            body["reason"] = reason.into();
-        }
-        let verb = if self.scope == Parameter { "parameters" } else { self.verb.name };
-        (format!("/api/v1/{place}/{verb}"), body)
     }
 
     /// Requests a dry run from the manager and returns its description of the effects. Returns an empty list
-    /// for HSM actions. For `enable`, returns the rule, so that a user approves only the version that was shown.
-    pub async fn consequences(&self, apis: &Apis, person: &str, reason: &str) -> io::Result<Vec<String>> {
-        if let Some(rule) = self.rule.as_ref().filter(|_| self.verb.name == "enable") {
+    /// for HSM actions. For `enable`, returns the rule, so that a user approves only the version that was
+    /// shown.
+    pub(crate) async fn consequences(
+        &self,
+        apis: &Apis,
+        user: &str,
+        reason: &str,
+    ) -> io::Result<Vec<String>> {
+        if self.verb.name == "enable"
+            && let Some(rule) = &self.rule
+        {
             let definition = rule.state.definition.replace('\n', "; ");
             return Ok(vec![
                 format!("The rule will {}.", rule.description),
@@ -447,23 +573,29 @@ impl Action {
         if !self.scope.is_ha() {
             return Ok(Vec::new());
         }
-        let (path, mut body) = self.request(reason);
+
+        let mut body = self.api_body(reason);
         body["dry_run"] = true.into();
-        let answer = apis
-            .connection(&self.at)?
-            .post(&path, &body, person, self.confirmation_name().unwrap_or(""))
-            .await?;
-        let lines = ["warnings", "difference", "consequences"]
-            .into_iter()
-            .filter_map(|list| answer[list].as_array())
-            .flatten();
-        Ok(lines.filter_map(|line| Some(line.as_str()?.to_owned())).collect())
+        let confirmation = self.confirmation_name().unwrap_or("");
+        let response = apis.connection(&self.at)?.post(&self.api_path(), &body, user, confirmation).await?;
+
+        let mut lines = Vec::new();
+        for field in ["warnings", "difference", "consequences"] {
+            let Some(list) = response[field].as_array() else { continue };
+            lines.extend(list.iter().filter_map(Value::as_str).map(str::to_owned));
+        }
+        Ok(lines)
     }
 
     /// Sends the action to the manager or daemon and returns the API response.
-    pub async fn submit(&self, apis: &Apis, person: &str, typed: &str, reason: &str) -> io::Result<Value> {
-        let (path, body) = self.request(reason);
-        apis.connection(&self.at)?.post(&path, &body, person, typed).await
+    pub(crate) async fn submit(
+        &self,
+        apis: &Apis,
+        user: &str,
+        typed: &str,
+        reason: &str,
+    ) -> io::Result<Value> {
+        apis.connection(&self.at)?.post(&self.api_path(), &self.api_body(reason), user, typed).await
     }
 }
 

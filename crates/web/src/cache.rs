@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 const MAX_ENTRIES: usize = 2000;
 const MAX_BYTES: usize = 16 << 20;
 
-pub struct Cache<K, V>(Mutex<Entries<K, V>>);
+pub(crate) struct Cache<K, V>(Mutex<Entries<K, V>>);
 
 struct Entries<K, V> {
     made: HashMap<K, Arc<OnceLock<V>>>,
@@ -18,13 +18,13 @@ struct Entries<K, V> {
 }
 
 impl<K: Hash + Eq, V: Clone> Cache<K, V> {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Mutex::new(Entries { made: HashMap::new(), bytes: 0 }))
     }
 
     /// Returns the cached value, or calls `make`, which returns the value and its size in bytes. Concurrent
     /// callers with the same key wait for the first one's result.
-    pub fn get(&self, key: K, make: impl FnOnce() -> (V, usize)) -> V {
+    pub(crate) fn get(&self, key: K, make: impl FnOnce() -> (V, usize)) -> V {
         let entry = {
             let mut entries = self.0.lock();
             if entries.made.len() >= MAX_ENTRIES || entries.bytes >= MAX_BYTES {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::auth::{Account, Accounts, Role};
+use crate::auth::{Account, Accounts, LoginMethod, Role};
 use crate::config::Config;
 use crate::service;
 
@@ -74,19 +74,37 @@ pub fn main() -> ExitCode {
 fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
     match command {
         UserCommand::Add { name, role, token, proxy } => {
-            let role = role.or(accounts.named(&name)?.map(|known| known.role)).unwrap_or(Role::Viewer);
-            let mut account = Account::new(&name, role)?;
-            let token = token.then(|| account.new_token()).transpose()?;
-            if token.is_none() && !proxy {
-                account.set_password(&password()?)?;
-            }
-            accounts.put(account)?;
-            token.inspect(|token| println!("{token}"));
+            let method = match (token, proxy) {
+                (true, _) => LoginMethod::Token,
+                (false, true) => LoginMethod::Proxy,
+                (false, false) => LoginMethod::Password,
+            };
+            add_user(accounts, &name, role, method)
         }
-        UserCommand::Remove { name } => accounts.remove(&name)?,
+        UserCommand::Remove { name } => accounts.remove(&name),
         UserCommand::List => {
-            accounts.all()?.iter().for_each(|account| println!("{}\t{}", account.name, account.role));
+            for account in accounts.all()? {
+                println!("{}\t{}", account.name, account.role);
+            }
+            Ok(())
         }
+    }
+}
+
+fn add_user(accounts: &Accounts, name: &str, role: Option<Role>, method: LoginMethod) -> io::Result<()> {
+    let current_role = accounts.named(name)?.map(|account| account.role);
+    let mut account = Account::new(name, role.or(current_role).unwrap_or(Role::Viewer))?;
+
+    let mut token = None;
+    match method {
+        LoginMethod::Password => account.set_password(&password()?)?,
+        LoginMethod::Token => token = Some(account.new_token()?),
+        LoginMethod::Proxy => {}
+    }
+
+    accounts.put(account)?;
+    if let Some(token) = token {
+        println!("{token}");
     }
     Ok(())
 }
@@ -94,7 +112,7 @@ fn user(accounts: &Accounts, command: UserCommand) -> io::Result<()> {
 /// Reads a password from standard input, with echo disabled if that is a terminal.
 fn password() -> io::Result<String> {
     let input = io::stdin();
-    let terminal = input.is_terminal().then(|| tcgetattr(&input)).transpose()?;
+    let terminal = if input.is_terminal() { Some(tcgetattr(&input)?) } else { None };
     if let Some(settings) = &terminal {
         let mut unseen = settings.clone();
         unseen.local_modes.remove(LocalModes::ECHO);

@@ -11,14 +11,59 @@ use coordinatool_base::config::{LineKind, decode, lines, parse_switch};
 use coordinatool_base::sockets::POLICY_PORT;
 use coordinatool_http_client::address::{self, HA_PORT, HSM_PORT};
 
-use crate::auth::Role;
+use crate::auth::{Role, UnknownRole};
 use crate::files::at;
 
-pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, policy, certificate, notify, public_url, listen, https_certificate, https_key, proxy_socket, proxy_role";
+pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, policy, certificate, \
+     notify, public_url, listen, https_certificate, https_key, proxy_socket, proxy_role";
 /// The default port of the observer, which is also that of lustrefs-exporter.
 pub(crate) const OBSERVER_PORT: u16 = 32221;
 /// Maximum number of servers in all `observe` lines together.
 const MAX_SERVERS: usize = 10_000;
+
+/// The reason why `web.conf` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// Each problem has its line number.
+    #[error("{}", describe_lines(.path, .problems))]
+    InvalidLines { path: PathBuf, problems: Vec<(usize, LineError)> },
+    #[error("{}: https_key is set without https_certificate; set both", .0.display())]
+    KeyWithoutCertificate(PathBuf),
+    #[error("{}: no servers are configured; add a line such as `observe: oss[1-40],mds[1-2]`", .0.display())]
+    NoServers(PathBuf),
+}
+
+fn describe_lines(path: &Path, problems: &[(usize, LineError)]) -> String {
+    let lines = problems.iter().map(|(number, error)| format!("{}:{number}: {error}", path.display()));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// The reason why one line of `web.conf` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum LineError {
+    #[error("the line is not valid UTF-8")]
+    NotText,
+    #[error("{key:?} has no value; write `key: value` on one line")]
+    NoValue { key: String },
+    #[error("unknown key {0:?}; the valid keys are {KEYS}")]
+    UnknownKey(String),
+    #[error("{0:?} is not HOST or HOST:PORT")]
+    InvalidHost(String),
+    #[error("{0:?} is not ADDRESS:PORT")]
+    InvalidListenAddress(String),
+    #[error("{0:?} is not a positive number of operations per second")]
+    InvalidRate(String),
+    #[error("{0:?} does not begin with https://")]
+    NotHttps(String),
+    #[error(transparent)]
+    InvalidSwitch(coordinatool_base::error::Error),
+    #[error(transparent)]
+    InvalidRole(#[from] UnknownRole),
+    #[error("invalid node set {hosts:?}: {source}")]
+    InvalidNodeSet { hosts: String, source: coordinatool_base::error::Error },
+    #[error("too many servers; the limit is {MAX_SERVERS}")]
+    TooManyServers,
+}
 
 /// The address of an observer, manager or daemon.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,16 +73,22 @@ pub(crate) struct HostPort {
 }
 
 impl HostPort {
-    pub fn parse(text: &str, usual_port: u16) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, usual_port: u16) -> Result<Self, LineError> {
         let (host, port) =
-            address::split(text, usual_port).ok_or_else(|| format!("{text:?} is not HOST or HOST:PORT"))?;
+            address::split(text, usual_port).ok_or_else(|| LineError::InvalidHost(text.to_owned()))?;
         Ok(Self { host: host.to_str().into_owned(), port })
     }
 }
 
-/// Parses the addresses of one cluster's managers or one file system's daemons, which are joined with `+`.
-fn parse_peers(word: &str, usual_port: u16) -> Result<Vec<HostPort>, String> {
-    word.split('+').map(|one| HostPort::parse(one, usual_port)).collect()
+/// Parses a list of groups. A group is the managers of one cluster, or the daemons or policy engines of one
+/// file system, joined with `+`.
+fn parse_groups(value: &str, usual_port: u16) -> Result<Vec<Vec<HostPort>>, LineError> {
+    let groups = value.split([' ', '\t', ',']).filter(|group| !group.is_empty());
+    groups.map(|group| group.split('+').map(|peer| HostPort::parse(peer, usual_port)).collect()).collect()
+}
+
+fn switch(value: &str) -> Result<bool, LineError> {
+    parse_switch(value).map_err(|error| LineError::InvalidSwitch(error.into()))
 }
 
 impl fmt::Display for HostPort {
@@ -82,7 +133,7 @@ impl Config {
     ///
     /// # Errors
     /// Returns all errors, one per line, each with its file name and line number.
-    pub fn parse(path: &Path, content: &[u8]) -> Result<Self, String> {
+    pub fn parse(path: &Path, content: &[u8]) -> Result<Self, ConfigError> {
         let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
         let mut problems = Vec::new();
         for line in lines(&decode(content)) {
@@ -90,24 +141,22 @@ impl Config {
                 LineKind::Pair { key, value } => {
                     config.set(&key.to_ascii_lowercase(), value.trim_matches(['"', '\'']), path)
                 }
-                LineKind::Bare { key } => {
-                    Err(format!("{key:?} has no value; write `key: value` on one line"))
-                }
-                LineKind::NotText => Err("the line is not valid UTF-8".to_owned()),
+                LineKind::Bare { key } => Err(LineError::NoValue { key: key.to_owned() }),
+                LineKind::NotText => Err(LineError::NotText),
             };
-            problems.extend(result.err().map(|why| format!("{}:{}: {why}", path.display(), line.number)));
+            if let Err(error) = result {
+                problems.push((line.number, error));
+            }
         }
         if !problems.is_empty() {
-            return Err(problems.join("\n"));
+            return Err(ConfigError::InvalidLines { path: path.to_owned(), problems });
         }
+
         if config.https_key.is_some() && config.https_certificate.is_none() {
-            return Err(format!("{}: https_key is set without https_certificate; set both", path.display()));
+            return Err(ConfigError::KeyWithoutCertificate(path.to_owned()));
         }
         if config.observe.is_empty() && !config.has_apis() {
-            return Err(format!(
-                "{}: no servers are configured; add a line such as `observe: oss[1-40],mds[1-2]`",
-                path.display()
-            ));
+            return Err(ConfigError::NoServers(path.to_owned()));
         }
         Ok(config)
     }
@@ -116,62 +165,59 @@ impl Config {
         !(self.ha.is_empty() && self.hsm.is_empty() && self.policy.is_empty())
     }
 
-    fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), String> {
-        let file = || path.with_file_name(value);
-        let words = || value.split([' ', '\t', ',']).filter(|word| !word.is_empty());
+    /// Applies one line of the file at `path`. A key that takes a list can be repeated.
+    fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), LineError> {
         match key {
+            // What to monitor.
             "observe" => {
-                value.split_whitespace().try_for_each(|word| self.add_servers(word.trim_matches(',')))?
+                for word in value.split_whitespace() {
+                    self.add_servers(word.trim_matches(','))?;
+                }
             }
-            "observe_tls" => self.observe_tls = parse_switch(value)?,
-            "reverse_dns" => self.reverse_dns = parse_switch(value)?,
+            "observe_tls" => self.observe_tls = switch(value)?,
+            "ha" => self.ha.extend(parse_groups(value, HA_PORT)?),
+            "hsm" => self.hsm.extend(parse_groups(value, HSM_PORT)?),
+            "policy" => self.policy.extend(parse_groups(value, POLICY_PORT)?),
+            "certificate" => self.certificate = path.with_file_name(value),
+
+            // Names, alerts and notifications.
+            "reverse_dns" => self.reverse_dns = switch(value)?,
             "storm_rate" => {
-                let invalid = |_| format!("{value:?} is not a positive number of operations per second");
-                self.storm_rate = Some(value.parse().map_err(invalid)?);
+                self.storm_rate = Some(value.parse().map_err(|_| LineError::InvalidRate(value.to_owned()))?);
             }
-            "ha" => {
-                for cluster in words() {
-                    self.ha.insert(parse_peers(cluster, HA_PORT)?);
-                }
-            }
-            "hsm" => {
-                for word in words() {
-                    self.hsm.insert(parse_peers(word, HSM_PORT)?);
-                }
-            }
-            "policy" => {
-                for word in words() {
-                    self.policy.insert(parse_peers(word, POLICY_PORT)?);
-                }
-            }
-            "certificate" => self.certificate = file(),
-            "notify" => self.notify = Some(file()),
+            "notify" => self.notify = Some(path.with_file_name(value)),
             "public_url" if value.starts_with("https://") => self.public_url = Some(value.to_owned()),
-            "public_url" => return Err(format!("{value:?} does not begin with https://")),
+            "public_url" => return Err(LineError::NotHttps(value.to_owned())),
+
+            // How browsers connect.
             "listen" => {
-                self.listen = Some(value.parse().map_err(|_| format!("{value:?} is not ADDRESS:PORT"))?)
+                self.listen =
+                    Some(value.parse().map_err(|_| LineError::InvalidListenAddress(value.to_owned()))?);
             }
-            "https_certificate" => self.https_certificate = Some(file()),
-            "https_key" => self.https_key = Some(file()),
-            "proxy_socket" => self.proxy_socket = Some(file()),
+            "https_certificate" => self.https_certificate = Some(path.with_file_name(value)),
+            "https_key" => self.https_key = Some(path.with_file_name(value)),
+            "proxy_socket" => self.proxy_socket = Some(path.with_file_name(value)),
             "proxy_role" => self.proxy_role = Some(value.parse()?),
-            _ => return Err(format!("unknown key {key:?}; the valid keys are {KEYS}")),
+
+            _ => return Err(LineError::UnknownKey(key.to_owned())),
         }
         Ok(())
     }
 
     /// Adds the observers in one word of an `observe` line: `NODESET[:PORT]` or `NAME=HOST[:PORT]`.
-    fn add_servers(&mut self, word: &str) -> Result<(), String> {
+    fn add_servers(&mut self, word: &str) -> Result<(), LineError> {
         if let Some((name, address)) = word.split_once('=').filter(|(name, _)| !name.is_empty()) {
             self.observe.insert(name.to_owned(), HostPort::parse(address, OBSERVER_PORT)?);
             return Ok(());
         }
+
         let (hosts, port) = word.split_at(word.find(':').unwrap_or(word.len()));
-        for name in
-            hosts.parse::<NodeSet>().map_err(|why| format!("invalid node set {hosts:?}: {why}"))?.names()
-        {
+        let node_set = hosts
+            .parse::<NodeSet>()
+            .map_err(|error| LineError::InvalidNodeSet { hosts: hosts.to_owned(), source: error.into() })?;
+        for name in node_set.names() {
             if self.observe.len() >= MAX_SERVERS {
-                return Err(format!("too many servers; the limit is {MAX_SERVERS}"));
+                return Err(LineError::TooManyServers);
             }
             let address = HostPort::parse(&format!("{name}{port}"), OBSERVER_PORT)?;
             self.observe.insert(name, address);
@@ -184,7 +230,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Config, String> {
+    fn parse(text: &str) -> Result<Config, ConfigError> {
         Config::parse(Path::new("/etc/web.conf"), text.as_bytes())
     }
 
@@ -202,12 +248,12 @@ mod tests {
 
     #[test]
     fn every_error_is_reported_with_its_line_number() {
-        let message = parse("observe: a:b\n\nobserver: a\nha:\n").unwrap_err();
+        let message = parse("observe: a:b\n\nobserver: a\nha:\n").unwrap_err().to_string();
         for part in
             ["web.conf:1: \"a:b\" is not HOST", "web.conf:3: unknown key", "web.conf:4: \"ha\" has no value"]
         {
             assert!(message.contains(part), "{message}");
         }
-        assert!(parse("# nothing").unwrap_err().contains("observe:"));
+        assert!(parse("# nothing").unwrap_err().to_string().contains("observe:"));
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
-use crate::widget::{PARAMETERS, Widget};
+use crate::url::Url;
+use crate::widget::{PARAMETERS, UnknownValue, Widget};
 
 const MAX_DASHBOARDS: usize = 200;
 const MAX_WIDGETS: usize = 60;
@@ -13,7 +13,7 @@ const MAX_WIDGETS: usize = 60;
 const MAX_NAME_CHARS: usize = 60;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dashboards {
+pub(crate) struct Dashboards {
     /// Name of the dashboard on the start page.
     pub default: String,
     /// The widget URLs of each dashboard, by dashboard name.
@@ -38,52 +38,70 @@ impl Default for Dashboards {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("A dashboard name must have 1 to {MAX_NAME_CHARS} printable characters.")]
+    InvalidName,
+    #[error(transparent)]
+    InvalidWidget(#[from] UnknownValue),
+    #[error("This dashboard does not exist.")]
+    NoSuchDashboard,
+    #[error("The default dashboard cannot be deleted. Make another dashboard the default first.")]
+    IsDefault,
+    #[error("The dashboard has changed since you opened it. Reload the page and try again.")]
+    Outdated,
+    #[error(
+        "Limit reached: there can be at most {MAX_DASHBOARDS} dashboards with {MAX_WIDGETS} widgets each."
+    )]
+    LimitReached,
+}
+
 impl Dashboards {
     /// Returns a copy with one edit applied. `verb` is `add`, `remove`, `up` or `down` for a widget, and
     /// `delete` or `default` for the dashboard. A widget is identified by its URL, because another user may
     /// have changed its position.
-    pub fn edited(&self, name: &str, verb: &str, widget: &str) -> Result<Self, String> {
+    pub(crate) fn edited(&self, name: &str, verb: &str, widget: &str) -> Result<Self, EditError> {
         let mut edited = self.clone();
         if verb == "add" {
-            if !(1..=MAX_NAME_CHARS).contains(&name.chars().count()) || name.contains(char::is_control) {
-                return Err(format!(
-                    "A dashboard name must have 1 to {MAX_NAME_CHARS} printable characters."
-                ));
-            }
-            edited.all.entry(name.to_owned()).or_default();
+            edited.add_widget(name, widget)?;
+        } else {
+            edited.edit_existing(name, verb, widget)?;
         }
-        let widgets = edited.all.get_mut(name).ok_or("This dashboard does not exist.")?;
-        match (verb, widgets.iter().position(|known| known == widget)) {
-            ("add", _) => {
-                let address = Address::new("/widget").with_parameters_from(PARAMETERS, &Address::new(widget));
-                let new = Ok(Widget::of(&address)?);
-                widgets.retain(|known| Widget::of(&Address::new(known)) != new);
-                widgets.push(address.to_string());
-            }
-            ("remove", Some(at)) => drop(widgets.remove(at)),
-            ("up", Some(at)) if at > 0 => widgets.swap(at, at - 1),
-            ("down", Some(at)) if at + 1 < widgets.len() => widgets.swap(at, at + 1),
-            ("default", _) => name.clone_into(&mut edited.default),
-            ("delete", _) if name == self.default => {
-                return Err(
-                    "The default dashboard cannot be deleted. Make another dashboard the default first."
-                        .to_owned(),
-                );
-            }
-            ("delete", _) => drop(edited.all.remove(name)),
-            _ => {
-                return Err("The dashboard has changed since you opened it. Reload the page and try again."
-                    .to_owned());
-            }
-        }
+
         if edited.all.len() > MAX_DASHBOARDS || edited.all.values().any(|widgets| widgets.len() > MAX_WIDGETS)
         {
-            return Err(format!(
-                "Limit reached: there can be at most {MAX_DASHBOARDS} dashboards with {MAX_WIDGETS} \
-                 widgets each."
-            ));
+            return Err(EditError::LimitReached);
         }
         Ok(edited)
+    }
+
+    /// Creates the dashboard if necessary. A widget that is already on it moves to the end.
+    fn add_widget(&mut self, name: &str, widget: &str) -> Result<(), EditError> {
+        if !(1..=MAX_NAME_CHARS).contains(&name.chars().count()) || name.contains(char::is_control) {
+            return Err(EditError::InvalidName);
+        }
+        let url = Url::new("/widget").with_parameters_from(PARAMETERS, &Url::new(widget));
+        let new = Widget::from_url(&url)?;
+
+        let widgets = self.all.entry(name.to_owned()).or_default();
+        widgets.retain(|known| Widget::from_url(&Url::new(known)).as_ref() != Ok(&new));
+        widgets.push(url.to_string());
+        Ok(())
+    }
+
+    fn edit_existing(&mut self, name: &str, verb: &str, widget: &str) -> Result<(), EditError> {
+        let widgets = self.all.get_mut(name).ok_or(EditError::NoSuchDashboard)?;
+        let position = widgets.iter().position(|known| known == widget);
+        match (verb, position) {
+            ("remove", Some(index)) => drop(widgets.remove(index)),
+            ("up", Some(index)) if index > 0 => widgets.swap(index, index - 1),
+            ("down", Some(index)) if index + 1 < widgets.len() => widgets.swap(index, index + 1),
+            ("default", _) => name.clone_into(&mut self.default),
+            ("delete", _) if name == self.default => return Err(EditError::IsDefault),
+            ("delete", _) => drop(self.all.remove(name)),
+            _ => return Err(EditError::Outdated),
+        }
+        Ok(())
     }
 }
 

@@ -4,26 +4,26 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::address::Address;
+use crate::url::Url;
 
 /// The name is short because the form sends it for every free disk, and the length of a URL is limited.
-pub const PARAMETER: &str = "d";
+pub(crate) const PARAMETER: &str = "d";
 
 /// An element of `disks` in the manager's API, which validates it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct DiskChoice {
+pub(crate) struct DiskChoice {
     pub role: String,
     pub home: String,
     pub serial: String,
 }
 
 impl DiskChoice {
-    pub fn new(role: &str, home: &str, serial: &str) -> Self {
+    pub(crate) fn new(role: &str, home: &str, serial: &str) -> Self {
         Self { role: role.to_owned(), home: home.to_owned(), serial: serial.to_owned() }
     }
 
-    pub fn all_in(address: &Address) -> Vec<Self> {
-        let values = address.parameters().iter().filter(|(name, _)| name == PARAMETER);
+    pub(crate) fn all_in(url: &Url) -> Vec<Self> {
+        let values = url.parameters().iter().filter(|(name, _)| name == PARAMETER);
         values.map(|(_, value)| Self::parse(value)).collect()
     }
 

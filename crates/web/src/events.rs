@@ -20,36 +20,38 @@ const MAX_EVENTS: usize = 10_000;
 /// The subsystem that an event or alert belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Subsystem {
+pub(crate) enum Subsystem {
     Lustre,
     Hsm,
     Ha,
-    Page,
+    #[serde(rename = "page")]
+    WebUi,
 }
 
 impl Subsystem {
-    pub const ALL: [Self; 4] = [Self::Lustre, Self::Hsm, Self::Ha, Self::Page];
+    pub(crate) const ALL: [Self; 4] = [Self::Lustre, Self::Hsm, Self::Ha, Self::WebUi];
 
     /// Returns the name for display.
-    pub fn label(self) -> &'static str {
-        if self == Self::Page { "Web UI" } else { self.name() }
+    pub(crate) fn label(self) -> &'static str {
+        if self == Self::WebUi { "Web UI" } else { self.name() }
     }
 
     /// Returns the name used in URLs, CSV exports and stored alert keys. It must not change.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Lustre => "Lustre",
             Self::Hsm => "HSM",
             Self::Ha => "HA",
-            Self::Page => "Page",
+            Self::WebUi => "Page",
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub(crate) struct Event {
     pub at: u64,
-    pub part: Subsystem,
+    #[serde(rename = "part")]
+    pub subsystem: Subsystem,
     pub subject: String,
     /// The event type as one word, such as `moved` or `evicted`.
     pub what: String,
@@ -59,25 +61,25 @@ pub struct Event {
 }
 
 impl Event {
-    pub fn new(at: u64, part: Subsystem, subject: &str, what: &str, text: String) -> Self {
-        Self { at, part, subject: subject.to_owned(), what: what.to_owned(), text, by: String::new() }
+    pub(crate) fn new(at: u64, subsystem: Subsystem, subject: &str, what: &str, text: String) -> Self {
+        Self { at, subsystem, subject: subject.to_owned(), what: what.to_owned(), text, by: String::new() }
     }
 
-    pub fn by(self, person: &str) -> Self {
-        Self { by: person.to_owned(), ..self }
+    pub(crate) fn by(self, user: &str) -> Self {
+        Self { by: user.to_owned(), ..self }
     }
 }
 
 /// The events that the web UI recorded itself, oldest first.
-pub type Events = Arc<VecDeque<Arc<Event>>>;
+pub(crate) type Events = Arc<VecDeque<Arc<Event>>>;
 
 /// Merges the web UI's events with those of all managers and daemons, newest first.
-pub fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
+pub(crate) fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
     let of_managers = site.managers.values().flat_map(|manager| &*manager.events).map(|event| {
         let parts: Vec<_> =
             event.host.iter().map(|host| format!("on {host}")).chain(event.comment.clone()).collect();
-        let person = if event.by == "manager" { "" } else { &event.by };
-        Event::new(seconds(event.at), Subsystem::Ha, &event.object, &event.event, parts.join(": ")).by(person)
+        let user = if event.by == "manager" { "" } else { &event.by };
+        Event::new(seconds(event.at), Subsystem::Ha, &event.object, &event.event, parts.join(": ")).by(user)
     });
     let of_daemons = site.daemons.values().flat_map(|daemon| &*daemon.failed).map(|failed| {
         let text = format!("{} on {}: {}", failed.action, failed.mover, errno(failed.errno));
@@ -91,7 +93,7 @@ pub fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
 
 /// The web UI's own events, and the file that stores them.
 #[derive(Debug)]
-pub struct EventLog {
+pub(crate) struct EventLog {
     path: PathBuf,
     events: Events,
     /// Number of events that can still be appended before the file is rewritten.
@@ -99,39 +101,44 @@ pub struct EventLog {
 }
 
 impl EventLog {
-    pub fn open(state: &Path) -> io::Result<Self> {
+    pub(crate) fn open(state: &Path) -> io::Result<Self> {
         let path = state.join("events-1.jsonl");
         // Skip invalid lines: a crash may have truncated the last one.
         let events = files::read(&path)?.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
         Ok(Self { path, events: Arc::new(events), appends_left: 0 })
     }
 
-    pub fn events(&self) -> Events {
+    pub(crate) fn events(&self) -> Events {
         self.events.clone()
     }
 
     /// Adds events. If writing fails, they stay in memory and are written by the next call.
-    pub fn add(&mut self, new: Vec<Event>) -> io::Result<()> {
-        let appends_left = std::mem::take(&mut self.appends_left).checked_sub(new.len());
-        let unwritten = appends_left.map_or(MAX_EVENTS, |_| new.len());
+    pub(crate) fn add(&mut self, new: Vec<Event>) -> io::Result<()> {
+        let new_count = new.len();
         let events = Arc::make_mut(&mut self.events);
         events.extend(new.into_iter().map(Arc::new));
         events.drain(..events.len().saturating_sub(MAX_EVENTS));
+
+        // If the write fails, `appends_left` stays 0, so that the next call rewrites the whole file.
+        if let Some(appends_left) = std::mem::take(&mut self.appends_left).checked_sub(new_count) {
+            let lines = self.newest_as_json_lines(new_count)?;
+            let file = File::options().append(true).open(&self.path);
+            file.and_then(|mut file| file.write_all(&lines)).map_err(files::at(&self.path))?;
+            self.appends_left = appends_left;
+        } else {
+            files::replace(&self.path, &self.newest_as_json_lines(MAX_EVENTS)?)?;
+            self.appends_left = MAX_EVENTS;
+        }
+        Ok(())
+    }
+
+    fn newest_as_json_lines(&self, count: usize) -> io::Result<Vec<u8>> {
         let mut lines = Vec::new();
-        for event in events.range(events.len().saturating_sub(unwritten)..) {
+        for event in self.events.range(self.events.len().saturating_sub(count)..) {
             serde_json::to_writer(&mut lines, event)?;
             lines.push(b'\n');
         }
-        match appends_left {
-            Some(_) => File::options()
-                .append(true)
-                .open(&self.path)
-                .and_then(|mut file| file.write_all(&lines))
-                .map_err(files::at(&self.path))?,
-            None => files::replace(&self.path, &lines)?,
-        }
-        self.appends_left = appends_left.unwrap_or(MAX_EVENTS);
-        Ok(())
+        Ok(lines)
     }
 }
 
@@ -145,7 +152,7 @@ mod tests {
         std::fs::write(state.path().join("events-1.jsonl"), "{\"at\": 1, \"pa").unwrap();
         let mut log = EventLog::open(state.path()).unwrap();
         for (new, kept) in [(0..1, 0..1), (1..3, 0..3), (3..10_005, 5..10_005)] {
-            log.add(new.map(|at| Event::new(at, Subsystem::Page, "a\nb", "c", String::new())).collect())
+            log.add(new.map(|at| Event::new(at, Subsystem::WebUi, "a\nb", "c", String::new())).collect())
                 .unwrap();
             assert!(EventLog::open(state.path()).unwrap().events().iter().map(|event| event.at).eq(kept));
         }

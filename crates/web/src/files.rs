@@ -19,12 +19,12 @@ struct Versioned<T> {
 }
 
 /// Returns a function that prefixes an error with `path`.
-pub fn at<E: Display>(path: &Path) -> impl Fn(E) -> io::Error {
+pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> io::Error {
     move |error| io::Error::other(format!("{}: {error}", path.display()))
 }
 
 /// Reads a text file. Returns an empty string if the file does not exist.
-pub fn read(path: &Path) -> io::Result<String> {
+pub(crate) fn read(path: &Path) -> io::Result<String> {
     match fs::read(path) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&decode(&bytes)).trim_start_matches('\u{feff}').to_owned()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
@@ -33,7 +33,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 }
 
 /// Atomically replaces a file. Only the owner of the directory can read the new file.
-pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     let write = || {
         fs::create_dir_all(directory)?;
@@ -51,7 +51,7 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Loads a file written by [`save`]. Returns the default value if the file is missing or empty.
-pub fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
+pub(crate) fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
     let text = read(path)?;
     if text.is_empty() {
         return Ok(T::default());
@@ -65,6 +65,6 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> io::Result<T> {
 }
 
 /// Saves `content` as JSON, together with the format version.
-pub fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
+pub(crate) fn save(path: &Path, content: &impl Serialize) -> io::Result<()> {
     replace(path, &serde_json::to_vec_pretty(&Versioned { version: VERSION, content })?)
 }

@@ -21,7 +21,7 @@ use rustix::io::Errno;
 
 use crate::activity::history::ActivityHistory;
 use crate::files::at;
-use crate::metrics::{Accumulator, Aggregation, Kind};
+use crate::metrics::{Accumulator, Aggregation, ObjectKind};
 
 /// Sampling interval of the history.
 pub(crate) const SLOT_SECONDS: u64 = 10;
@@ -84,7 +84,7 @@ pub struct History {
     /// The history of the busiest jobs, users and clients.
     pub activity: ActivityHistory,
     directory: PathBuf,
-    open: Mutex<HashMap<(Kind, String), Arc<Rings>>>,
+    open: Mutex<HashMap<(ObjectKind, String), Arc<Rings>>>,
 }
 
 impl History {
@@ -94,25 +94,26 @@ impl History {
     /// Fails if the history directories cannot be created.
     pub fn open(state: &Path) -> io::Result<Self> {
         let directory = state.join("history");
-        for kind in Kind::ALL {
+        for kind in ObjectKind::ALL {
             fs::create_dir_all(directory.join(kind.name())).map_err(at(&directory))?;
         }
         Ok(Self { activity: ActivityHistory::open(&directory)?, directory, open: Mutex::default() })
     }
 
-    fn path(&self, kind: Kind, name: &str) -> PathBuf {
+    fn path(&self, kind: ObjectKind, name: &str) -> PathBuf {
         self.directory.join(kind.name()).join(segment(name) + ".ring")
     }
 
     /// Returns the names of the targets that have a history file.
     pub(crate) fn targets(&self) -> impl Iterator<Item = String> {
-        let directories = [Kind::Mdt, Kind::Ost].map(|kind| fs::read_dir(self.directory.join(kind.name())));
+        let directories =
+            [ObjectKind::Mdt, ObjectKind::Ost].map(|kind| fs::read_dir(self.directory.join(kind.name())));
         let entries = directories.into_iter().flatten().flatten().flatten();
         entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".ring")?.to_owned()))
     }
 
     /// Renames a history file to `*.forgotten`, so that it is no longer used.
-    pub(crate) fn forget(&self, kind: Kind, name: &str) -> io::Result<()> {
+    pub(crate) fn forget(&self, kind: ObjectKind, name: &str) -> io::Result<()> {
         let path = self.path(kind, name);
         if path.exists() {
             fs::rename(&path, path.with_extension("forgotten")).map_err(at(&path))?;
@@ -121,7 +122,7 @@ impl History {
         Ok(())
     }
 
-    fn rings(&self, kind: Kind, name: &str, create: bool) -> io::Result<Arc<Rings>> {
+    fn rings(&self, kind: ObjectKind, name: &str, create: bool) -> io::Result<Arc<Rings>> {
         let key = (kind, name.to_owned());
         if let Some(rings) = self.open.lock().get(&key) {
             return Ok(rings.clone());
@@ -131,17 +132,17 @@ impl History {
         Ok(rings)
     }
 
-    /// Records the [`Kind::values`] of an object at `time`.
+    /// Records the [`ObjectKind::values`] of an object at `time`.
     ///
     /// # Errors
     /// Fails if the disk is full, or if the file has an unknown format or cannot be written.
-    pub fn record(&self, kind: Kind, name: &str, time: u64, values: &[f32]) -> io::Result<()> {
+    pub fn record(&self, kind: ObjectKind, name: &str, time: u64, values: &[f32]) -> io::Result<()> {
         let noted = self.rings(kind, name, true).and_then(|rings| rings.record(time, values));
         noted.map_err(|error| at(&self.path(kind, name))(error))
     }
 
     /// Returns, for each of `columns`, the average at each point of `grid`. Missing values are NaN.
-    pub fn read(&self, kind: Kind, name: &str, columns: Range<usize>, grid: &Grid) -> Vec<Vec<f32>> {
+    pub fn read(&self, kind: ObjectKind, name: &str, columns: Range<usize>, grid: &Grid) -> Vec<Vec<f32>> {
         let read = self.rings(kind, name, false).and_then(|rings| rings.read(columns.clone(), grid));
         // Ignore read errors here. A broken file raises an alert at the next write.
         read.unwrap_or_else(|_| vec![vec![f32::NAN; grid.points]; columns.len()])
@@ -156,7 +157,7 @@ struct Rings {
 }
 
 impl Rings {
-    fn open(path: &Path, kind: Kind, create: bool) -> io::Result<Self> {
+    fn open(path: &Path, kind: ObjectKind, create: bool) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(create).truncate(false).open(path)?;
         let rings = Self { file, words: 1 + kind.metrics().len() };
         let mut magic = [0; MAGIC.len()];
@@ -195,29 +196,40 @@ impl Rings {
         self.file.write_all_at(record.as_flattened(), self.offset(ring.start + slot % ring.slots))
     }
 
+    /// Returns, for each of `columns`, the average at each point of `grid`.
     fn read(&self, columns: Range<usize>, grid: &Grid) -> io::Result<Vec<Vec<f32>>> {
-        let ring = grid.ring;
-        let first = grid.from / ring.seconds;
-        let each = (grid.step / ring.seconds) as usize;
-        let mut words = vec![[0; 4]; grid.points * each * self.words];
-        let mut rest = &mut words[..];
-        let mut place = first % ring.slots;
-        while !rest.is_empty() {
-            let (part, wrapped) =
-                rest.split_at_mut(rest.len().min((ring.slots - place) as usize * self.words));
-            self.file.read_exact_at(part.as_flattened_mut(), self.offset(ring.start + place))?;
-            (rest, place) = (wrapped, 0);
-        }
-        let mean = |column: usize, point: usize| {
-            let mut accumulator = Accumulator::default();
-            for record in point * each..(point + 1) * each {
-                if u64::from(u32::from_le_bytes(words[record * self.words])) == first + record as u64 {
-                    accumulator.add(f32::from_le_bytes(words[record * self.words + 1 + column]));
-                }
+        let first_slot = grid.from / grid.ring.seconds;
+        let slots_per_point = (grid.step / grid.ring.seconds) as usize;
+        let words = self.read_records(grid.ring, first_slot, grid.points * slots_per_point)?;
+
+        let mut sums = vec![vec![Accumulator::default(); grid.points]; columns.len()];
+        for (index, record) in words.chunks_exact(self.words).enumerate() {
+            // A record with another slot number is from an earlier round of the ring, or was never written.
+            if u64::from(u32::from_le_bytes(record[0])) != first_slot + index as u64 {
+                continue;
             }
-            accumulator.get(Aggregation::Mean)
-        };
-        Ok(columns.map(|column| (0..grid.points).map(|point| mean(column, point)).collect()).collect())
+            for (sums, value) in sums.iter_mut().zip(&record[1..][columns.clone()]) {
+                sums[index / slots_per_point].add(f32::from_le_bytes(*value));
+            }
+        }
+
+        let means = sums.iter().map(|sums| sums.iter().map(|sum| sum.get(Aggregation::Mean)).collect());
+        Ok(means.collect())
+    }
+
+    /// Reads `count` consecutive records. At the end of the ring, it continues at the beginning.
+    fn read_records(&self, ring: Ring, first_slot: u64, count: usize) -> io::Result<Vec<[u8; 4]>> {
+        let mut words = vec![[0; 4]; count * self.words];
+        let mut unread = &mut words[..];
+        let mut position = first_slot % ring.slots;
+        while !unread.is_empty() {
+            let words_until_end = (ring.slots - position) as usize * self.words;
+            let (part, rest) = unread.split_at_mut(unread.len().min(words_until_end));
+            self.file.read_exact_at(part.as_flattened_mut(), self.offset(ring.start + position))?;
+            unread = rest;
+            position = 0;
+        }
+        Ok(words)
     }
 }
 
@@ -230,14 +242,14 @@ mod tests {
     const START: u64 = DAY * 20_000;
 
     fn read(history: &History, range: Range<u64>, points: u64, now: u64) -> String {
-        format!("{:?}", history.read(Kind::Server, "../a", 0..1, &Grid::new(&range, points, now))[0])
+        format!("{:?}", history.read(ObjectKind::Server, "../a", 0..1, &Grid::new(&range, points, now))[0])
     }
 
     #[test]
     fn old_values_are_averaged_and_the_file_does_not_grow() {
         let directory = tempfile::tempdir().unwrap();
         let history = History::open(directory.path()).unwrap();
-        let note = |time, value| history.record(Kind::Server, "../a", time, &[value; 3]).unwrap();
+        let note = |time, value| history.record(ObjectKind::Server, "../a", time, &[value; 3]).unwrap();
         note(START - 10, 7.0);
         let size = || directory.path().join("history/Server/..%2Fa.ring").metadata().unwrap().len();
         let before = size();
@@ -261,11 +273,11 @@ mod tests {
     fn a_file_of_an_unknown_format_is_not_modified() {
         let directory = tempfile::tempdir().unwrap();
         let history = History::open(directory.path()).unwrap();
-        let path = history.path(Kind::Server, "a");
+        let path = history.path(ObjectKind::Server, "a");
         fs::write(&path, "CTHIST02").unwrap();
         assert!(
             history
-                .record(Kind::Server, "a", START, &[0.0; 3])
+                .record(ObjectKind::Server, "a", START, &[0.0; 3])
                 .unwrap_err()
                 .to_string()
                 .contains("a.ring: not a history")

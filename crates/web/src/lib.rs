@@ -10,9 +10,10 @@
 //!
 //! Items are public only for this crate's binary, tests and benchmark.
 
+#![warn(unreachable_pub)]
+
 mod actions;
 pub mod activity;
-pub mod address;
 mod alerts;
 mod auth;
 mod cache;
@@ -37,6 +38,7 @@ mod service;
 pub mod site;
 pub mod time;
 mod units;
+pub mod url;
 pub mod widget;
 
 pub use cli::{Options, main};

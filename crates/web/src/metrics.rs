@@ -6,7 +6,7 @@ use crate::units::Unit::{self, Bytes, BytesPerSecond, Count, Microseconds, PerSe
 
 /// The type of object that a metric describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum ObjectKind {
     /// An object storage target.
     Ost,
     /// A metadata target.
@@ -90,7 +90,7 @@ static HSM: [Metric; 6] = [
     metric("hsm_failed", "Failed HSM requests", Count, Sum),
 ];
 
-impl Kind {
+impl ObjectKind {
     pub(crate) const ALL: [Self; 4] = [Self::Ost, Self::Mdt, Self::Server, Self::Hsm];
 
     /// Returns the metrics of this kind in the column order of the history files. Changing the list changes
@@ -135,18 +135,18 @@ pub(crate) struct Accumulator {
 }
 
 impl Accumulator {
-    pub fn add(&mut self, value: f32) {
+    pub(crate) fn add(&mut self, value: f32) {
         if !value.is_nan() {
             *self = Self { sum: self.sum + value, max: self.max.max(value), count: self.count + 1 };
         }
     }
 
-    pub fn count(self) -> usize {
+    pub(crate) fn count(self) -> usize {
         self.count as usize
     }
 
     /// Returns the aggregate, or NaN if no value was added.
-    pub fn get(self, aggregation: Aggregation) -> f32 {
+    pub(crate) fn get(self, aggregation: Aggregation) -> f32 {
         match aggregation {
             _ if self.count == 0 => f32::NAN,
             Sum => self.sum,
@@ -157,7 +157,7 @@ impl Accumulator {
 }
 
 impl Aggregation {
-    pub fn of(self, values: impl IntoIterator<Item = f32>) -> f32 {
+    pub(crate) fn of(self, values: impl IntoIterator<Item = f32>) -> f32 {
         let mut accumulator = Accumulator::default();
         values.into_iter().for_each(|value| accumulator.add(value));
         accumulator.get(self)

@@ -5,10 +5,10 @@ const HEXADECIMAL_PREFIXES: [&[u8]; 3] = [b"OST", b"MDT", b"0x"];
 
 /// Compares names without regard to ASCII case, and the numbers in them by value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NaturalKey(Vec<u8>);
+pub(crate) struct NaturalKey(Vec<u8>);
 
 impl NaturalKey {
-    pub fn of(name: &str) -> Self {
+    pub(crate) fn of(name: &str) -> Self {
         let name = name.as_bytes();
         let mut key = Vec::with_capacity(name.len());
         let mut position = 0;

@@ -1,5 +1,5 @@
-//! Sends a notification when an incident begins, changes its cause or severity, or ends. Batching, rate limits,
-//! retries and delivery are those of the HA manager.
+//! Sends a notification when an incident begins, changes its cause or severity, or ends. Batching, rate
+//! limits, retries and delivery are those of the HA manager.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use coordinatool_ha_model::status::{self, AlertKind};
 use coordinatool_system::clock::Clock;
 
 use crate::alerts::Severity;
-use crate::collect::State;
+use crate::collect::SharedState;
 use crate::config::Config;
 use crate::files;
 use crate::incidents::Incident;
@@ -22,7 +22,7 @@ use crate::time::nanoseconds;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts the notifier, if the configuration has receivers.
-pub fn start(config: &Config, state: &Arc<State>) -> io::Result<()> {
+pub(crate) fn start(config: &Config, state: &Arc<SharedState>) -> io::Result<()> {
     let Some(path) = &config.notify else { return Ok(()) };
     let host = coordinatool_system::hostname();
     let place = config.public_url.clone().unwrap_or_else(|| format!("the web UI on {host}"));
@@ -45,7 +45,7 @@ fn read_receivers(path: &Path) -> io::Result<Vec<Arc<Notify>>> {
     })
 }
 
-async fn notify_forever(mut receivers: Vec<Receiver>, host: String, state: Arc<State>) {
+async fn notify_forever(mut receivers: Vec<Receiver>, host: String, state: Arc<SharedState>) {
     let clock = Clock::new();
     let mut announcements = Announcements::default();
     loop {
@@ -77,10 +77,12 @@ impl Announcements {
     fn update(&mut self, open: &[Incident]) -> Vec<status::Alert> {
         let mut before = std::mem::take(&mut self.0);
         for incident in open {
-            let key = (incident.alerts.cause.identity.clone(), incident.alerts.severity());
-            let alert =
-                before.remove(&key).or_else(|| incident.alerts.is_new().then(|| announcement(incident)));
-            self.0.extend(alert.map(|alert| (key, alert)));
+            let key = (incident.alerts.cause.incident_key.clone(), incident.alerts.severity());
+            if let Some(announced) = before.remove(&key) {
+                self.0.insert(key, announced);
+            } else if incident.alerts.is_new() {
+                self.0.insert(key, announcement(incident));
+            }
         }
         self.0.values().cloned().collect()
     }
@@ -93,10 +95,13 @@ fn announcement(Incident { record, alerts }: &Incident) -> status::Alert {
         text += &format!(" Likely effect on {}.", worse.headline().trim_end_matches('.'));
     }
     status::Alert {
-        severity: alerts.severity(),
+        severity: match alerts.severity() {
+            Severity::Critical => status::Severity::Critical,
+            Severity::Warning | Severity::Info => status::Severity::Warning,
+        },
         object: cause.subject.clone(),
         text: format!("{text} {}", cause.advice).trim_end().to_owned(),
-        command: cause.command.clone(),
+        command: cause.command(),
         since: nanoseconds(record.began),
         kind: AlertKind::Unknown,
     }
@@ -105,18 +110,19 @@ fn announcement(Incident { record, alerts }: &Incident) -> status::Alert {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::{Alert, Fault};
+    use crate::alerts::Fault;
     use crate::incidents::tests::{alert, muted};
-    use crate::incidents::{Journal, group};
+    use crate::incidents::{IncidentJournal, group};
 
     #[test]
     fn an_incident_is_announced_again_only_if_its_severity_changes() {
-        let disk = |text: &str| Alert {
-            text: text.to_owned(),
-            ..alert("disk", Fault::Storage, Severity::Warning, "x/0")
+        let disk = |text: &str| {
+            let mut disk = alert("disk", Fault::Storage, Severity::Warning, "x/0");
+            disk.common.text = text.to_owned();
+            disk
         };
         let down = alert("ost", Fault::TargetDown, Severity::Critical, "x/0");
-        let mut journal = Journal::default();
+        let mut journal = IncidentJournal::default();
         let mut announcements = Announcements::default();
         for (alerts, expected) in [
             (vec![muted(disk("muted"))], ""),
@@ -127,7 +133,7 @@ mod tests {
             (vec![], ""),
         ] {
             let announced = announcements.update(&journal.update(group(alerts), true, 100).open);
-            assert_eq!(announced.into_iter().map(|alert| alert.text).collect::<String>(), expected);
+            assert_eq!(announced.into_iter().map(|alert| alert.text.clone()).collect::<String>(), expected);
         }
     }
 }

@@ -1,19 +1,38 @@
 //! Finds the objects of the site that match the text in the search box.
 
+use std::str::FromStr;
+
 use coordinatool_hsm_core::ops::FidText;
+use coordinatool_system::program::RunError;
 
 use crate::activity::Actor;
-use crate::address::Address;
+use crate::auth::Role;
 use crate::natural_order::NaturalKey;
 use crate::site::Site;
+use crate::url::Url;
+
+/// The reason why the FID of a searched file is unknown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LookupError {
+    #[error("{0}")]
+    InvalidFid(<FidText as FromStr>::Err),
+    #[error("searching by path requires the role {0}")]
+    Forbidden(Role),
+    #[error("too many lookups are running")]
+    Busy,
+    #[error("cannot run lfs on the web UI's host: {0}")]
+    CannotRun(#[source] RunError),
+    #[error("lfs failed on the web UI's host ({stderr})")]
+    Failed { stderr: String },
+}
 
 #[derive(Debug)]
-pub struct Hit {
+pub(crate) struct Hit {
     pub kind: &'static str,
     pub name: String,
     /// Other names by which the object is found, such as its NIDs or its device.
     pub aliases: Vec<String>,
-    pub page: Address,
+    pub page: Url,
 }
 
 impl Hit {
@@ -21,13 +40,13 @@ impl Hit {
         std::iter::once(&self.name).chain(&self.aliases)
     }
 
-    pub fn is_exact(&self, query: &str) -> bool {
+    pub(crate) fn is_exact(&self, query: &str) -> bool {
         self.names().any(|name| name.eq_ignore_ascii_case(query))
     }
 }
 
 /// Returns the objects whose names contain all words of the query, ignoring case. Exact matches come first.
-pub fn by_name(site: &Site, actors: impl IntoIterator<Item = Actor>, query: &str) -> Vec<Hit> {
+pub(crate) fn by_name(site: &Site, actors: impl IntoIterator<Item = Actor>, query: &str) -> Vec<Hit> {
     let mut words: Vec<_> = query.split_whitespace().map(str::to_lowercase).collect();
     words.sort_unstable();
     words.dedup();
@@ -52,7 +71,7 @@ fn objects(site: &Site) -> impl Iterator<Item = Hit> {
         kind,
         name: name.to_owned(),
         aliases,
-        page: Address::of(path, name),
+        page: Url::of(path, name),
     };
     let file_systems =
         site.file_systems().into_keys().map(move |name| hit("File system", "/fs", name, Vec::new()));
@@ -68,12 +87,12 @@ fn objects(site: &Site) -> impl Iterator<Item = Hit> {
 }
 
 /// Returns the HSM status page of a FID in each file system, because a FID does not identify its file system.
-pub fn by_fid(site: &Site, fid: FidText) -> impl Iterator<Item = Hit> {
+pub(crate) fn by_fid(site: &Site, fid: FidText) -> impl Iterator<Item = Hit> {
     site.hsm().map(move |(_, status)| Hit {
         kind: "HSM status of a file",
         name: format!("{fid} in {}", status.fsname),
         aliases: Vec::new(),
-        page: Address::of("/requests", &status.fsname).with("fid", fid),
+        page: Url::of("/requests", &status.fsname).with("fid", fid),
     })
 }
 

@@ -9,13 +9,13 @@ use rustix::fs::{FlockOperation, Mode, flock};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::collect::{self, State};
+use crate::collect::{self, SharedState};
 use crate::config::Config;
 use crate::files::at;
 use crate::history::History;
 use crate::http::{self, App};
 
-pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
+pub(crate) fn run(config: &Config, directory: &Path) -> io::Result<()> {
     tracing_subscriber::fmt()
         .with_writer(io::stderr)
         .with_ansi(io::stderr().is_terminal())
@@ -34,7 +34,7 @@ pub fn run(config: &Config, directory: &Path) -> io::Result<()> {
     let lock = File::open(directory.join("history")).map_err(at(directory))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| at(directory)("the state directory is in use by another coordinatool-web process"))?;
-    let state = Arc::new(State::open(directory)?);
+    let state = Arc::new(SharedState::open(directory)?);
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(async {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 
-use crate::address::Address;
+use crate::url::Url;
 
 pub(crate) const HOUR: u64 = 3600;
 pub(crate) const DAY: u64 = 24 * HOUR;
@@ -33,21 +33,21 @@ pub(crate) fn nanoseconds(seconds: u64) -> i64 {
 
 /// Returns the time range that a URL selects: `from` and `to`, or else the last `span`, or else the last
 /// hour. The range is between one minute and one year long and ends no later than `latest`.
-pub fn range(address: &Address, latest: u64) -> Range<u64> {
-    let to = parse(address.get("to"), latest).unwrap_or(latest).min(latest).max(MAX_RANGE_SECONDS);
-    let span = duration::parse(address.get("span")).map_or(HOUR, |span| span.as_secs());
-    let length = parse(address.get("from"), latest).map_or(span, |from| to.saturating_sub(from));
+pub fn range(url: &Url, latest: u64) -> Range<u64> {
+    let to = parse(url.get("to"), latest).unwrap_or(latest).min(latest).max(MAX_RANGE_SECONDS);
+    let span = duration::parse(url.get("span")).map_or(HOUR, |span| span.as_secs());
+    let length = parse(url.get("from"), latest).map_or(span, |from| to.saturating_sub(from));
     to - length.clamp(60, MAX_RANGE_SECONDS)..to
 }
 
 /// Explains why [`range`] cannot return the range that a URL specifies.
-pub(crate) fn range_problem(address: &Address, now: u64) -> Option<String> {
-    let texts = ["from", "to"].map(|name| address.get(name));
+pub(crate) fn range_problem(url: &Url, now: u64) -> Option<String> {
+    let texts = ["from", "to"].map(|name| url.get(name));
     if let Some(text) = texts.iter().find(|text| !text.is_empty() && parse(text, now).is_none()) {
         return Some(format!("{text:?} is not a valid time. Use the form {}.", show(now, "%Y-%m-%d %H:%M")));
     }
-    let from = parse(address.get("from"), now)?;
-    let to = parse(address.get("to"), now).unwrap_or(now).min(now);
+    let from = parse(url.get("from"), now)?;
+    let to = parse(url.get("to"), now).unwrap_or(now).min(now);
     let problem = if from > now {
         "The start is in the future."
     } else if from >= to {
@@ -62,16 +62,16 @@ pub(crate) fn range_problem(address: &Address, now: u64) -> Option<String> {
 
 /// Returns the valid range parameters of a URL, for links to other pages. Typed times become Unix times, so
 /// that `03:15` keeps its meaning after midnight.
-pub(crate) fn chosen_range(address: &Address, now: u64) -> Address {
-    let mut chosen = Address::default();
-    if range_problem(address, now).is_some() {
+pub(crate) fn chosen_range(url: &Url, now: u64) -> Url {
+    let mut chosen = Url::default();
+    if range_problem(url, now).is_some() {
         return chosen;
     }
-    if duration::parse(address.get("span")).is_some() {
-        chosen = chosen.with("span", address.get("span"));
+    if duration::parse(url.get("span")).is_some() {
+        chosen = chosen.with("span", url.get("span"));
     }
     for name in ["from", "to"] {
-        if let Some(at) = parse(address.get(name), now) {
+        if let Some(at) = parse(url.get(name), now) {
             chosen = chosen.with(name, at);
         }
     }
@@ -79,8 +79,8 @@ pub(crate) fn chosen_range(address: &Address, now: u64) -> Address {
 }
 
 /// Returns whether a URL selects a range by its start or end, and not only by its length.
-pub(crate) fn is_fixed(address: &Address) -> bool {
-    !address.get("from").is_empty() || !address.get("to").is_empty()
+pub(crate) fn is_fixed(url: &Url) -> bool {
+    !url.get("from").is_empty() || !url.get("to").is_empty()
 }
 
 /// Parses a Unix time, an ISO 8601 date with optional time and offset, a time of today, or the output of
@@ -101,9 +101,9 @@ fn parse(text: &str, now: u64) -> Option<u64> {
     local.map_or_else(|| parse_formatted(text, now), from_local)
 }
 
-/// Parses the output of [`format_time`], which has no year. Chooses the latest year that puts the time no more
-/// than 30 days into the future.
-pub(crate) fn parse_formatted(text: &str, now: u64) -> Option<u64> {
+/// Parses the output of [`format_time`], which has no year. Chooses the latest year that puts the time no
+/// more than 30 days into the future.
+fn parse_formatted(text: &str, now: u64) -> Option<u64> {
     let limit = now + 30 * DAY;
     let year = TimeZone::system().to_datetime(timestamp(limit)).year();
     [year, year - 1]
@@ -176,8 +176,8 @@ mod tests {
             ("?from=2030-01-01", "in the future"),
             ("?from=2026", "at most one year"),
         ] {
-            assert!(range_problem(&Address::new(query), NOW).unwrap().contains(wanted), "{query}");
-            assert_eq!(chosen_range(&Address::new(query), NOW), Address::default());
+            assert!(range_problem(&Url::new(query), NOW).unwrap().contains(wanted), "{query}");
+            assert_eq!(chosen_range(&Url::new(query), NOW), Url::default());
         }
     }
 
@@ -191,7 +191,7 @@ mod tests {
             ("from=0&to=18446744073709551615", NOW - 366 * DAY..NOW),
             ("from=3000000000", NOW - 60..NOW),
         ] {
-            assert_eq!(range(&Address::new(&format!("/?{query}")), NOW), wanted, "{query}");
+            assert_eq!(range(&Url::new(&format!("/?{query}")), NOW), wanted, "{query}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
+pub(crate) enum Unit {
     Bytes,
     Seconds,
     BytesPerSecond,
@@ -18,7 +18,7 @@ pub enum Unit {
 impl Unit {
     /// Returns an axis maximum of at least `value`, chosen so that both the maximum and half of it are round
     /// numbers.
-    pub fn round_up(self, value: f32) -> f32 {
+    pub(crate) fn round_up(self, value: f32) -> f32 {
         let base: f32 = match self {
             Self::Share => return 1.0,
             Self::Bytes | Self::BytesPerSecond => 1024.0,
@@ -34,7 +34,7 @@ impl Unit {
     }
 
     /// Formats a value with about three significant digits and its unit.
-    pub fn show(self, value: f32) -> String {
+    pub(crate) fn show(self, value: f32) -> String {
         let value = f64::from(value);
         if !value.is_finite() {
             return "–".to_owned();
@@ -54,7 +54,7 @@ impl Unit {
 }
 
 /// Formats a byte count like `1.5 GiB`.
-pub fn bytes(value: f64) -> String {
+pub(crate) fn bytes(value: f64) -> String {
     scaled(value, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB", " PiB", " EiB"])
 }
 

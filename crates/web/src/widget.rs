@@ -1,14 +1,14 @@
 //! Parses widgets and loads their data. A URL describes a widget completely:
 //! `/widget?figure=bandwidth&chart=area&by=server&only=scratch`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use crate::address::Address;
 use crate::history::{Grid, History};
-use crate::metrics::{Accumulator, Aggregation, Kind, Metric};
+use crate::metrics::{Accumulator, Aggregation, Metric, ObjectKind};
 use crate::natural_order::NaturalKey;
 use crate::site::Site;
+use crate::url::Url;
 
 /// The URL parameters that define a widget.
 pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only"];
@@ -18,23 +18,23 @@ pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only"];
 pub(crate) struct MetricSet {
     pub name: &'static str,
     pub title: &'static str,
-    pub kind: Kind,
+    pub kind: ObjectKind,
     pub columns: Range<usize>,
 }
 
 impl MetricSet {
-    pub fn all() -> impl Iterator<Item = Self> {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
         let sets = [
-            Self { name: "bandwidth", title: "Throughput", kind: Kind::Ost, columns: 0..2 },
+            Self { name: "bandwidth", title: "Throughput", kind: ObjectKind::Ost, columns: 0..2 },
             Self {
                 name: "each_operation",
                 title: "Metadata operations by type",
-                kind: Kind::Mdt,
+                kind: ObjectKind::Mdt,
                 columns: 6..16,
             },
-            Self { name: "hsm_queue", title: "HSM queue", kind: Kind::Hsm, columns: 0..2 },
+            Self { name: "hsm_queue", title: "HSM queue", kind: ObjectKind::Hsm, columns: 0..2 },
         ];
-        let single = |kind: Kind| {
+        let single = |kind: ObjectKind| {
             (0..).zip(kind.metrics()).map(move |(at, one)| Self {
                 name: one.name,
                 title: one.title,
@@ -42,11 +42,11 @@ impl MetricSet {
                 columns: at..at + 1,
             })
         };
-        sets.into_iter().chain(Kind::ALL.into_iter().flat_map(single))
+        sets.into_iter().chain(ObjectKind::ALL.into_iter().flat_map(single))
     }
 
     /// Returns the metrics in the set. There is at least one, and all have the same unit.
-    pub fn each(&self) -> &'static [Metric] {
+    pub(crate) fn each(&self) -> &'static [Metric] {
         &self.kind.metrics()[self.columns.clone()]
     }
 }
@@ -99,8 +99,8 @@ pub struct Widget {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub name: String,
-    /// The position among all objects of this type in the site, which selects the color in every chart. `None`
-    /// for the entire site.
+    /// The position among all objects of this type in the site, which selects the color in every chart.
+    /// `None` for the entire site.
     pub position: Option<usize>,
     /// One series per metric, with one value per grid point.
     pub values: Vec<Vec<f32>>,
@@ -110,10 +110,31 @@ pub(crate) struct Group {
 
 impl Group {
     /// Returns the sum of all metrics at each point.
-    pub fn total(&self) -> Vec<f32> {
+    pub(crate) fn total(&self) -> Vec<f32> {
         (0..self.values[0].len())
             .map(|point| Aggregation::Sum.of(self.values.iter().map(|values| values[point])))
             .collect()
+    }
+}
+
+/// A URL parameter of a widget has a value that does not exist.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("Unknown value {value:?} for the URL parameter {parameter}.")]
+pub struct UnknownValue {
+    parameter: &'static str,
+    value: String,
+}
+
+/// Returns the option that a URL parameter names. The first option is the default.
+fn choose<T>(
+    url: &Url,
+    parameter: &'static str,
+    mut options: impl Iterator<Item = (&'static str, T)>,
+) -> Result<T, UnknownValue> {
+    let value = url.get(parameter);
+    match options.find(|(name, _)| value.is_empty() || *name == value) {
+        Some((_, option)) => Ok(option),
+        None => Err(UnknownValue { parameter, value: value.to_owned() }),
     }
 }
 
@@ -122,28 +143,18 @@ impl Widget {
     ///
     /// # Errors
     /// Fails if a parameter has an unknown value. The message names the parameter.
-    pub fn of(address: &Address) -> Result<Self, String> {
-        fn choose<T>(
-            address: &Address,
-            parameter: &str,
-            mut all: impl Iterator<Item = (&'static str, T)>,
-        ) -> Result<T, String> {
-            let wanted = address.get(parameter);
-            let found = all.find(|(name, _)| wanted.is_empty() || *name == wanted);
-            found
-                .map(|(_, found)| found)
-                .ok_or_else(|| format!("Unknown value {wanted:?} for the URL parameter {parameter}."))
-        }
-        let metrics = choose(address, "figure", MetricSet::all().map(|one| (one.name, one)))?;
-        let chart = choose(address, "chart", CHARTS.iter().map(|one| (one.0, one.2)))?;
-        let by = match (choose(address, "by", GROUPINGS.iter().map(|one| (one.0, one.2)))?, metrics.kind) {
-            // HSM and server metrics cannot be broken down further, so use the finest grouping that they
-            // have.
-            (Grouping::Server | Grouping::Target, Kind::Hsm) => Grouping::FileSystem,
-            (Grouping::Target, Kind::Server) => Grouping::Server,
-            (by, _) => by,
+    pub fn from_url(url: &Url) -> Result<Self, UnknownValue> {
+        let metrics = choose(url, "figure", MetricSet::all().map(|set| (set.name, set)))?;
+        let chart = choose(url, "chart", CHARTS.iter().map(|&(name, _, chart)| (name, chart)))?;
+        let grouping = choose(url, "by", GROUPINGS.iter().map(|&(name, _, grouping)| (name, grouping)))?;
+
+        // HSM and server metrics cannot be broken down further, so use the finest grouping that they have.
+        let by = match (grouping, metrics.kind) {
+            (Grouping::Server | Grouping::Target, ObjectKind::Hsm) => Grouping::FileSystem,
+            (Grouping::Target, ObjectKind::Server) => Grouping::Server,
+            _ => grouping,
         };
-        Ok(Self { metrics, chart, by, only: address.get("only").to_owned() })
+        Ok(Self { metrics, chart, by, only: url.get("only").to_owned() })
     }
 
     pub(crate) fn title(&self) -> String {
@@ -158,7 +169,7 @@ impl Widget {
     /// Returns the URL path of the page that shows one group of this widget.
     pub(crate) fn page(&self) -> &'static str {
         match self.by {
-            _ if self.metrics.kind == Kind::Hsm => "/hsm",
+            _ if self.metrics.kind == ObjectKind::Hsm => "/hsm",
             Grouping::FileSystem => "/fs",
             Grouping::Server => "/server",
             Grouping::Target => "/target",
@@ -171,8 +182,8 @@ impl Widget {
     fn subjects<'a>(&self, site: &'a Site) -> Vec<[&'a str; 3]> {
         let targets = site.targets.values();
         match self.metrics.kind {
-            Kind::Hsm => site.hsm().map(|(_, status)| [&status.fsname, &status.fsname, ""]).collect(),
-            Kind::Server => {
+            ObjectKind::Hsm => site.hsm().map(|(_, status)| [&status.fsname, &status.fsname, ""]).collect(),
+            ObjectKind::Server => {
                 let serving = targets.map(|target| [&*target.server, &target.file_system, &target.server]);
                 site.servers.keys().map(|name| [name, "", name]).chain(serving).collect()
             }
@@ -186,62 +197,70 @@ impl Widget {
     /// Loads the widget's data, sorted by group name. A target's whole history is attributed to its current
     /// server.
     pub(crate) fn groups(&self, site: &Site, history: &History, grid: &Grid) -> Vec<Group> {
-        let mut members = BTreeMap::<&str, Vec<&str>>::new();
-        for subject @ [name, file_system, server] in self.subjects(site) {
+        // Each list is sorted, because it comes from the keys of a map.
+        let names_by_type: [Vec<&str>; 3] = [
+            site.file_systems().into_keys().collect(),
+            site.servers.keys().map(String::as_str).collect(),
+            site.targets.keys().map(String::as_str).collect(),
+        ];
+
+        let mut groups = Vec::new();
+        for (name, members) in self.members_by_group(site) {
+            let object = if self.by == Grouping::Site { self.only.as_str() } else { name };
+            let position = names_by_type.iter().find_map(|names| names.binary_search(&object).ok());
+            groups.push(Group { name: name.to_owned(), position, ..self.aggregate(&members, history, grid) });
+        }
+        groups.sort_by_cached_key(|group| NaturalKey::of(&group.name));
+        groups
+    }
+
+    /// Returns the names of the objects that pass the widget's filter, by the name of their group.
+    fn members_by_group<'a>(&self, site: &'a Site) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+        let mut members = BTreeMap::<_, BTreeSet<_>>::new();
+        for [name, file_system, server] in self.subjects(site) {
             let group = match self.by {
                 Grouping::FileSystem => file_system,
                 Grouping::Server => server,
                 Grouping::Target => name,
                 Grouping::Site => "all",
             };
-            if !group.is_empty() && (self.only.is_empty() || subject.contains(&&*self.only)) {
-                members.entry(group).or_default().push(name);
+            let is_selected = self.only.is_empty() || [name, file_system, server].contains(&&*self.only);
+            if is_selected && !group.is_empty() {
+                members.entry(group).or_default().insert(name);
             }
         }
+        members
+    }
+
+    /// Combines the histories of `members` into a group that has no name yet.
+    fn aggregate(&self, members: &BTreeSet<&str>, history: &History, grid: &Grid) -> Group {
         let metrics = self.metrics.each();
-        let names_by_type: [Vec<&str>; 3] = [
-            site.file_systems().into_keys().collect(),
-            site.servers.keys().map(String::as_str).collect(),
-            site.targets.keys().map(String::as_str).collect(),
-        ];
-        let position = |group: &str| {
-            let object = if self.by == Grouping::Site { self.only.as_str() } else { group };
-            names_by_type.iter().find_map(|names| names.binary_search(&object).ok())
-        };
-        let group = |(name, mut members): (&str, Vec<&str>)| {
-            members.sort_unstable();
-            members.dedup();
-            let mut accumulators = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
-            for member in &members {
-                for (accumulators, values) in accumulators.iter_mut().zip(history.read(
-                    self.metrics.kind,
-                    member,
-                    self.metrics.columns.clone(),
-                    grid,
-                )) {
-                    accumulators
-                        .iter_mut()
-                        .zip(values)
-                        .for_each(|(accumulator, value)| accumulator.add(value));
+        let aggregation = metrics[0].aggregation;
+
+        // One accumulator for each metric and point.
+        let mut accumulators = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
+        for member in members {
+            let all_series = history.read(self.metrics.kind, member, self.metrics.columns.clone(), grid);
+            for (accumulator, value) in
+                accumulators.iter_mut().flatten().zip(all_series.into_iter().flatten())
+            {
+                accumulator.add(value);
+            }
+        }
+
+        // A sum that lacks some of its members would look like a drop in load, so the chart marks it.
+        let mut partial_points = Vec::new();
+        if aggregation == Aggregation::Sum && self.metrics.kind != ObjectKind::Hsm {
+            for (point, accumulator) in accumulators[0].iter().enumerate() {
+                if accumulator.count() > 0 && accumulator.count() < members.len() {
+                    partial_points.push(point);
                 }
             }
-            let values = accumulators.iter().map(|accumulators| {
-                accumulators.iter().map(|accumulator| accumulator.get(metrics[0].aggregation)).collect()
-            });
-            let is_sum = metrics[0].aggregation == Aggregation::Sum && self.metrics.kind != Kind::Hsm;
-            let is_partial =
-                |point: &usize| is_sum && (1..members.len()).contains(&accumulators[0][*point].count());
-            let partial_points = (0..grid.points).filter(is_partial).collect();
-            Group {
-                name: name.to_owned(),
-                position: position(name),
-                values: values.collect(),
-                partial_points,
-            }
-        };
-        let mut groups: Vec<_> = members.into_iter().map(group).collect();
-        groups.sort_by_cached_key(|group| NaturalKey::of(&group.name));
-        groups
+        }
+
+        let values =
+            accumulators.iter().map(|series| series.iter().map(|point| point.get(aggregation)).collect());
+        Group { values: values.collect(), partial_points, ..Group::default() }
     }
 }
 
@@ -259,8 +278,8 @@ mod tests {
         let mut site = Site::default();
         receive_targets(&mut site, "x", 1, 1, json!([{"name": "a-OST0000"}, {"name": "b-OST0000"}]));
         receive_targets(&mut site, "y", 1, 1, json!([{"name": "a-OST0001"}]));
-        let ost = Kind::Ost;
-        let server = Kind::Server;
+        let ost = ObjectKind::Ost;
+        let server = ObjectKind::Server;
         for (kind, name, value) in [
             (ost, "a-OST0000", 1.0),
             (ost, "a-OST0001", 2.0),
@@ -279,7 +298,7 @@ mod tests {
             ("figure=load", "a=2 b=1"),
             ("figure=load&by=site", "all=2"),
         ] {
-            let groups = Widget::of(&Address::new(&format!("?{query}"))).unwrap().groups(
+            let groups = Widget::from_url(&Url::new(&format!("?{query}"))).unwrap().groups(
                 &site,
                 &history,
                 &Grid::new(&(100..110), 1, 110),

@@ -55,7 +55,7 @@ pub(crate) struct Period {
 
 impl Period {
     /// Returns the seconds of data that the period contributes to `range`.
-    pub fn seconds_in(&self, range: &Range<u64>) -> f32 {
+    pub(crate) fn seconds_in(&self, range: &Range<u64>) -> f32 {
         overlap_seconds(&self.time, range) * self.coverage
     }
 }
@@ -89,24 +89,12 @@ impl ActivityHistory {
     /// Fails if the file has an unknown format or cannot be written.
     pub fn record(&self, place: Place<'_>, kind: ActorKind, time: u64, ranking: Ranking) -> io::Result<()> {
         let path = self.path(place);
-        let write = || {
-            let file = File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
-            if magic(&file)? == [0; MAGIC.len()] {
-                file.write_all_at(&MAGIC, 0)?;
-            }
-            let slots = Slots::new(file, place, kind)?;
-            let start = time - time % MINUTE;
-            slots.write(MINUTES, &Record { start, minutes: 1, ranking })?;
-            if (start + MINUTE).is_multiple_of(AVERAGING_SECONDS) {
-                slots.average_quarter(start - start % QUARTERS.seconds)?;
-            }
-            io::Result::Ok(())
-        };
-        write().map_err(at(&path))
+        let slots = Slots::open_for_writing(&path, place, kind).map_err(at(&path))?;
+        slots.write_minute(time - time % MINUTE, ranking).map_err(at(&path))
     }
 
-    /// Returns the periods that overlap `range`, oldest first. An unreadable file has none; it raises an alert at
-    /// the next write.
+    /// Returns the periods that overlap `range`, oldest first. An unreadable file has none; it raises an
+    /// alert at the next write.
     pub(crate) fn read(
         &self,
         place: Place<'_>,
@@ -115,21 +103,25 @@ impl ActivityHistory {
         now: u64,
         selection: Selection<'_>,
     ) -> Vec<Period> {
-        let mut periods = Vec::new();
         let Ok(slots) = File::open(self.path(place)).and_then(|file| Slots::new(file, place, kind)) else {
-            return periods;
+            return Vec::new();
         };
-        let is_long = range.end - range.start > MAX_SECONDS_IN_MINUTES;
+        let is_long_range = range.end - range.start > MAX_SECONDS_IN_MINUTES;
         let retained = range.start.max(now.saturating_sub(RETENTION_SECONDS))..range.end;
+
+        let mut periods = Vec::new();
         for start in QUARTERS.starts(retained) {
             let end = start + QUARTERS.seconds;
+            // The ring of minutes covers only the last day.
             let has_minutes = start + DAY > now + MINUTE;
-            let is_inside = range.start <= start && end + AVERAGING_SECONDS <= range.end;
-            if !has_minutes || (is_long && is_inside) {
+            // The margin leaves out the latest quarter, whose average may lack its last minutes.
+            let is_inside_range = range.start <= start && end + AVERAGING_SECONDS <= range.end;
+
+            if !has_minutes || (is_long_range && is_inside_range) {
                 periods.extend(slots.read(QUARTERS, start, selection));
             } else {
                 let minutes = MINUTES.starts(start.max(range.start)..end.min(range.end));
-                periods.extend(minutes.filter_map(|start| slots.read(MINUTES, start, selection)));
+                periods.extend(minutes.filter_map(|minute| slots.read(MINUTES, minute, selection)));
             }
         }
         periods
@@ -173,6 +165,24 @@ impl Slots {
             ActorKind::Client => users_end..position_bytes,
         };
         Ok(Self { file, bytes, position_bytes })
+    }
+
+    /// Creates the file if it does not exist.
+    fn open_for_writing(path: &Path, place: Place<'_>, kind: ActorKind) -> io::Result<Self> {
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        if magic(&file)? == [0; MAGIC.len()] {
+            file.write_all_at(&MAGIC, 0)?;
+        }
+        Self::new(file, place, kind)
+    }
+
+    /// Writes the minute at `start`, and updates the average of its quarter if that is due.
+    fn write_minute(&self, start: u64, ranking: Ranking) -> io::Result<()> {
+        self.write(MINUTES, &Record { start, minutes: 1, ranking })?;
+        if (start + MINUTE).is_multiple_of(AVERAGING_SECONDS) {
+            self.average_quarter(start - start % QUARTERS.seconds)?;
+        }
+        Ok(())
     }
 
     fn offset(&self, ring: Ring, start: u64) -> u64 {

@@ -15,7 +15,7 @@ pub(crate) mod scope;
 #[cfg(test)]
 mod tests;
 
-use crate::address::Address;
+use crate::url::Url;
 
 /// Stands for the empty job id, which could be neither shown nor linked to.
 pub(crate) const EMPTY_JOB_ID: &str = "(empty job id)";
@@ -56,12 +56,12 @@ pub(crate) struct Actor {
 }
 
 impl Actor {
-    pub fn page(&self) -> Address {
+    pub(crate) fn page(&self) -> Url {
         let path = match self.kind {
             ActorKind::Job => "/job",
             ActorKind::User => "/user",
             ActorKind::Client => "/client",
         };
-        Address::of(path, &self.id)
+        Url::of(path, &self.id)
     }
 }

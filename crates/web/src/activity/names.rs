@@ -22,14 +22,14 @@ const RETRY_SECONDS: u64 = 300;
 
 /// The default value resolves no names.
 #[derive(Debug, Clone, Default)]
-pub struct Names {
+pub(crate) struct Names {
     /// Each kind has its own thread, so that a DNS outage does not delay user names.
     users: Option<Resolver>,
     clients: Option<Resolver>,
 }
 
 impl Names {
-    pub fn start(reverse_dns: bool) -> io::Result<Self> {
+    pub(crate) fn start(reverse_dns: bool) -> io::Result<Self> {
         Ok(Self {
             users: Some(Resolver::start(user_name)?),
             clients: Some(Resolver::start(move |nid| host_name(nid, reverse_dns))?),
@@ -37,17 +37,17 @@ impl Names {
     }
 
     /// Returns the cached name at once. Queues a lookup if the name is missing or has expired.
-    pub fn get(&self, actor: &Actor) -> Option<String> {
+    pub(crate) fn get(&self, actor: &Actor) -> Option<String> {
         self.resolver(actor.kind)?.get(&actor.id, now())
     }
 
     /// Returns text like `anna (1041)`, or only the id if it has no name.
-    pub fn label(&self, actor: &Actor) -> String {
+    pub(crate) fn label(&self, actor: &Actor) -> String {
         self.get(actor).map_or_else(|| actor.id.clone(), |name| format!("{name} ({})", actor.id))
     }
 
     /// Returns the lowest id whose cached name is `name`.
-    pub fn id_of(&self, kind: ActorKind, name: &str) -> Option<String> {
+    pub(crate) fn id_of(&self, kind: ActorKind, name: &str) -> Option<String> {
         let cache = self.resolver(kind)?.cache.lock();
         cache.iter().filter(|(_, entry)| entry.name.as_deref() == Some(name)).map(|(id, _)| id).min().cloned()
     }
@@ -61,8 +61,9 @@ impl Names {
     }
 }
 
-/// Starts the lookups for the busiest users and clients, so that their names are cached before a page needs them.
-pub fn prefetch(site: &Site) {
+/// Starts the lookups for the busiest users and clients, so that their names are cached before a page needs
+/// them.
+pub(crate) fn prefetch(site: &Site) {
     for actor in site.current_actors(ActorKind::User).chain(site.current_actors(ActorKind::Client)) {
         site.names.get(&actor);
     }

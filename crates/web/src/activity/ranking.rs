@@ -99,6 +99,36 @@ impl Selection<'_> {
     }
 }
 
+/// The weighted sum of one actor's rows in several rankings.
+struct RowSum<'a> {
+    row: Row,
+    /// The details of each row, with its weight. Their sum needs the actor's total, so it is computed last.
+    details: Vec<(&'a Details, f32)>,
+}
+
+impl<'a> RowSum<'a> {
+    fn new(id: &Arc<str>) -> Self {
+        Self { row: Row { id: id.clone(), ..Row::default() }, details: Vec::new() }
+    }
+
+    fn add(&mut self, row: &'a Row, weight: f32, selection: Selection<'_>) {
+        self.row.rates.add_weighted(row.rates, weight);
+        self.row.user = self.row.user.or(row.user);
+        if selection != Selection::WithoutDetails
+            && let Some(details) = &row.details
+        {
+            self.details.push((details, weight));
+        }
+    }
+
+    fn finish(mut self) -> Row {
+        if !self.details.is_empty() {
+            self.row.details = Some(Details::sum(&self.details, self.row.rates).into());
+        }
+        self.row
+    }
+}
+
 /// The busiest actors of one kind.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Ranking {
@@ -119,26 +149,16 @@ impl Ranking {
         selection: Selection<'_>,
     ) -> Option<Self> {
         let mut total = None::<Rates>;
-        let mut sums = HashMap::<&str, (Row, Vec<_>)>::new();
+        let mut sums = HashMap::<&str, RowSum<'_>>::new();
         for (ranking, weight) in parts {
             total.get_or_insert_default().add_weighted(ranking.total, weight);
             for row in ranking.rows.iter().filter(|row| selection.includes(&row.id)) {
-                let (sum, details) = sums
-                    .entry(&row.id)
-                    .or_insert_with(|| (Row { id: row.id.clone(), ..Row::default() }, Vec::new()));
-                sum.rates.add_weighted(row.rates, weight);
-                sum.user = sum.user.or(row.user);
-                if selection != Selection::WithoutDetails {
-                    details.extend(row.details.as_deref().map(|details| (details, weight)));
-                }
+                sums.entry(&row.id).or_insert_with(|| RowSum::new(&row.id)).add(row, weight, selection);
             }
         }
+
         let total = total?;
-        let rows = sums.into_values().map(|(row, details)| Row {
-            details: (!details.is_empty()).then(|| Details::sum(&details, row.rates).into()),
-            ..row
-        });
-        let mut sum = Self { total, rows: rows.collect() };
+        let mut sum = Self { total, rows: sums.into_values().map(RowSum::finish).collect() };
         sum.sort_by(|rates| rates.largest_share(total));
         Some(sum)
     }

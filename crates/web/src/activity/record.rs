@@ -53,19 +53,20 @@ impl Record {
         let start = u64::from_le_bytes(input.array()?);
         let [minutes] = input.array()?;
         let mut ranking = Ranking { total: input.rates()?, rows: Vec::new() };
+
         while !input.0.is_empty() {
             let id = input.text()?;
             let rates = input.rates()?;
-            let user = Some(u32::from_le_bytes(input.array()?)).filter(|user| *user != NO_USER);
-            let details = Some(input.block()?).filter(|_| selection != Selection::WithoutDetails);
-            if selection.includes(id) {
-                ranking.rows.push(Row {
-                    id: id.into(),
-                    rates,
-                    user,
-                    details: details.and_then(Input::details),
-                });
+            let uid = u32::from_le_bytes(input.array()?);
+            let encoded_details = input.block()?;
+            if !selection.includes(id) {
+                continue;
             }
+
+            let user = if uid == NO_USER { None } else { Some(uid) };
+            let details =
+                if selection == Selection::WithoutDetails { None } else { encoded_details.details() };
+            ranking.rows.push(Row { id: id.into(), rates, user, details });
         }
         Some(Self { start, minutes, ranking })
     }

@@ -14,7 +14,7 @@ use crate::site::activity::KEPT_SECONDS;
 
 /// Records the readings that `site` has and `before` does not. If one file fails, the others are still
 /// written and the last error is returned.
-pub fn record(site: &Site, before: &Site, history: &ActivityHistory, now: u64) -> io::Result<()> {
+pub(crate) fn record(site: &Site, before: &Site, history: &ActivityHistory, now: u64) -> io::Result<()> {
     let mut result = Ok(());
     for start in (now.saturating_sub(KEPT_SECONDS).next_multiple_of(MINUTE)..now).step_by(MINUTE as usize) {
         for kind in ActorKind::ALL {
@@ -37,22 +37,34 @@ fn changed_rankings<'a>(
     let mut parts = BTreeMap::<Place<'a>, Vec<_>>::new();
     let mut changed = BTreeSet::new();
     for (name, server) in &site.servers {
-        let recorded = before.servers.get(name).and_then(|server| server.activity(kind).latest(kind));
-        let recorded_until = recorded.map_or(0, |window| window.time.end);
         let windows = server.activity(kind).during(kind, &minute, server.is_fresh(kind.source()));
-        let is_new = windows.iter().any(|(window, _)| window.time.end > recorded_until);
+        let recorded_until = end_of_latest_window(before, name, kind);
+        let has_new_reading = windows.iter().any(|(window, _)| window.time.end > recorded_until);
+
         for (window, weight) in windows {
-            let file_systems =
-                window.file_systems.iter().map(|(name, ranking)| (Place::FileSystem(name), ranking));
-            let targets = window.targets.iter().map(|(name, ranking)| (Place::Target(name), ranking));
             // The sum of a file system also needs the servers without a new reading.
-            for (place, ranking) in file_systems.chain(targets.take_while(|_| is_new)) {
-                parts.entry(place).or_default().push((ranking, weight));
-                changed.extend(is_new.then_some(place));
+            for (name, ranking) in &window.file_systems {
+                parts.entry(Place::FileSystem(name)).or_default().push((ranking, weight));
+            }
+            if !has_new_reading {
+                continue;
+            }
+
+            changed.extend(window.file_systems.keys().map(|name| Place::FileSystem(name)));
+            for (name, ranking) in &window.targets {
+                parts.entry(Place::Target(name)).or_default().push((ranking, weight));
+                changed.insert(Place::Target(name));
             }
         }
     }
+
     changed
         .into_iter()
         .filter_map(move |place| Some((place, Ranking::sum(parts.remove(&place)?, Selection::All)?)))
+}
+
+/// Returns the time up to which a server has reported rates, or 0 if its latest reading had none.
+fn end_of_latest_window(site: &Site, server: &str, kind: ActorKind) -> u64 {
+    let window = site.servers.get(server).and_then(|server| server.activity(kind).latest(kind));
+    window.map_or(0, |window| window.time.end)
 }

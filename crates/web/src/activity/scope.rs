@@ -13,16 +13,16 @@ use crate::site::activity::Window;
 use crate::site::target::Target;
 
 /// The part of the site that the URL parameter `only` selects.
-pub struct Scope<'a> {
+pub(crate) struct ActivityScope<'a> {
     site: &'a Site,
     pub targets: Vec<&'a Target>,
     places: BTreeSet<Place<'a>>,
 }
 
-impl<'a> Scope<'a> {
-    /// `only` is the name of a file system, server or target, or empty for the whole site. As in the charts, a
-    /// server stands for its current targets.
-    pub fn new(site: &'a Site, only: &str) -> Self {
+impl<'a> ActivityScope<'a> {
+    /// `only` is the name of a file system, server or target, or empty for the whole site. As in the charts,
+    /// a server stands for its current targets.
+    pub(crate) fn new(site: &'a Site, only: &str) -> Self {
         let mut scope = Self { site, targets: Vec::new(), places: BTreeSet::new() };
         for target in site.targets.values() {
             if only.is_empty() || target.file_system == only {
@@ -42,7 +42,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the ranking from each server's latest reading, or `None` if there is none.
-    pub fn current(&self, kind: ActorKind, selection: Selection<'_>) -> Option<Ranking> {
+    pub(crate) fn current(&self, kind: ActorKind, selection: Selection<'_>) -> Option<Ranking> {
         let parts = self
             .windows(kind)
             .flat_map(|window| self.places.iter().filter_map(|place| window.ranking(*place)));
@@ -50,7 +50,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the current ranking of each target.
-    pub fn current_by_target(&self, kind: ActorKind) -> impl Iterator<Item = (&'a str, &'a Ranking)> {
+    pub(crate) fn current_by_target(&self, kind: ActorKind) -> impl Iterator<Item = (&'a str, &'a Ranking)> {
         self.targets.iter().filter_map(move |target| {
             let window = self.site.servers.get(&target.server)?.current_window(kind)?;
             Some((target.name(), window.targets.get(target.name())?))
@@ -58,7 +58,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the servers whose load is missing from [`Self::current`].
-    pub fn missing_servers(&self) -> BTreeSet<&'a str> {
+    pub(crate) fn missing_servers(&self) -> BTreeSet<&'a str> {
         let mut names: BTreeSet<_> = self.targets.iter().map(|target| &*target.server).collect();
         // A target without a server may belong to any server that has not responded yet.
         if names.remove("") {
@@ -73,21 +73,21 @@ impl<'a> Scope<'a> {
         names
     }
 
-    pub fn past(
+    pub(crate) fn past(
         &self,
         history: &ActivityHistory,
         kind: ActorKind,
         range: &Range<u64>,
         selection: Selection<'_>,
-    ) -> Past {
+    ) -> PastRankings {
         let read = |place: &Place<'_>| history.read(*place, kind, range, self.site.recorded, selection);
-        Past { range: range.clone(), by_place: self.places.iter().map(read).collect() }
+        PastRankings { range: range.clone(), by_place: self.places.iter().map(read).collect() }
     }
 }
 
 /// Returns the actors that are busy now or are in the history. Blocks on disk I/O.
-pub fn known_actors(site: &Site, history: &ActivityHistory) -> BTreeSet<Actor> {
-    let scope = Scope::new(site, "");
+pub(crate) fn known_actors(site: &Site, history: &ActivityHistory) -> BTreeSet<Actor> {
+    let scope = ActivityScope::new(site, "");
     let mut actors = BTreeSet::new();
     for kind in ActorKind::ALL {
         let past = scope.past(history, kind, &(0..site.recorded), Selection::WithoutDetails);
@@ -98,19 +98,19 @@ pub fn known_actors(site: &Site, history: &ActivityHistory) -> BTreeSet<Actor> {
 }
 
 /// The stored rankings of a scope in a time range.
-pub struct Past {
+pub(crate) struct PastRankings {
     range: Range<u64>,
     by_place: Vec<Vec<Period>>,
 }
 
-impl Past {
+impl PastRankings {
     /// Returns the average over the time that has data.
-    pub fn average(&self) -> Option<Ranking> {
+    pub(crate) fn average(&self) -> Option<Ranking> {
         Ranking::sum(self.weighted(&self.range), Selection::All)
     }
 
     /// Returns the ids, ordered by their highest load in any period. An average would hide a short spike.
-    pub fn ids_by_peak(&self) -> Vec<&str> {
+    pub(crate) fn ids_by_peak(&self) -> Vec<&str> {
         let mut total = Rates::default();
         self.weighted(&self.range).for_each(|(ranking, weight)| total.add_weighted(ranking.total, weight));
         let mut peaks = BTreeMap::<&str, f32>::new();
@@ -124,7 +124,7 @@ impl Past {
     }
 
     /// Returns the average of `value` at each point of `grid`. Points without data are NaN.
-    pub fn series(&self, grid: &Grid, value: impl Fn(&Ranking) -> f32) -> Vec<f32> {
+    pub(crate) fn series(&self, grid: &Grid, value: impl Fn(&Ranking) -> f32) -> Vec<f32> {
         let average = |point| {
             let step = grid.time(point)..grid.time(point + 1);
             Aggregation::Sum.of(self.weighted(&step).map(|(ranking, weight)| value(ranking) * weight))

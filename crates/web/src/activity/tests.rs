@@ -10,7 +10,7 @@ use super::history::{ActivityHistory, Place};
 use super::ranking::{Details, Ranking, Rates, Row, Selection};
 use super::record::Record;
 use super::recorder;
-use super::scope::Scope;
+use super::scope::ActivityScope;
 use crate::alerts::{Alert, rules};
 use crate::site::Site;
 use crate::time::{DAY, HOUR};
@@ -24,10 +24,11 @@ type Load = (&'static str, u64, Range<u64>);
 
 fn receive(site: &mut Site, server: &str, now: u64, target: Value, jobs_age: u64, jobs: Value) {
     let source = |age, facts| json!({"age_seconds": age, "uptime_ms": (now - age) * 1000, "facts": facts});
-    let answer = json!({"sources": {"targets": source(0, json!({"targets": [target]})), "jobs": source(jobs_age, jobs)}});
+    let response = json!({"sources": {"targets": source(0, json!({"targets": [target]})),
+        "jobs": source(jobs_age, jobs)}});
     let next = site.servers.entry(server.into()).or_default().next(
         server,
-        answer.to_string().as_bytes(),
+        response.to_string().as_bytes(),
         START + now,
     );
     site.update_server(server, next.unwrap().into(), START + now);
@@ -84,17 +85,18 @@ fn a_storm_is_reported_within_100_seconds_of_any_onset() {
             let (last, _) = alerts[alerts.len() - 1];
             let case = format!("{rate}/s from {onset}: {raised} to {last}, {first:?}");
             assert!(raised - onset <= 100 && (700..830).contains(&last), "{case}");
-            assert!(first.since.abs_diff(START + onset) <= 10, "{case}");
+            assert!(first.since().abs_diff(START + onset) <= 10, "{case}");
             assert_eq!(alerts.len() as u64, (last - raised) / 10 + 1, "{case}");
-            assert!(alerts.iter().all(|(_, alert)| alert.since == first.since && alert.key == first.key));
+            assert!(alerts.iter().all(|(_, alert)| alert.since() == first.since() && alert.key == first.key));
         }
     }
     let (_, alert) = &storm_alerts(&[("-", 50_000, 0..900), ("rm.7", 200_000, 300..900)])[0];
     assert_eq!(
         alert.text,
-        "metadata storm: job rm.7 of user 7 sends 200 k operations per second, 80 % of all operations on a-MDT0000"
+        "metadata storm: job rm.7 of user 7 sends 200 k operations per second, 80 % of all operations on \
+         a-MDT0000"
     );
-    assert_eq!(alert.page, "/job?name=rm.7");
+    assert_eq!(alert.page.to_string(), "/job?name=rm.7");
 }
 
 #[test]
@@ -122,7 +124,8 @@ fn older_observers_give_rates_without_spikes() {
             receive(&mut site, "x", now, json!({"name": MDT}), 0, facts);
         }
         for only in ["", "a", "x", MDT] {
-            let rate = |kind, id: &str| describe(Scope::new(&site, only).current(kind, Selection::Only(id)));
+            let rate =
+                |kind, id: &str| describe(ActivityScope::new(&site, only).current(kind, Selection::Only(id)));
             assert_eq!(rate(Job, "1.7"), "1.7=1");
             assert_eq!(rate(Job, &format!("{listed}.7")), newcomer);
             assert_eq!(rate(User, "7"), if listed == 2 { "7=12" } else { "7=99" });
@@ -141,7 +144,7 @@ fn a_spike_is_stored_at_its_time_and_kept_for_a_week() {
         poll(&mut site, "a-MDT0001", now, 35, &[("usual", 20, 0..9999)]);
         recorder::record(&site, &before, &history, START + now).unwrap();
     }
-    let all = Scope::new(&site, "").past(&history, Job, &(START..START + 2000), Selection::All);
+    let all = ActivityScope::new(&site, "").past(&history, Job, &(START..START + 2000), Selection::All);
     assert_eq!(all.ids_by_peak(), ["spike", "usual"]);
     for (now, only, range, wanted) in [
         (2000, "", 1140..1200, "usual=30"),
@@ -155,7 +158,7 @@ fn a_spike_is_stored_at_its_time_and_kept_for_a_week() {
         (DAY + 2000, "", DAY + 1200..DAY + 1260, "unknown"),
     ] {
         site.recorded = START + now;
-        let past = Scope::new(&site, only).past(
+        let past = ActivityScope::new(&site, only).past(
             &history,
             Job,
             &(START + range.start..START + range.end),

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The type of fault that an alert reports. Causes are declared before their effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
+pub(crate) enum Fault {
     DoubleMount,
     ServerDown,
     /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
@@ -55,7 +55,7 @@ pub enum Fault {
 
 /// The type of object that two alerts must have in common for one to explain the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Shared {
+pub(crate) enum Shared {
     Server,
     Target,
     FileSystem,
@@ -63,7 +63,7 @@ pub enum Shared {
 
 /// How much a fault affects users, from most to least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Impact {
+pub(crate) enum Impact {
     DataAtRisk,
     Unavailable,
     Degraded,
@@ -71,15 +71,24 @@ pub enum Impact {
 }
 
 impl Fault {
+    /// Returns the name in JSON, such as `target_slow`.
+    pub(crate) fn name(self) -> String {
+        serde_json::json!(self).as_str().unwrap_or_default().to_owned()
+    }
+
     /// Returns the faults that can cause this one, most likely first. A fault that lists itself is grouped
     /// with others of its type that have no known cause, so that 200 full OSTs are one incident.
-    pub fn causes(self) -> &'static [(Self, Shared)] {
+    pub(crate) fn causes(self) -> &'static [(Self, Shared)] {
         use Fault::*;
         use Shared::{FileSystem, Server, Target};
+
         match self {
+            // No other alert explains these.
             DoubleMount | ServerDown | JobStorm | PolicyEngineDown | HsmDaemonDown | PolicyOther | Other => {
                 &[]
             }
+
+            // Servers and their hardware.
             HostState => &[(ServerDown, Server), (HostState, Server)],
             NoFailoverHost => &[(ServerDown, Server), (HostState, Server), (TargetDown, Server)],
             ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
@@ -87,6 +96,8 @@ impl Fault {
             Network => &[(Network, Server)],
             TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
             ServerUnhealthy => &[(TargetFailed, Server)],
+
+            // The availability and the speed of targets.
             TargetDown => &[
                 (DoubleMount, Target),
                 (ServerDown, Target),
@@ -112,6 +123,8 @@ impl Fault {
                 (ReadBlocked, Server),
                 (TargetUnknown, FileSystem),
             ],
+
+            // Space, the allocation of objects, and clients.
             ChangelogBacklog => &[(PolicyEngineDown, FileSystem)],
             TargetFull => &[(ChangelogBacklog, Target), (TargetFull, FileSystem)],
             TargetAvoided => &[
@@ -125,12 +138,16 @@ impl Fault {
                 (TargetAvoided, Target),
             ],
             Evictions => &[(ServerDown, Target), (Network, Server), (Evictions, FileSystem)],
+
+            // HSM, which needs its movers and the MDTs.
             ArchiveUnavailable | ArchivePaused => &[(ArchiveUnavailable, FileSystem)],
             MoverUnavailable => &[(MoverUnavailable, FileSystem)],
             NoMover => {
                 &[(ArchiveUnavailable, FileSystem), (MoverUnavailable, FileSystem), (NoMover, FileSystem)]
             }
             HsmDelayed => &[(ServerDown, Target), (TargetDown, Target), (Recovery, Target)],
+
+            // The policy engine, which needs the whole file system, and HSM to archive files.
             PolicyStalled => &[
                 (ServerDown, FileSystem),
                 (TargetDown, FileSystem),
@@ -149,7 +166,7 @@ impl Fault {
         }
     }
 
-    pub fn is_of_policy_engine(self) -> bool {
+    pub(crate) fn is_of_policy_engine(self) -> bool {
         use Fault::*;
         matches!(
             self,
@@ -162,7 +179,7 @@ impl Fault {
         )
     }
 
-    pub fn impact(self) -> Impact {
+    pub(crate) fn impact(self) -> Impact {
         use Fault::*;
         match self {
             DoubleMount => Impact::DataAtRisk,

@@ -1,98 +1,40 @@
-//! The combined alert list. [`rules`] detects the alerts, and the [`Ledger`] stores when each was raised and
-//! who has acknowledged it.
+//! The combined alert list. [`rules`] detects the alerts, and the [`AlertLedger`] stores when each was raised
+//! and who has acknowledged it.
 
 mod activity;
+mod alert;
+mod daemon;
 mod fault;
+mod ha;
 mod health;
 mod outage;
 mod policy;
-pub mod rules;
+pub(crate) mod rules;
+mod server;
 mod storage;
+mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use coordinatool_ha_model::status::Severity;
-pub use fault::{Fault, Shared};
+pub(crate) use alert::{Alert, AlertSubject, Step, SuggestedAction, severity_name};
+pub(crate) use coordinatool_base::alert::Severity;
+pub(crate) use fault::{Fault, Shared};
 use serde::{Deserialize, Serialize};
 
-use crate::address::Address;
-use crate::auth::Role;
-use crate::events::{Event, Subsystem};
+use crate::events::Event;
 
 /// Maximum number of objects that the text of an alert lists by name.
 const MAX_NAMES_LISTED: usize = 3;
 /// The time that the slowest rule needs to raise an alert after a restart.
 const REDETECTION_SECONDS: u64 = 120;
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Alert {
-    /// Identifies the alert for as long as it lasts, even if numbers in its text change. A change of severity
-    /// produces a different key.
-    pub key: String,
-    /// The key that this alert had while its manager sent no `kind`. `alerts.json` may still use it.
-    #[serde(skip)]
-    pub former_key: Option<String>,
-    /// Like `key`, but the same for all severities.
-    #[serde(skip)]
-    pub identity: String,
-    pub fault: Fault,
-    pub severity: Severity,
-    pub part: Subsystem,
-    pub subject: String,
-    pub file_systems: BTreeSet<String>,
-    /// The servers involved. The log of the first is the most relevant.
-    #[serde(skip)]
-    pub servers: Vec<String>,
-    /// The targets involved.
-    #[serde(skip)]
-    pub targets: BTreeSet<String>,
-    pub text: String,
-    /// The course of the fault so far. If this is empty, an incident's timeline shows `text` instead.
-    #[serde(skip)]
-    pub steps: Vec<Step>,
-    /// The recommended next step, as a sentence.
-    pub advice: String,
-    /// A command line that fixes the problem or shows more details.
-    pub command: Option<String>,
-    /// The URL of the web UI action that is equivalent to `command`, and the role that it requires.
-    #[serde(skip)]
-    pub action: Option<(Address, Role)>,
-    /// The URL of the page with more details.
-    pub page: String,
-    /// When the fault began. If a rule leaves this at 0, the [`Ledger`] sets it to the time of detection.
-    pub since: u64,
-    pub silence: Option<Silence>,
-}
-
-/// An entry of an incident's timeline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
-    pub at: u64,
-    pub text: String,
-}
-
 /// An acknowledgement or a mute. An acknowledgement ends when the alert clears. A mute lasts until
 /// `muted_until`, even if the alert clears and is raised again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Silence {
+pub(crate) struct Silence {
     pub by: String,
     pub note: String,
     pub muted_until: Option<u64>,
-}
-
-impl Alert {
-    pub fn headline(&self) -> String {
-        format!("{}: {}", self.subject, self.text)
-    }
-
-    pub fn is_muted(&self) -> bool {
-        self.silence.as_ref().is_some_and(|silence| silence.muted_until.is_some())
-    }
-}
-
-/// Returns `critical` or `warning`.
-pub fn severity_name(severity: Severity) -> &'static str {
-    if severity == Severity::Critical { "critical" } else { "warning" }
 }
 
 fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
@@ -103,18 +45,19 @@ fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
 
 /// The persistent state of alerts, by alert key. It is stored in `alerts.json`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ledger {
+pub(crate) struct AlertLedger {
     raised: BTreeMap<String, Event>,
     silenced: BTreeMap<String, Silence>,
-    /// Acknowledged alerts that have not been found again since the restart, each with the time until which it is kept.
+    /// Acknowledged alerts that have not been found again since the restart, each with the time until which
+    /// it is kept.
     #[serde(skip)]
     awaited: BTreeMap<String, u64>,
 }
 
-impl Ledger {
+impl AlertLedger {
     /// Prepares a ledger that was loaded at startup. Rules that compare readings need time to find their
     /// alerts again, and clearing those alerts in the meantime would discard their acknowledgements.
-    pub fn restarted(mut self, now: u64) -> Self {
+    pub(crate) fn restarted(mut self, now: u64) -> Self {
         let acknowledged = self.silenced.iter().filter(|(_, silence)| silence.muted_until.is_none());
         self.awaited = acknowledged.map(|(key, _)| (key.clone(), now + REDETECTION_SECONDS)).collect();
         self
@@ -123,36 +66,45 @@ impl Ledger {
     /// Fills in the start time and silence of the current `alerts`, and sorts them by urgency. Returns an
     /// event for each alert that was raised or cleared. Alerts are cleared only if `is_complete`, which means
     /// that all sources have been polled.
-    pub fn update(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
-        alerts.iter().for_each(|alert| self.migrate_key(alert));
-        let mut events = Vec::new();
+    pub(crate) fn update(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
+        for alert in alerts.iter() {
+            self.migrate_key(alert);
+        }
+
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
         self.awaited.retain(|key, until| now < *until && !present.contains(key));
-        self.raised.retain(|key, raised| {
-            let is_over = is_complete && !present.contains(key) && !self.awaited.contains_key(key);
-            events.extend(is_over.then(|| Event { at: now, what: "cleared".to_owned(), ..raised.clone() }));
-            !is_over
+        let mut events = if is_complete { self.clear_all_except(&present, now) } else { Vec::new() };
+
+        // A mute ends at its time, and an acknowledgement with its alert.
+        self.silenced.retain(|key, silence| match silence.muted_until {
+            Some(until) => now < until,
+            None => self.raised.contains_key(key),
         });
-        self.silenced.retain(|key, silence| {
-            silence.muted_until.map_or(self.raised.contains_key(key), |until| now < until)
-        });
+
         for alert in alerts.iter_mut() {
-            let raised = self.raised.entry(alert.key.clone()).or_insert_with(|| {
-                let since = if alert.since == 0 { now } else { alert.since };
-                let event = Event::new(
-                    since,
-                    alert.part,
-                    &alert.subject,
-                    severity_name(alert.severity),
-                    alert.text.clone(),
-                );
-                events.push(event.clone());
-                event
-            });
-            alert.since = raised.at;
+            if !self.raised.contains_key(&alert.key) {
+                let event = raising_event(alert, now);
+                self.raised.insert(alert.key.clone(), event.clone());
+                events.push(event);
+            }
+            alert.set_since(self.raised[&alert.key].at);
             alert.silence = self.silenced.get(&alert.key).cloned();
         }
+
         alerts.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.silence.is_some()));
+        events
+    }
+
+    /// Clears the alerts that are neither `present` nor awaited, and returns an event for each.
+    fn clear_all_except(&mut self, present: &BTreeSet<&String>, now: u64) -> Vec<Event> {
+        let mut events = Vec::new();
+        self.raised.retain(|key, raised| {
+            let is_kept = present.contains(key) || self.awaited.contains_key(key);
+            if !is_kept {
+                events.push(Event { at: now, what: "cleared".to_owned(), ..raised.clone() });
+            }
+            is_kept
+        });
         events
     }
 
@@ -168,10 +120,18 @@ impl Ledger {
     }
 
     /// Acknowledges or mutes an alert. `None` reopens it.
-    pub fn silence(&mut self, key: &str, silence: Option<Silence>) {
-        self.silenced.remove(key);
-        self.silenced.extend(silence.map(|silence| (key.to_owned(), silence)));
+    pub(crate) fn silence(&mut self, key: &str, silence: Option<Silence>) {
+        match silence {
+            Some(silence) => self.silenced.insert(key.to_owned(), silence),
+            None => self.silenced.remove(key),
+        };
     }
+}
+
+/// Returns the event for a new alert. It has the time at which the fault began, if the rule has found that.
+fn raising_event(alert: &Alert, now: u64) -> Event {
+    let at = if alert.since() == 0 { now } else { alert.since() };
+    Event::new(at, alert.subsystem, &alert.subject, severity_name(alert.severity), alert.text.clone())
 }
 
 #[cfg(test)]
@@ -185,7 +145,7 @@ mod tests {
         for (absent_at, is_kept) in [(240, true), (400, false)] {
             let mut alerts =
                 [crate::incidents::tests::alert("a", Fault::TargetSlow, Severity::Warning, "x/a")];
-            let mut ledger = Ledger::default();
+            let mut ledger = AlertLedger::default();
             ledger.update(&mut alerts, true, 100);
             ledger.silence(
                 &alerts[0].key,
@@ -204,7 +164,7 @@ mod tests {
         let mut site = Site::default();
         receive_targets(&mut site, "x", 100, 100, ost(0));
         for muted_until in [None, Some(500)] {
-            let mut ledger = Ledger::default();
+            let mut ledger = AlertLedger::default();
             let mut alerts = rules::find(&site);
             assert_eq!(ledger.update(&mut alerts, true, 100)[0].text, "space usage is 95 %");
             ledger.silence(
@@ -217,7 +177,7 @@ mod tests {
                 "an incomplete list, as after a restart, must not clear alerts"
             );
             assert_eq!(ledger.update(&mut alerts, true, 120), []);
-            assert!(alerts[0].since == 100 && alerts[0].silence.is_some());
+            assert!(alerts[0].since() == 100 && alerts[0].silence.is_some());
             assert_eq!(ledger.update(&mut [], true, 130)[0].what, "cleared");
             ledger.update(&mut alerts, true, 140);
             assert_eq!(alerts[0].silence.is_some(), muted_until.is_some());

@@ -3,69 +3,74 @@
 use coordinatool_policy_core::alerts::{self as reported, AlertKind};
 
 use super::Severity::{Critical, Warning};
-use super::rules::AlertSubject;
-use super::{Alert, Fault};
+use super::{Alert, AlertSubject, Fault};
 use crate::events::Subsystem;
 use crate::site::policy::Engine;
 use crate::site::{ConnectionState, Site};
 
 const UNIT_STATUS: &str = "systemctl status 'coordinatool-policy*'";
 
-pub fn find(site: &Site) -> impl Iterator<Item = Alert> {
+pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
     site.engine_groups().into_values().flat_map(|engines| of_group(&engines))
 }
 
+/// Returns the alerts for the engines of one file system.
 fn of_group(engines: &[&Engine]) -> Vec<Alert> {
-    let Some(best) = engines.iter().max_by_key(|engine| engine.rank()) else { return Vec::new() };
+    // This is the active engine, or else the one that was active last.
+    let Some(main) = engines.iter().max_by_key(|engine| engine.rank()) else { return Vec::new() };
     // The previous version could not read a new subsystem in the stored alerts.
-    let about =
-        AlertSubject { part: Subsystem::Hsm, subject: best.fsname().unwrap_or(&best.group), page: "/data" };
+    let about = AlertSubject::new(Subsystem::Hsm, main.fsname().unwrap_or(&main.group), "/data");
+
     let mut found = Vec::new();
-    if !best.is_active() {
+    if !main.is_active() {
         found.extend(none_active(&about, engines));
     }
     for engine in engines {
         let address = &engine.address;
         let reported = engine.status.iter().flat_map(|status| &status.alerts);
-        match &engine.contact {
-            _ if *address == best.address => found.extend(reported.map(|alert| convert(&about, alert, ""))),
+        match &engine.connection {
+            _ if *address == main.address => found.extend(reported.map(|alert| convert(&about, alert, ""))),
             ConnectionState::Responding => {
                 found.extend(reported.map(|alert| convert(&about, alert, &format!("on {address}, "))));
             }
-            ConnectionState::Lost(why) if best.is_active() => {
-                let text = format!("the standby policy engine at {address} is not responding: {why}");
-                let alert = about.alert(Warning, &format!("policy lost {address}"), text);
-                found.push(alert.reporting(Fault::PolicyOther).advise("On that host, run:", UNIT_STATUS));
-            }
+            // Without an active engine, the alert for that already lists the lost ones.
+            ConnectionState::Lost(why) if main.is_active() => found.push(standby_lost(&about, address, why)),
             ConnectionState::Lost(_) | ConnectionState::NotPolled => {}
         }
     }
-    found.into_iter().map(|alert| alert.of(best.fsname())).collect()
+
+    found.into_iter().map(|alert| alert.with_file_systems(main.fsname())).collect()
+}
+
+fn standby_lost(about: &AlertSubject<'_>, address: &str, why: &str) -> Alert {
+    let text = format!("the standby policy engine at {address} is not responding: {why}");
+    about
+        .alert(Fault::PolicyOther, Warning, &format!("policy lost {address}"), text)
+        .with_advice("On that host, run:")
+        .with_command(UNIT_STATUS)
 }
 
 /// Returns `None` until all engines have been polled.
 fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     let mut causes = Vec::new();
-    for Engine { address, contact, status, .. } in engines {
-        causes.push(match (contact, status.as_ref().and_then(|status| status.engine.standby.as_ref())) {
+    for Engine { address, connection, status, .. } in engines {
+        let standby_reason = status.as_ref().and_then(|status| status.engine.standby.as_ref());
+        causes.push(match (connection, standby_reason) {
             (ConnectionState::NotPolled, _) => return None,
             (ConnectionState::Lost(why), _) => format!("{address} is not responding: {why}"),
-            (_, Some(reason)) if engines.len() == 1 => {
-                format!("{address} is a standby ({reason}); join all engines of the file system with + in web.conf")
-            }
+            (_, Some(reason)) if engines.len() == 1 => format!(
+                "{address} is a standby ({reason}); join all engines of the file system with + in web.conf"
+            ),
             (_, Some(reason)) => format!("{address} is a standby ({reason})"),
             (_, None) => format!("{address} is starting or cannot use its index"),
         });
     }
+
     let text = format!("no active policy engine: {}", causes.join("; "));
     let advice =
         "Without an engine, no rule runs and the changelogs fill the MDTs. On the engine's host, run:";
-    Some(
-        about
-            .alert(Critical, "policy lost", text)
-            .reporting(Fault::PolicyEngineDown)
-            .advise(advice, UNIT_STATUS),
-    )
+    let alert = about.alert(Fault::PolicyEngineDown, Critical, "policy lost", text);
+    Some(alert.with_advice(advice).with_command(UNIT_STATUS))
 }
 
 /// `prefix` is empty for the active engine, so that an acknowledgement outlasts a takeover.
@@ -89,9 +94,11 @@ fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> A
         AlertKind::UnarchivedData => Fault::UnarchivedData,
         _ => Fault::PolicyOther,
     };
-    let alert =
-        about.alert(severity, &format!("policy {prefix}{kind} {subject}"), format!("{prefix}{message}"));
-    alert.reporting(fault).advise("For details, run on the policy engine's host:", "ctool policy status")
+
+    about
+        .alert(fault, severity, &format!("policy {prefix}{kind} {subject}"), format!("{prefix}{message}"))
+        .with_advice("For details, run on the policy engine's host:")
+        .with_command("ctool policy status")
 }
 
 #[cfg(test)]
@@ -114,7 +121,7 @@ mod tests {
             };
             let index = state.contains("active").then(IndexStatus::default);
             let status = Status { index, ..Status::without_index(own, Timestamp(0)) };
-            let contact = match state {
+            let connection = match state {
                 "new" => ConnectionState::NotPolled,
                 _ if state.contains("lost") => ConnectionState::Lost("refused".into()),
                 _ => ConnectionState::Responding,
@@ -123,7 +130,7 @@ mod tests {
             let status = (!state.contains("new")).then(|| status.into());
             site.engines.insert(
                 address.clone(),
-                Engine { address, group: format!("{fsname}0"), contact, status, usage: None },
+                Engine { address, group: format!("{fsname}0"), connection, status, usage: None },
             );
         }
     }

@@ -3,60 +3,96 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{Critical, Warning};
-use super::rules::AlertSubject;
-use super::{Alert, Fault, abbreviated_list};
-use crate::address::Address;
-use crate::events::Subsystem;
+use super::{Alert, AlertSubject, Fault, abbreviated_list};
+use crate::url::Url;
+
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::{LINUX_SOURCE, Node};
 use crate::site::{ConnectionState, Site};
 
 /// Returns one alert per server, source, state and severity. Faults are grouped because one failed controller
 /// can take down a hundred paths.
-pub fn find(site: &Site) -> Vec<Alert> {
-    let mut faults: BTreeMap<_, Vec<Node<'_>>> = BTreeMap::new();
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    let mut alerts = Vec::new();
+    let mut already_reported = BTreeSet::new();
+    for (group, nodes) in grouped_faults(site) {
+        let targets: BTreeSet<&str> = nodes.iter().flat_map(|node| site.dependent_targets(*node)).collect();
+
+        // Both servers of a pair may run the plugin for the same array. Report the fault only once.
+        let ids: Vec<&str> = nodes.iter().map(|node| &*node.component().id).collect();
+        if targets.is_empty() || already_reported.insert((group.source, group.state, ids, targets.clone())) {
+            alerts.extend(group_alert(site, &group, &nodes, &targets));
+        }
+    }
+    alerts
+}
+
+/// The properties that all faults in one alert share.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FaultGroup<'a> {
+    server: &'a str,
+    source: &'a str,
+    state: Option<ComponentState>,
+    fails_a_target: bool,
+}
+
+fn grouped_faults(site: &Site) -> BTreeMap<FaultGroup<'_>, Vec<Node<'_>>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in site.storage_faults() {
         // ZFS pools have their own alert rule.
         let is_pool = node.source == LINUX_SOURCE && node.component().kind == "pool";
-        if !is_pool && site.servers[node.server].contact == ConnectionState::Responding {
-            let key = (node.server, node.source, node.component().state, site.fails_a_target(node));
-            faults.entry(key).or_default().push(node);
+        if is_pool || site.servers[node.server].connection != ConnectionState::Responding {
+            continue;
         }
+
+        let group = FaultGroup {
+            server: node.server,
+            source: node.source,
+            state: node.component().state,
+            fails_a_target: site.fails_a_target(node),
+        };
+        groups.entry(group).or_default().push(node);
     }
-    let mut reported = BTreeSet::new();
-    let alerts = faults.into_iter().filter_map(|((server, source, state, is_critical), nodes)| {
-        let targets: BTreeSet<&str> = nodes.iter().flat_map(|node| site.dependent_targets(*node)).collect();
-        let ids: Vec<&str> = nodes.iter().map(|node| &*node.component().id).collect();
-        // Both servers of a pair may run the plugin for the same array. Report the fault only once.
-        if !targets.is_empty() && !reported.insert((source, state, ids.clone(), targets.clone())) {
-            return None;
-        }
-        let condition = if state == Some(ComponentState::Failed) { "failed" } else { "degraded" };
-        let components = abbreviated_list(nodes.iter().map(|node| describe(node.component())));
-        let affected = abbreviated_list(targets.iter().map(ToString::to_string));
-        let affected = if targets.is_empty() { "none mounted" } else { &affected };
-        // The key includes the count, so that an additional failure raises a new alert even if this one is
-        // muted.
-        let kind = format!("{source} {condition} {} {}", ids.len(), ids.first()?);
-        let about = AlertSubject { part: Subsystem::Lustre, subject: server, page: "/storage" };
-        let verb = match (condition, nodes.len()) {
-            ("failed", 1) => "has",
-            ("failed", _) => "have",
-            (_, 1) => "is",
-            _ => "are",
-        };
-        let text = format!("{components} {verb} {condition}; affected targets: {affected}");
-        let alert = about.alert(if is_critical { Critical } else { Warning }, &kind, text);
-        let advice = match is_critical {
-            true => "No redundancy is left. Repair the storage before you fail over or check the target.",
-            false => "Repair or replace the component before another one fails.",
-        };
-        let page = Address::new("/storage").with("components", format!("{server} {condition}")).to_string();
-        let file_systems = targets.iter().filter_map(|name| Some(&*site.targets.get(*name)?.file_system));
-        let alert = alert.reporting(Fault::Storage).advise(advice, "").of(file_systems);
-        Some(Alert { page, targets: targets.into_iter().map(str::to_owned).collect(), ..alert })
-    });
-    alerts.collect()
+    groups
+}
+
+/// `targets` are those that depend on the faulty `nodes`.
+fn group_alert(
+    site: &Site,
+    group: &FaultGroup<'_>,
+    nodes: &[Node<'_>],
+    targets: &BTreeSet<&str>,
+) -> Option<Alert> {
+    let (condition, singular, plural) = match group.state {
+        Some(ComponentState::Failed) => ("failed", "has", "have"),
+        _ => ("degraded", "is", "are"),
+    };
+    let verb = if nodes.len() == 1 { singular } else { plural };
+    let components = abbreviated_list(nodes.iter().map(|node| describe(node.component())));
+    let affected = if targets.is_empty() {
+        "none mounted".to_owned()
+    } else {
+        abbreviated_list(targets.iter().map(ToString::to_string))
+    };
+    let text = format!("{components} {verb} {condition}; affected targets: {affected}");
+
+    let (severity, advice) = if group.fails_a_target {
+        (Critical, "No redundancy is left. Repair the storage before you fail over or check the target.")
+    } else {
+        (Warning, "Repair or replace the component before another one fails.")
+    };
+
+    // The key includes the count, so that an additional failure raises a new alert even if this one is muted.
+    let rule = format!("{} {condition} {} {}", group.source, nodes.len(), nodes.first()?.component().id);
+    let file_systems = targets.iter().filter_map(|name| Some(&*site.targets.get(*name)?.file_system));
+    let alert = AlertSubject::server(group.server)
+        .alert(Fault::Storage, severity, &rule, text)
+        .with_advice(advice)
+        .with_file_systems(file_systems)
+        .with_targets(targets.iter().copied());
+
+    let page = Url::new("/storage").with("components", format!("{} {condition}", group.server));
+    Some(Alert { page, ..alert })
 }
 
 fn describe(component: &Component) -> String {
@@ -81,7 +117,8 @@ mod tests {
             let state = states.split(' ').find_map(|state| state.strip_prefix(id)?.strip_prefix('='));
             json!({
                 "id": id, "kind": words[1], "wwid": Some(words[2]).filter(|wwid| *wwid != "-"),
-                "depends_on": words.get(4..).unwrap_or_default(), "state": state.or((id == words[0]).then_some("ok")),
+                "depends_on": words.get(4..).unwrap_or_default(),
+                    "state": state.or((id == words[0]).then_some("ok")),
             })
         };
         json!({ "components": lines.iter().map(one).collect::<Vec<_>>() })
@@ -112,12 +149,13 @@ mod tests {
             [("x", "a-OST0000", "/dev/dm-0", linux_states), ("y", "b-OST0001", "/dev/sdc1", "")]
         {
             let source = |facts| json!({"age_seconds": 0, "uptime_ms": 1, "facts": facts});
-            let answer = json!({"sources": {
+            let response = json!({"sources": {
                 "targets": source(json!({"targets": [{"name": target, "device": device}]})),
                 "storage": source(components(&linux, states)),
                 "plugin:array": source(components(&array, array_states)),
             }});
-            let next = crate::site::Server::default().next(server, answer.to_string().as_bytes(), 1).unwrap();
+            let next =
+                crate::site::Server::default().next(server, response.to_string().as_bytes(), 1).unwrap();
             site.update_server(server, next.into(), 1);
         }
         site

@@ -16,7 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 use super::{Change, Rejection, Role, digest, new_secret};
 use crate::files;
 
-pub const MIN_PASSWORD_CHARS: usize = 10;
+pub(crate) const MIN_PASSWORD_CHARS: usize = 10;
 /// The longest user name that managers and daemons accept.
 const MAX_NAME_BYTES: usize = 128;
 /// A dummy hash that is verified if the account is unknown or has no password, so that the response time does
@@ -25,18 +25,18 @@ const DUMMY_PASSWORD_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoginMethod {
+pub(crate) enum LoginMethod {
     Password,
     Token,
     Proxy,
 }
 
 impl LoginMethod {
-    pub fn named(name: &str) -> Option<Self> {
+    pub(crate) fn named(name: &str) -> Option<Self> {
         [Self::Password, Self::Token, Self::Proxy].into_iter().find(|method| method.name() == name)
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Password => "password",
             Self::Token => "token",
@@ -46,7 +46,7 @@ impl LoginMethod {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct Account {
+pub(crate) struct Account {
     pub name: String,
     pub role: Role,
     secret: String,
@@ -54,7 +54,7 @@ pub struct Account {
 
 impl Account {
     /// Creates an account without a password or token.
-    pub fn new(name: &str, role: Role) -> io::Result<Self> {
+    pub(crate) fn new(name: &str, role: Role) -> io::Result<Self> {
         if !(1..=MAX_NAME_BYTES).contains(&name.len())
             || !name.chars().all(|c| c.is_alphanumeric() || "-_.@".contains(c))
         {
@@ -66,7 +66,13 @@ impl Account {
         Ok(Self { name: name.to_owned(), role, secret: "-".to_owned() })
     }
 
-    pub fn login_method(&self) -> LoginMethod {
+    /// Parses the words of one line of the `users` file.
+    fn parse(words: &[&str]) -> Option<Self> {
+        let &[name, role, secret] = words else { return None };
+        Some(Self { name: name.to_owned(), role: role.parse().ok()?, secret: secret.to_owned() })
+    }
+
+    pub(crate) fn login_method(&self) -> LoginMethod {
         if self.secret.starts_with("$argon2") {
             LoginMethod::Password
         } else if self.secret.starts_with("$sha256$") {
@@ -76,7 +82,7 @@ impl Account {
         }
     }
 
-    pub fn set_password(&mut self, password: &str) -> io::Result<()> {
+    pub(crate) fn set_password(&mut self, password: &str) -> io::Result<()> {
         if password.chars().count() < MIN_PASSWORD_CHARS {
             return Err(io::Error::other(format!(
                 "the password must have at least {MIN_PASSWORD_CHARS} characters"
@@ -87,8 +93,10 @@ impl Account {
         Ok(())
     }
 
-    pub fn new_token(&mut self) -> io::Result<String> {
-        new_secret().inspect(|token| self.secret = secret_of(token))
+    pub(crate) fn new_token(&mut self) -> io::Result<String> {
+        let token = new_secret()?;
+        self.secret = secret_of(&token);
+        Ok(token)
     }
 }
 
@@ -97,69 +105,75 @@ fn secret_of(token: &str) -> String {
 }
 
 #[derive(Debug)]
-pub struct Accounts {
+pub(crate) struct Accounts {
     path: PathBuf,
 }
 
 impl Accounts {
     /// Returns the accounts of a state directory. The directory does not have to exist yet.
-    pub fn of(state: &Path) -> Self {
+    pub(crate) fn of(state: &Path) -> Self {
         Self { path: state.join("users") }
     }
 
-    pub fn all(&self) -> io::Result<Vec<Account>> {
-        let mut all = Vec::new();
+    pub(crate) fn all(&self) -> io::Result<Vec<Account>> {
+        let mut accounts = Vec::new();
         for (number, line) in (1..).zip(files::read(&self.path)?.lines()) {
-            let wrong = || {
-                io::Error::other(format!(
+            let words: Vec<_> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+            if words.is_empty() {
+                continue;
+            }
+
+            let Some(account) = Account::parse(&words) else {
+                return Err(io::Error::other(format!(
                     "{}:{number}: invalid line; expected NAME viewer|operator|admin HASH",
                     self.path.display()
-                ))
+                )));
             };
-            match line.split_whitespace().take_while(|word| !word.starts_with('#')).collect::<Vec<_>>()[..] {
-                [] => {}
-                [name, role, secret] => all.push(Account {
-                    name: name.into(),
-                    role: role.parse().map_err(|_| wrong())?,
-                    secret: secret.into(),
-                }),
-                _ => return Err(wrong()),
-            }
+            accounts.push(account);
         }
-        Ok(all)
+        Ok(accounts)
     }
 
-    pub fn named(&self, name: &str) -> io::Result<Option<Account>> {
+    pub(crate) fn named(&self, name: &str) -> io::Result<Option<Account>> {
         Ok(self.all()?.into_iter().find(|account| account.name == name))
     }
 
-    pub fn with_token(&self, token: &str) -> io::Result<Option<Account>> {
+    pub(crate) fn with_token(&self, token: &str) -> io::Result<Option<Account>> {
         let secret = secret_of(token);
         Ok(self.all()?.into_iter().find(|account| account.secret == secret))
     }
 
     /// Returns the account if the password is correct. Password hashing makes this deliberately slow.
-    pub fn with_password(&self, name: &str, password: &str) -> io::Result<Option<Account>> {
+    pub(crate) fn with_password(&self, name: &str, password: &str) -> io::Result<Option<Account>> {
         let account = self.named(name)?.filter(|account| account.login_method() == LoginMethod::Password);
-        let hash = PasswordHash::new(account.as_ref().map_or(DUMMY_PASSWORD_HASH, |account| &account.secret))
-            .map_err(files::at(&self.path))?;
-        Ok(Argon2::default().verify_password(password.as_bytes(), &hash).ok().and(account))
+        let hash = account.as_ref().map_or(DUMMY_PASSWORD_HASH, |account| &account.secret);
+        let hash = PasswordHash::new(hash).map_err(files::at(&self.path))?;
+
+        let is_correct = Argon2::default().verify_password(password.as_bytes(), &hash).is_ok();
+        Ok(if is_correct { account } else { None })
     }
 
     /// Adds an account, or replaces the one with the same name.
-    pub fn put(&self, account: Account) -> io::Result<()> {
+    pub(crate) fn put(&self, account: Account) -> io::Result<()> {
         let _lock = self.lock()?;
         self.replace(&account.name, Some(&account))
     }
 
-    pub fn remove(&self, name: &str) -> io::Result<()> {
-        self.named(name)?.ok_or_else(|| io::Error::other(format!("account {name:?} does not exist")))?;
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        if self.named(name)?.is_none() {
+            return Err(io::Error::other(format!("account {name:?} does not exist")));
+        }
         let _lock = self.lock()?;
         self.replace(name, None)
     }
 
     /// Checks a change against the current accounts and stores it, as one atomic step.
-    pub fn change(&self, name: &str, change: Change, has_proxy: bool) -> io::Result<Result<(), Rejection>> {
+    pub(crate) fn change(
+        &self,
+        name: &str,
+        change: Change,
+        has_proxy: bool,
+    ) -> io::Result<Result<(), Rejection>> {
         let _lock = self.lock()?;
         match change.apply(name, &self.all()?, has_proxy) {
             Ok(new) => self.replace(name, new.as_ref()).map(Ok),
@@ -183,9 +197,9 @@ impl Accounts {
         let old = files::read(&self.path)?;
         let others = old.lines().filter(|line| line.split_whitespace().next() != Some(name));
         let mut text: String = others.flat_map(|line| [line, "\n"]).collect();
-        text.extend(
-            new.map(|Account { name, role, secret }| format!("{name} {} {secret}\n", role.stored_name())),
-        );
+        if let Some(Account { name, role, secret }) = new {
+            text += &format!("{name} {} {secret}\n", role.stored_name());
+        }
         files::replace(&self.path, text.as_bytes())
     }
 }

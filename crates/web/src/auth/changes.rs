@@ -1,10 +1,11 @@
-//! The rules for changing accounts in the web UI. The command line is exempt, so root can always restore access.
+//! The rules for changing accounts in the web UI. The command line is exempt, so root can always restore
+//! access.
 
 use super::{Account, LoginMethod, Role};
 
 /// A change to one account. It is applied to the current `users` file, which may differ from the one that the
 /// form was rendered from.
-pub enum Change {
+pub(crate) enum Change {
     Add(Account),
     SetRole(Role),
     /// Replaces the password or token, provided that the account is still equal to `old`.
@@ -16,7 +17,7 @@ pub enum Change {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     #[error("an account with this name already exists")]
     Exists,
     #[error("the account no longer exists")]
@@ -28,15 +29,15 @@ pub enum Rejection {
 }
 
 impl Change {
-    /// Returns the new state of the account `name`, or `None` if it is to be removed. `has_proxy` is whether a
-    /// reverse proxy is configured.
+    /// Returns the new state of the account `name`, or `None` if it is to be removed. `has_proxy` is whether
+    /// a reverse proxy is configured.
     pub(super) fn apply(
         self,
         name: &str,
-        all: &[Account],
+        accounts: &[Account],
         has_proxy: bool,
     ) -> Result<Option<Account>, Rejection> {
-        let current = all.iter().find(|account| account.name == name);
+        let current = accounts.iter().find(|account| account.name == name);
         let new = match (self, current) {
             (Self::Add(new), None) => Some(new),
             (Self::Add(_), Some(_)) => return Err(Rejection::Exists),
@@ -50,20 +51,25 @@ impl Change {
             (Self::SetSecret { .. }, Some(_)) => return Err(Rejection::Outdated),
             (Self::Remove, Some(_)) => None,
         };
-        let can_manage_accounts = |account: &Account| {
-            let can_log_in = match account.login_method() {
-                LoginMethod::Password => true,
-                LoginMethod::Proxy => has_proxy,
-                LoginMethod::Token => false,
-            };
-            can_log_in && account.role == Role::Administrator
-        };
-        let mut remaining = all.iter().filter(|account| account.name != name).chain(&new);
-        if current.is_some_and(can_manage_accounts) && !remaining.any(can_manage_accounts) {
-            return Err(Rejection::LastAdministrator);
+
+        // Somebody must remain who can undo the change in the web UI.
+        if current.is_some_and(|account| can_manage_accounts(account, has_proxy)) {
+            let mut remaining = accounts.iter().filter(|account| account.name != name).chain(&new);
+            if !remaining.any(|account| can_manage_accounts(account, has_proxy)) {
+                return Err(Rejection::LastAdministrator);
+            }
         }
         Ok(new)
     }
+}
+
+fn can_manage_accounts(account: &Account, has_proxy: bool) -> bool {
+    let can_log_in = match account.login_method() {
+        LoginMethod::Password => true,
+        LoginMethod::Proxy => has_proxy,
+        LoginMethod::Token => false,
+    };
+    can_log_in && account.role == Role::Administrator
 }
 
 #[cfg(test)]

@@ -7,16 +7,16 @@ mod sessions;
 use std::str::FromStr;
 use std::{fmt, io};
 
-pub use accounts::{Account, Accounts, LoginMethod, MIN_PASSWORD_CHARS};
+pub(crate) use accounts::{Account, Accounts, LoginMethod, MIN_PASSWORD_CHARS};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-pub use changes::{Change, Rejection};
+pub(crate) use changes::{Change, Rejection};
 use clap::ValueEnum;
 use ring::rand::{SecureRandom, SystemRandom};
-pub use sessions::{LoginLimits, Sessions};
+pub(crate) use sessions::{LoginLimits, Sessions};
 
 /// The role of an account. Each role includes the rights of the roles before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
-pub enum Role {
+pub(crate) enum Role {
     /// Read-only access
     #[value(name = "viewer", alias = "reader")]
     Viewer,
@@ -48,24 +48,34 @@ impl fmt::Display for Role {
     }
 }
 
-impl FromStr for Role {
-    type Err = String;
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a role; use viewer, operator or admin")]
+pub struct UnknownRole(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        ValueEnum::from_str(text, true)
-            .map_err(|_| format!("{text:?} is not a role; use viewer, operator or admin"))
+impl FromStr for Role {
+    type Err = UnknownRole;
+
+    fn from_str(text: &str) -> Result<Self, UnknownRole> {
+        ValueEnum::from_str(text, true).map_err(|_| UnknownRole(text.to_owned()))
     }
 }
 
 /// The authenticated user of a request.
 #[derive(Debug, Clone)]
-pub struct User {
+pub(crate) struct User {
     pub name: String,
     pub role: Role,
     pub has_password: bool,
     /// The CSRF token that this user's forms must include. `None` for a script that authenticates with a
     /// bearer token.
     pub form_token: Option<String>,
+}
+
+impl User {
+    /// Returns whether the request was authenticated with a bearer token.
+    pub(crate) fn is_script(&self) -> bool {
+        self.form_token.is_none()
+    }
 }
 
 /// Generates a random 256-bit secret.
@@ -79,7 +89,7 @@ fn new_secret() -> io::Result<String> {
 
 /// Returns the SHA-256 digest of `text`. Secrets are stored and compared as digests, so that neither a file
 /// nor the timing of a comparison reveals them.
-pub fn digest(text: &str) -> String {
+pub(crate) fn digest(text: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()))
 }
 

@@ -17,6 +17,13 @@ const MAX_SESSION_SECONDS: u64 = 30 * DAY;
 /// Maximum number of sessions per account. At the limit, a new login ends the least recently used session.
 const MAX_SESSIONS: usize = 256;
 
+const ATTEMPT_WINDOW_SECONDS: u64 = 60;
+const MAX_ATTEMPTS_PER_ADDRESS_AND_ACCOUNT: usize = 5;
+const MAX_ATTEMPTS_PER_ADDRESS: usize = 20;
+/// Higher than the limits per address, so that a single address cannot lock an account out.
+const MAX_ATTEMPTS_PER_ACCOUNT: usize = 50;
+const MAX_ATTEMPTS: usize = 1000;
+
 struct Session {
     account: Account,
     begun: u64,
@@ -29,19 +36,19 @@ impl Session {
     }
 }
 
-pub struct Sessions {
+pub(crate) struct Sessions {
     /// The sessions, by the digest of their cookie.
     open: HashMap<String, Session>,
     key: hmac::Key,
 }
 
 impl Sessions {
-    pub fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         Ok(Self { open: HashMap::new(), key: hmac::Key::new(hmac::HMAC_SHA256, new_secret()?.as_bytes()) })
     }
 
     /// Starts a session and returns its cookie value.
-    pub fn start_session(&mut self, account: Account, now: u64) -> io::Result<String> {
+    pub(crate) fn start_session(&mut self, account: Account, now: u64) -> io::Result<String> {
         self.open.retain(|_, session| session.is_valid(now));
         let own = self.open.iter().filter(|(_, session)| session.account.name == account.name);
         if own.clone().count() >= MAX_SESSIONS
@@ -55,49 +62,64 @@ impl Sessions {
     }
 
     /// Returns the session's account as it was at login, and marks the session as used.
-    pub fn account(&mut self, cookie: &str, now: u64) -> Option<Account> {
+    pub(crate) fn account(&mut self, cookie: &str, now: u64) -> Option<Account> {
         let session = self.open.get_mut(&digest(cookie)).filter(|session| session.is_valid(now))?;
         session.used = now;
         Some(session.account.clone())
     }
 
-    pub fn end(&mut self, cookie: &str) {
+    pub(crate) fn end(&mut self, cookie: &str) {
         self.open.remove(&digest(cookie));
     }
 
-    pub fn end_all_of(&mut self, name: &str) {
+    pub(crate) fn end_all_of(&mut self, name: &str) {
         self.open.retain(|_, session| session.account.name != name);
     }
 
     /// Returns the CSRF token for a credential, which is a session cookie or a user name from the proxy.
-    pub fn form_token(&self, credential: &str) -> String {
+    pub(crate) fn form_token(&self, credential: &str) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, credential.as_bytes()))
     }
 }
 
-/// The unsuccessful login attempts of the last minute: time, client address and digest of the account name.
+/// The unsuccessful login attempts of the last [`ATTEMPT_WINDOW_SECONDS`].
 #[derive(Debug, Default)]
-pub struct LoginLimits(Vec<(u64, Option<IpAddr>, String)>);
+pub(crate) struct LoginLimits {
+    attempts: Vec<LoginAttempt>,
+}
+
+#[derive(Debug)]
+struct LoginAttempt {
+    at: u64,
+    /// `None` for a request through the proxy socket.
+    address: Option<IpAddr>,
+    name_digest: String,
+}
 
 impl LoginLimits {
-    /// Records a login attempt before the password is checked. Returns false if a rate limit is exceeded. The
-    /// limit per account is higher than the limit per address, so a single address cannot lock an account
-    /// out.
-    pub fn admit(&mut self, from: Option<IpAddr>, name: &str, now: u64) -> bool {
-        self.0.retain(|(at, ..)| now.abs_diff(*at) < 60);
-        let name = digest(name);
-        let of_address = self.0.iter().filter(|attempt| attempt.1 == from);
-        let admitted = of_address.clone().filter(|attempt| attempt.2 == name).count() < 5
-            && of_address.count() < 20
-            && self.0.iter().filter(|attempt| attempt.2 == name).count() < 50
-            && self.0.len() < 1000;
-        self.0.extend(admitted.then_some((now, from, name)));
-        admitted
+    /// Records a login attempt before the password is checked. Returns false if a rate limit is exceeded.
+    pub(crate) fn admit(&mut self, address: Option<IpAddr>, name: &str, now: u64) -> bool {
+        self.attempts.retain(|attempt| now.abs_diff(attempt.at) < ATTEMPT_WINDOW_SECONDS);
+
+        let name_digest = digest(name);
+        let from_address = self.attempts.iter().filter(|attempt| attempt.address == address);
+        let on_account = self.attempts.iter().filter(|attempt| attempt.name_digest == name_digest);
+        let from_address_on_account = on_account.clone().filter(|attempt| attempt.address == address);
+        if from_address_on_account.count() >= MAX_ATTEMPTS_PER_ADDRESS_AND_ACCOUNT
+            || from_address.count() >= MAX_ATTEMPTS_PER_ADDRESS
+            || on_account.count() >= MAX_ATTEMPTS_PER_ACCOUNT
+            || self.attempts.len() >= MAX_ATTEMPTS
+        {
+            return false;
+        }
+
+        self.attempts.push(LoginAttempt { at: now, address, name_digest });
+        true
     }
 
-    pub fn succeeded(&mut self, from: Option<IpAddr>, name: &str) {
-        let name = digest(name);
-        self.0.retain(|attempt| attempt.1 != from || attempt.2 != name);
+    pub(crate) fn succeeded(&mut self, address: Option<IpAddr>, name: &str) {
+        let name_digest = digest(name);
+        self.attempts.retain(|attempt| attempt.address != address || attempt.name_digest != name_digest);
     }
 }
 

@@ -3,11 +3,11 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::MAX_SERIES;
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 
-/// Returns a different color for each name. Colors follow names and not ranks, so they stay when ranks change. A
-/// name loses its usual color only if another name in the chart has the same one.
-pub fn by_name(names: &[&str]) -> Vec<usize> {
+/// Returns a different color for each name. Colors follow names and not ranks, so they stay when ranks
+/// change. A name loses its usual color only if another name in the chart has the same one.
+pub(crate) fn by_name(names: &[&str]) -> Vec<usize> {
     let mut colors: Vec<usize> = names.iter().map(|name| usual_color(name)).collect();
     let mut unused: Vec<usize> = (0..MAX_SERIES).filter(|color| !colors.contains(color)).collect();
     let mut order: Vec<usize> = (0..names.len()).collect();
@@ -31,7 +31,7 @@ fn usual_color(name: &str) -> usize {
 }
 
 fn metric_column(name: &str) -> Option<usize> {
-    Kind::ALL.into_iter().find_map(|kind| kind.column(name))
+    ObjectKind::ALL.into_iter().find_map(|kind| kind.column(name))
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
     fn colors_are_distinct_and_independent_of_rank() {
         let mut names = ["write", "a.1", "b.1", "c.1", "d.1", "e.1", "f.1", "g.1", "h.1", "i.1"];
         let mut colors = by_name(&names);
-        assert_eq!(Some(colors[0]), Kind::Ost.column("write"));
+        assert_eq!(Some(colors[0]), ObjectKind::Ost.column("write"));
         names.reverse();
         colors.reverse();
         assert_eq!(by_name(&names), colors);

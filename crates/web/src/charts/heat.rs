@@ -6,10 +6,10 @@ use png::{ColorType, Compression, Encoder};
 use serde_json::json;
 
 use super::{percent, time_axis, times};
-use crate::address::Address;
 use crate::history::Grid;
 use crate::metrics::{Aggregation, Metric};
 use crate::units::Unit;
+use crate::url::Url;
 use crate::widget::Group;
 
 /// The color scale from low to high (viridis, CC0). Brightness increases steadily, so it also works for
@@ -20,62 +20,99 @@ const LEVELS: u8 = 128;
 const MAX_LABELS: usize = 48;
 /// Height of a row that has a label.
 const ROW_HEIGHT_PIXELS: usize = 18;
+/// The height that the rows share if they are too many to label, as long as each gets a pixel.
+const DENSE_MAP_HEIGHT_PIXELS: usize = 600;
 /// Maximum number of outlier rows that each comparison repeats above the heat map.
 const MAX_OUTLIERS: usize = 4;
 
 /// An RGB color and the label of the value that it represents.
-pub type Level = ([u8; 3], String);
+pub(crate) type Level = ([u8; 3], String);
 /// A row's name and one level index per column. The index after the last level is transparent.
-pub type Row<'a> = (&'a str, Vec<u8>);
+pub(crate) type Row<'a> = (&'a str, Vec<u8>);
 
 #[derive(Debug, Clone, Copy)]
-pub enum Columns<'a> {
+pub(crate) enum Columns<'a> {
     Times(&'a Grid),
     Names(&'a [&'a str]),
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Map<'a> {
+pub(crate) struct Map<'a> {
     pub rows: &'a [Row<'a>],
     pub columns: Columns<'a>,
     pub levels: &'a [Level],
     /// The URL that a row links to, and the URL parameter that receives the row's name.
-    pub link: (&'a Address, &'a str),
+    pub link: (&'a Url, &'a str),
 }
 
 impl Render for Map<'_> {
     fn render(&self) -> Markup {
-        let is_named = self.rows.len() <= MAX_LABELS;
-        let height =
-            self.rows.len() * if is_named { ROW_HEIGHT_PIXELS } else { (600 / self.rows.len()).max(1) };
-        let (grid, columns) = match self.columns {
+        let (grid, column_names) = match self.columns {
             Columns::Times(grid) => (Some(grid), &[][..]),
             Columns::Names(names) => (None, names),
         };
-        let rows: Vec<_> = self.rows.iter().map(|(name, _)| name).collect();
+
+        // `live.js` needs this to describe the cell under the pointer, and to follow its link.
         let (page, parameter) = self.link;
-        let data = json!({"rows": rows, "columns": columns, "levels": self.levels, "page": page.to_string(), "parameter": parameter});
-        // If there is no space for all row labels, label only every n-th row.
-        let every =
-            (ROW_HEIGHT_PIXELS * if is_named { 1 } else { 3 } * rows.len()).div_ceil(height.max(1)).max(1);
+        let data = json!({
+            "rows": self.rows.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+            "columns": column_names,
+            "levels": self.levels,
+            "page": page.to_string(),
+            "parameter": parameter,
+        });
+
+        let cells = image(self.rows, self.levels);
         html! {
             div.heat {
-                svg.names height=(height) {
-                    @for (number, name) in rows.iter().enumerate().step_by(every) {
-                        a href=(page.with(parameter, name)) {
-                            text y=(number * height / rows.len() + 13) { (name) " " }
-                        }
+                (self.row_labels())
+                svg width="100%" height=(self.height_pixels()) aria-hidden="true" data-map=(data)
+                    data-times=[grid.map(times)] {
+                    image width="100%" height="100%" preserveAspectRatio="none" href=[cells] {}
+                }
+                @if let Some(grid) = grid { (time_axis(grid)) } @else { (column_labels(column_names)) }
+            }
+        }
+    }
+}
+
+impl Map<'_> {
+    fn has_space_for_all_labels(&self) -> bool {
+        self.rows.len() <= MAX_LABELS
+    }
+
+    fn height_pixels(&self) -> usize {
+        if self.has_space_for_all_labels() {
+            return self.rows.len() * ROW_HEIGHT_PIXELS;
+        }
+        self.rows.len() * (DENSE_MAP_HEIGHT_PIXELS / self.rows.len()).max(1)
+    }
+
+    /// If there is no space for all labels, only every n-th row has one.
+    fn row_labels(&self) -> Markup {
+        let height = self.height_pixels();
+        let label_spacing = ROW_HEIGHT_PIXELS * if self.has_space_for_all_labels() { 1 } else { 3 };
+        let rows_per_label = (label_spacing * self.rows.len()).div_ceil(height.max(1)).max(1);
+
+        let (page, parameter) = self.link;
+        html! {
+            svg.names height=(height) {
+                @for (index, (name, _)) in self.rows.iter().enumerate().step_by(rows_per_label) {
+                    a href=(page.with(parameter, name)) {
+                        text y=(index * height / self.rows.len() + 13) { (name) " " }
                     }
                 }
-                svg width="100%" height=(height) aria-hidden="true" data-map=(data) data-times=[grid.map(times)] {
-                    image width="100%" height="100%" preserveAspectRatio="none" href=[image(self.rows, self.levels)] {}
-                }
-                @if let Some(grid) = grid { (time_axis(grid)) } @else if columns.len() <= MAX_LABELS {
-                    svg.axis.upright.few[columns.len() <= 10] width="100%" height="64" {
-                        @for (number, name) in columns.iter().enumerate() {
-                            text x=(percent((number as f32 + 0.5) / columns.len() as f32)) y="5" { (name) " " }
-                        }
-                    }
+            }
+        }
+    }
+}
+
+fn column_labels(names: &[&str]) -> Markup {
+    html! {
+        @if names.len() <= MAX_LABELS {
+            svg.axis.upright.few[names.len() <= 10] width="100%" height="64" {
+                @for (index, name) in names.iter().enumerate() {
+                    text x=(percent((index as f32 + 0.5) / names.len() as f32)) y="5" { (name) " " }
                 }
             }
         }
@@ -148,25 +185,27 @@ impl Scale {
 
 /// Renders a heat map with one row per group and one column per time step. With thousands of rows a single
 /// row is hardly visible, so outliers are repeated at the top.
-pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> Markup {
+pub(crate) fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Url) -> Markup {
     let values: Vec<_> = groups.iter().map(Group::total).collect();
     let scale = Scale::of(&values, unit);
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
     let map = Map { rows: &rows, columns: Columns::Times(grid), levels: &levels, link: (page, "name") };
-    let mut enlarged = Vec::new();
-    let mut notes = Vec::new();
+
     // Also compare the last twelfth of the range, because a recent change disappears in the overall average.
-    for (first, when) in [(0, ""), (grid.points - grid.points.div_ceil(12), " in the most recent data")] {
-        let mean = |values: &Vec<f32>| Aggregation::Mean.of(values[first..].iter().copied());
-        let means: Vec<_> = groups.iter().map(|group| &*group.name).zip(values.iter().map(mean)).collect();
-        for (row, median) in outliers(&means) {
-            if !enlarged.contains(&rows[row]) {
-                enlarged.push(rows[row].clone());
-                notes.push((means[row], when, median));
+    let first_recent_point = grid.points - grid.points.div_ceil(12);
+    let mut outlier_rows = Vec::new();
+    let mut notes = Vec::new();
+    for (first_point, when) in [(0, ""), (first_recent_point, " in the most recent data")] {
+        let means = means_from(first_point, groups, &values);
+        for (index, median) in outliers(&means) {
+            if !outlier_rows.contains(&rows[index]) {
+                outlier_rows.push(rows[index].clone());
+                notes.push((means[index], when, median));
             }
         }
     }
+
     html! {
         @for ((name, mean), when, median) in notes {
             p.outlier {
@@ -175,13 +214,19 @@ pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> M
             }
         }
         (scale.legend(&levels))
-        @if rows.len() > MAX_LABELS && !enlarged.is_empty() { (Map { rows: &enlarged, ..map }) }
+        @if rows.len() > MAX_LABELS && !outlier_rows.is_empty() { (Map { rows: &outlier_rows, ..map }) }
         div.rows { (map) }
     }
 }
 
+/// Returns the name of each group with the mean of its `values` from `first_point` on.
+fn means_from<'a>(first_point: usize, groups: &'a [Group], values: &[Vec<f32>]) -> Vec<(&'a str, f32)> {
+    let means = values.iter().map(|values| Aggregation::Mean.of(values[first_point..].iter().copied()));
+    groups.iter().map(|group| &*group.name).zip(means).collect()
+}
+
 /// Renders a heat map of averages, with one row per group and one column per metric.
-pub fn of_means(groups: &[Group], metrics: &[Metric], page: &Address) -> Markup {
+pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Markup {
     let means = |group: &Group| {
         group.values.iter().map(|values| Aggregation::Mean.of(values.iter().copied())).collect()
     };
@@ -190,9 +235,10 @@ pub fn of_means(groups: &[Group], metrics: &[Metric], page: &Address) -> Markup 
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
     let names: Vec<_> = metrics.iter().map(|metric| metric.name).collect();
+    let map = Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") };
     html! {
         (scale.legend(&levels))
-        div.rows { (Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") }) }
+        div.rows { (map) }
     }
 }
 
@@ -223,8 +269,8 @@ mod tests {
     fn cells_are_pixels() {
         let values = [vec![0.0, 4.0, 1.0, f32::NAN]];
         let scale = Scale::of(&values, Unit::Count);
-        let address = image(&scale.rows(&[Group::default()], &values), &scale.levels()).unwrap();
-        let bytes = BASE64_STANDARD.decode(address.split_once(',').unwrap().1).unwrap();
+        let url = image(&scale.rows(&[Group::default()], &values), &scale.levels()).unwrap();
+        let bytes = BASE64_STANDARD.decode(url.split_once(',').unwrap().1).unwrap();
         let mut pixels = [0; 4];
         png::Decoder::new(std::io::Cursor::new(bytes)).read_info().unwrap().next_frame(&mut pixels).unwrap();
         assert_eq!(pixels, [0, 127, 64, LEVELS]);

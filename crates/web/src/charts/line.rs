@@ -12,44 +12,70 @@ use crate::units::Unit;
 /// The chart height in SVG user units. Each time step is one unit wide.
 const HEIGHT: f32 = 500.0;
 
-pub fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, is_stacked: bool) -> Markup {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    Lines,
+    StackedAreas,
+}
+
+pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -> Markup {
     let mut heights: Vec<Vec<f32>> = all.iter().map(|series| series.values.to_vec()).collect();
-    if is_stacked {
+    if style == Style::StackedAreas {
         stack(&mut heights);
     }
     let max = Aggregation::Max.of(heights.iter().flatten().copied());
     let top = unit.round_up(max).max(max);
+
     html! {
         div.lines {
             svg width="100%" height="150" aria-hidden="true" data-times=(times(grid)) {
                 @for y in ["0", "50%", "100%"] { line x2="100%" y1=(y) y2=(y) {} }
                 svg viewBox={ "-.5 0 " (grid.points) " " (HEIGHT) } preserveAspectRatio="none" {
-                    @for (number, heights) in heights.iter().enumerate().rev() {
-                        @if is_stacked { path class={ "area " (style(all, number)) } d=(path(heights, top, true)) {} }
-                        path class=(style(all, number)) d=(path(heights, top, false)) {}
+                    // The first series is drawn last, so that no other covers it.
+                    @for (index, heights) in heights.iter().enumerate().rev() {
+                        @let classes = css_classes(all, index);
+                        @if style == Style::StackedAreas {
+                            path class={ "area " (classes) } d=(path(heights, top, Shape::Area)) {}
+                        }
+                        path class=(classes) d=(path(heights, top, Shape::Line)) {}
                     }
                 }
-                text.value x="-5" y="0" dy="4" { (unit.show(top)) " " }
-                text.value x="-5" y="50%" dy="4" { (unit.show(top / 2.0)) " " }
-                text.value x="-5" y="100%" dy="4" { "0 " }
+                (value_axis(unit, top))
             }
             (time_axis(grid))
-            ul.legend {
-                @for (number, series) in all.iter().enumerate() {
-                    @let values: Vec<_> = series.values.iter().map(|value| unit.show(*value)).collect();
-                    li data-values=(values.join("|")) {
-                        svg width="18" height="8" aria-hidden="true" { path class=(style(all, number)) d="M1 4h16" {} }
-                        span { (series.name) } " " b { (unit.show(series.last())) }
+            (legend(all, unit))
+        }
+    }
+}
+
+fn value_axis(unit: Unit, top: f32) -> Markup {
+    html! {
+        text.value x="-5" y="0" dy="4" { (unit.show(top)) " " }
+        text.value x="-5" y="50%" dy="4" { (unit.show(top / 2.0)) " " }
+        text.value x="-5" y="100%" dy="4" { "0 " }
+    }
+}
+
+/// `live.js` reads `data-values` to show the values under the pointer.
+fn legend(all: &[Series<'_>], unit: Unit) -> Markup {
+    html! {
+        ul.legend {
+            @for (index, series) in all.iter().enumerate() {
+                @let values: Vec<_> = series.values.iter().map(|value| unit.show(*value)).collect();
+                li data-values=(values.join("|")) {
+                    svg width="18" height="8" aria-hidden="true" {
+                        path class=(css_classes(all, index)) d="M1 4h16" {}
                     }
+                    span { (series.name) } " " b { (unit.show(series.last())) }
                 }
             }
         }
     }
 }
 
-/// Returns the CSS classes of a series. It keeps its color even if an earlier series has the same one, and then
-/// gets a different dash pattern.
-fn style(all: &[Series<'_>], number: usize) -> String {
+/// Returns the CSS classes of a series. It keeps its color even if an earlier series has the same one, and
+/// then gets a different dash pattern.
+fn css_classes(all: &[Series<'_>], number: usize) -> String {
     let color = all[number].color;
     let repeats = all[..number].iter().filter(|earlier| earlier.color == color).count();
     format!("c{color} repeat{repeats}")
@@ -66,24 +92,29 @@ fn stack(all: &mut [Vec<f32>]) {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    Line,
+    /// The area between the line and the time axis.
+    Area,
+}
+
 /// Returns the SVG path through `values`. The path is interrupted at each NaN, and an isolated value becomes
 /// a dot.
-fn path(values: &[f32], top: f32, is_area: bool) -> String {
+fn path(values: &[f32], top: f32, shape: Shape) -> String {
     let mut path = String::new();
     let mut start = 0;
     for run in values.split(|value| value.is_nan()) {
         for (x, value) in (start..).zip(run) {
+            let command = if x == start { 'M' } else { 'L' };
+            let y = (HEIGHT * (1.0 - value / top)) as i32;
             // Writing to a `String` cannot fail.
-            let _ = write!(
-                path,
-                "{}{x} {}",
-                if x == start { 'M' } else { 'L' },
-                (HEIGHT * (1.0 - value / top)) as i32
-            );
+            let _ = write!(path, "{command}{x} {y}");
         }
+
         match run.len() {
             1 => path += "h0",
-            2.. if is_area => path += &format!("V{HEIGHT}H{start}Z"),
+            2.. if shape == Shape::Area => path += &format!("V{HEIGHT}H{start}Z"),
             _ => {}
         }
         start += run.len() + 1;
@@ -99,7 +130,7 @@ mod tests {
     fn missing_values_interrupt_the_line() {
         let mut all = [vec![1.0, 1.0, f32::NAN, 0.0], vec![1.0; 4]];
         stack(&mut all);
-        assert_eq!(path(&all[0], 2.0, false), "M0 250L1 250M3 500h0");
-        assert_eq!(path(&all[1], 2.0, true), "M0 0L1 0L2 250L3 250V500H0Z");
+        assert_eq!(path(&all[0], 2.0, Shape::Line), "M0 250L1 250M3 500h0");
+        assert_eq!(path(&all[1], 2.0, Shape::Area), "M0 0L1 0L2 250L3 250V500H0Z");
     }
 }

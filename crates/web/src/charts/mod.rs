@@ -2,24 +2,32 @@
 //! text keeps its size at any width.
 
 mod colors;
-pub mod heat;
+pub(crate) mod heat;
 mod line;
-pub mod marks;
+pub(crate) mod marks;
 mod partial;
 
 use maud::{Markup, html};
 
-use crate::address::Address;
+use self::line::Style;
 use crate::history::Grid;
 use crate::metrics::{Aggregation, Metric};
 use crate::time::{self, DAY, HOUR};
 use crate::units::Unit;
+use crate::url::Url;
 use crate::widget::{Chart, Group, Widget};
 
 /// Maximum number of series in one chart, which is the number of colors in the style sheet.
 const MAX_SERIES: usize = 10;
 /// The color of the series that combines all others.
 const GRAY: usize = 9;
+/// The possible distances between the labels of a time axis.
+#[rustfmt::skip]
+const LABEL_STEPS_SECONDS: [u64; 14] = [
+    60, 120, 300, 900, 1800,
+    HOUR, 2 * HOUR, 6 * HOUR, 12 * HOUR,
+    DAY, 2 * DAY, 7 * DAY, 14 * DAY, 30 * DAY,
+];
 
 /// The values of one metric for one group.
 #[derive(Debug)]
@@ -42,49 +50,67 @@ impl Series<'_> {
 }
 
 /// Renders a widget. Each group links to `page`, with the group's name as the `name` parameter.
-pub fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Address) -> Markup {
-    let metrics = widget.metrics.each();
-    let unit = metrics[0].unit;
+pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -> Markup {
     if groups.iter().flat_map(|group| &group.values).flatten().all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
-    let partial = partial::marker(widget.chart, groups, grid);
-    match widget.chart {
-        Chart::Heat => return html! { (partial) (heat::over_time(groups, unit, grid, page)) },
-        Chart::Matrix => return html! { (partial) (heat::of_means(groups, metrics, page)) },
-        _ => {}
-    }
+
+    let metrics = widget.metrics.each();
+    let unit = metrics[0].unit;
+    let chart = match widget.chart {
+        Chart::Heat => heat::over_time(groups, unit, grid, page),
+        Chart::Matrix => heat::of_means(groups, metrics, page),
+        Chart::Area => areas(ranked_series(widget, groups), unit, grid),
+        Chart::Line => top_series(widget, groups, |top| line::chart(top, unit, grid, Style::Lines)),
+        Chart::Bars => top_series(widget, groups, |top| bars(top, unit, page)),
+        Chart::Number => top_series(widget, groups, |top| latest_values(top, unit)),
+    };
+    html! { (partial::marker(widget.chart, groups, grid)) (chart) }
+}
+
+/// Returns the series with the highest values first, unless all fit into a chart whose order does not matter.
+fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let mut all = series(widget, groups);
-    let count = all.len();
-    if count > MAX_SERIES || widget.chart == Chart::Bars {
+    if all.len() > MAX_SERIES || widget.chart == Chart::Bars {
         all.sort_by(|one, other| other.summary.total_cmp(&one.summary));
     }
-    // In a stacked chart, combine the remaining series into one, so that the stack still shows the true
-    // total.
-    let is_stacked = widget.chart == Chart::Area;
-    let rest = all.split_off(if count > MAX_SERIES { MAX_SERIES - usize::from(is_stacked) } else { count });
-    let others: Vec<f32> = (0..grid.points)
+    all
+}
+
+/// Renders as many series as fit into a chart, with a note if there are more.
+fn top_series(widget: &Widget, groups: &[Group], render: impl FnOnce(&[Series<'_>]) -> Markup) -> Markup {
+    let all = ranked_series(widget, groups);
+    html! {
+        (render(&all[..all.len().min(MAX_SERIES)]))
+        @if all.len() > MAX_SERIES { p.note { "Showing the top " (MAX_SERIES) " of " (all.len()) "." } }
+    }
+}
+
+/// Renders stacked areas. The series that do not fit are combined into one, so that the stack still shows
+/// the true total.
+fn areas(mut ranked: Vec<Series<'_>>, unit: Unit, grid: &Grid) -> Markup {
+    if ranked.len() <= MAX_SERIES {
+        return line::chart(&ranked, unit, grid, Style::StackedAreas);
+    }
+
+    let rest = ranked.split_off(MAX_SERIES - 1);
+    let sums: Vec<f32> = (0..grid.points)
         .map(|point| Aggregation::Sum.of(rest.iter().map(|series| series.values[point])))
         .collect();
-    if is_stacked && !rest.is_empty() {
-        all.push(Series {
-            name: format!("{} others", rest.len()),
-            group: "",
-            color: GRAY,
-            values: &others,
-            summary: 0.0,
-        });
-    }
+    let others = Series {
+        name: format!("{} others", rest.len()),
+        group: "",
+        color: GRAY,
+        values: &sums,
+        summary: 0.0,
+    };
+    let shown: Vec<_> = ranked.into_iter().chain([others]).collect();
+    line::chart(&shown, unit, grid, Style::StackedAreas)
+}
+
+fn latest_values(all: &[Series<'_>], unit: Unit) -> Markup {
     html! {
-        (partial)
-        @match widget.chart {
-            Chart::Bars => (bars(&all, unit, page)),
-            Chart::Number => dl.numbers {
-                @for series in &all { div { dt { (series.name) } dd { (unit.show(series.last())) } } }
-            },
-            _ => (line::chart(&all, unit, grid, is_stacked)),
-        }
-        @if !is_stacked && !rest.is_empty() { p.note { "Showing the top " (MAX_SERIES) " of " (count) "." } }
+        dl.numbers { @for series in all { div { dt { (series.name) } dd { (unit.show(series.last())) } } } }
     }
 }
 
@@ -93,33 +119,31 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let metrics = widget.metrics.each();
     // Dashes can distinguish two metrics of an object, such as read and write. More metrics need the colors.
     let is_colored_by_group = metrics.len() == 1 || (metrics.len() == 2 && groups.len() > 1);
+
     let mut all = Vec::new();
     for group in groups {
-        for ((metric, values), column) in
-            metrics.iter().zip(&group.values).zip(widget.metrics.columns.clone())
-        {
-            let position = group.position.filter(|_| is_colored_by_group);
+        for (index, (metric, values)) in metrics.iter().zip(&group.values).enumerate() {
+            // The name mentions only what differs between the series.
             let name = match (groups.len(), metrics.len()) {
                 (1, 1) if group.name == "all" => String::new(),
                 (_, 1) => group.name.clone(),
                 (1, _) => metric.title.to_lowercase(),
                 _ => format!("{} {}", group.name, metric.title.to_lowercase()),
             };
-            all.push(Series {
-                name,
-                group: &group.name,
-                color: position.unwrap_or(column) % MAX_SERIES,
-                values,
-                summary: summary(metric, values),
-            });
+            let color = match group.position {
+                Some(position) if is_colored_by_group => position % MAX_SERIES,
+                _ => (widget.metrics.columns.start + index) % MAX_SERIES,
+            };
+            all.push(Series { name, group: &group.name, color, values, summary: summary(metric, values) });
         }
     }
+
     all.retain(|series| !series.summary.is_nan());
     all
 }
 
-/// Returns the latest value of a fill level, so that a target that has just filled up ranks first. Returns the
-/// mean of other metrics.
+/// Returns the latest value of a fill level, so that a target that has just filled up ranks first. Returns
+/// the mean of other metrics.
 fn summary(metric: &Metric, values: &[f32]) -> f32 {
     if metric.is_fill_level {
         values.iter().copied().rfind(|value| !value.is_nan()).unwrap_or(f32::NAN)
@@ -129,7 +153,7 @@ fn summary(metric: &Metric, values: &[f32]) -> f32 {
 }
 
 /// Renders named series as stacked areas.
-pub fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
+pub(crate) fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup {
     if named.iter().flat_map(|(_, values)| values).all(|value| value.is_nan()) {
         return html! { p.empty { "No data for this time range." } };
     }
@@ -141,10 +165,10 @@ pub fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> Markup 
         values,
         summary: 0.0,
     });
-    line::chart(&all.collect::<Vec<_>>(), unit, grid, true)
+    line::chart(&all.collect::<Vec<_>>(), unit, grid, Style::StackedAreas)
 }
 
-fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
+fn bars(all: &[Series<'_>], unit: Unit, page: &Url) -> Markup {
     let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.summary)));
     html! {
         table.bars {
@@ -159,7 +183,7 @@ fn bars(all: &[Series<'_>], unit: Unit, page: &Address) -> Markup {
     }
 }
 
-pub fn percent(part: f32) -> String {
+pub(crate) fn percent(part: f32) -> String {
     format!("{:.2}%", part * 100.0)
 }
 
@@ -172,32 +196,22 @@ fn times(grid: &Grid) -> String {
 /// Renders the time axis of a chart, with labels at round times.
 fn time_axis(grid: &Grid) -> Markup {
     let length = grid.to() - grid.from;
-    let steps = [
-        60,
-        120,
-        300,
-        900,
-        1800,
-        HOUR,
-        2 * HOUR,
-        6 * HOUR,
-        12 * HOUR,
-        DAY,
-        2 * DAY,
-        7 * DAY,
-        14 * DAY,
-        30 * DAY,
-    ];
-    let step = steps.into_iter().find(|step| length / step <= 4).unwrap_or(90 * DAY);
-    let offset = time::offset(grid.to());
-    let first = grid.from.saturating_add_signed(offset).next_multiple_of(step).saturating_add_signed(-offset);
+    let step = LABEL_STEPS_SECONDS.into_iter().find(|step| length / step <= 4).unwrap_or(90 * DAY);
+
+    // The labels are at round times of the local time zone.
+    let utc_offset = time::offset(grid.to());
+    let first_local = grid.from.saturating_add_signed(utc_offset).next_multiple_of(step);
+    let first = first_local.saturating_add_signed(-utc_offset);
+
     html! {
         svg.axis width="100%" height="18" aria-hidden="true" {
             @for at in (first..grid.to()).step_by(step as usize) {
-                @let part = (at - grid.from) as f32 / length as f32;
-                @let is_midnight = at.saturating_add_signed(offset).is_multiple_of(DAY);
-                @if (0.04..0.96).contains(&part) {
-                    text x=(percent(part)) y="14" { (time::show(at, if is_midnight { "%b %d " } else { "%H:%M " })) }
+                @let position = (at - grid.from) as f32 / length as f32;
+                @let is_midnight = at.saturating_add_signed(utc_offset).is_multiple_of(DAY);
+                @let format = if is_midnight { "%b %d " } else { "%H:%M " };
+                // A label at the very edge would be cut off.
+                @if (0.04..0.96).contains(&position) {
+                    text x=(percent(position)) y="14" { (time::show(at, format)) }
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Marks the times at which a sum lacks the data of some targets, so that a dip is not mistaken for less load.
+//! Marks the times at which a sum lacks the data of some targets, so that a dip is not mistaken for less
+//! load.
 
 use std::ops::Range;
 
@@ -10,7 +11,7 @@ use crate::time::format_time;
 use crate::widget::{Chart, Group};
 
 /// Renders a note and, for a line chart, a bar above the affected times.
-pub fn marker(chart: Chart, groups: &[Group], grid: &Grid) -> Markup {
+pub(crate) fn marker(chart: Chart, groups: &[Group], grid: &Grid) -> Markup {
     let mut spans = spans(groups, grid.points);
     if chart == Chart::Number {
         spans.retain(|span| span.end == grid.points);

@@ -27,7 +27,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Whether to use TLS, and which certificate the peer must present.
 #[derive(Debug, Clone)]
-pub enum Security {
+pub(crate) enum Security {
     None,
     /// The agent certificate of the server with this name.
     Agent(Endpoint, String),
@@ -36,7 +36,7 @@ pub enum Security {
 
 /// An HTTP connection that is opened on demand and reused until it fails.
 #[derive(Debug)]
-pub struct Connection {
+pub(crate) struct Connection {
     /// The peer's addresses; never empty. There are several for managers or daemons with standbys.
     to: Vec<HostPort>,
     /// Selects the address in use. It is shared by all connections to the same cluster.
@@ -46,13 +46,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(to: HostPort, security: Security) -> Self {
+    pub(crate) fn new(to: HostPort, security: Security) -> Self {
         Self { to: vec![to], current_index: Arc::default(), security, open: None }
     }
 
-    /// Adds the addresses of the other managers or daemons. [`Self::try_next`] cycles through them to find the
-    /// leader or the active daemon.
-    pub fn with_standbys(mut self, others: &[HostPort]) -> Self {
+    /// Adds the addresses of the other managers or daemons. [`Self::try_next`] cycles through them to find
+    /// the leader or the active daemon.
+    pub(crate) fn with_standbys(mut self, others: &[HostPort]) -> Self {
         self.to.extend_from_slice(others);
         self
     }
@@ -66,7 +66,7 @@ impl Connection {
     }
 
     /// Returns a new, unopened connection to the same peer.
-    pub fn new_to_same_peer(&self) -> Self {
+    pub(crate) fn new_to_same_peer(&self) -> Self {
         Self {
             to: self.to.clone(),
             current_index: self.current_index.clone(),
@@ -77,7 +77,7 @@ impl Connection {
 
     /// Sends a GET request and returns the response body. If the peer rejects the request, the error has the
     /// kind [`io::ErrorKind::InvalidInput`] and contains the peer's message.
-    pub async fn fetch(&mut self, path: &str) -> io::Result<Bytes> {
+    pub(crate) async fn fetch(&mut self, path: &str) -> io::Result<Bytes> {
         let was_open = self.open.is_some();
         match self.send(Request::get(path), Bytes::new(), REQUEST_TIMEOUT).await {
             // Retry once: the peer may have just closed the idle connection.
@@ -90,26 +90,32 @@ impl Connection {
 
     /// Like [`Self::fetch`], but with the longer timeout for queries that the manager forwards to its
     /// servers.
-    pub async fn fetch_slow(&mut self, path: &str) -> io::Result<Bytes> {
+    pub(crate) async fn fetch_slow(&mut self, path: &str) -> io::Result<Bytes> {
         self.send(Request::get(path), Bytes::new(), SLOW_REQUEST_TIMEOUT).await
     }
 
     /// Switches to the next address. Returns false after a full round through all addresses.
-    pub fn try_next(&mut self) -> bool {
+    pub(crate) fn try_next(&mut self) -> bool {
         self.open = None;
         !(self.current_index.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(self.to.len())
     }
 
     /// Sends a GET request to an API and parses the `response` field of the reply.
-    pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> io::Result<T> {
+    pub(crate) async fn get<T: DeserializeOwned>(&mut self, path: &str) -> io::Result<T> {
         response(&self.fetch(path).await?)
     }
 
     /// Sends a POST request on behalf of `person`. `typed` is the name that the user typed as confirmation
     /// (`docs/reference/api.md`). The request is never retried.
-    pub async fn post(&mut self, path: &str, body: &Value, person: &str, typed: &str) -> io::Result<Value> {
+    pub(crate) async fn post(
+        &mut self,
+        path: &str,
+        body: &Value,
+        user: &str,
+        typed: &str,
+    ) -> io::Result<Value> {
         let request =
-            Request::post(path).header("Coordinatool-User", person).header("Coordinatool-Confirm", typed);
+            Request::post(path).header("Coordinatool-User", user).header("Coordinatool-Confirm", typed);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         response(&self.send(request, body.into(), SLOW_REQUEST_TIMEOUT).await?)
     }
@@ -125,7 +131,7 @@ impl Connection {
             };
             let (status, body) = open.fetch(request, MAX_RESPONSE_BYTES).await?;
             self.open = Some(open);
-            if status.is_success() { Ok(body) } else { Err(refusal(status, &body, is_lone_daemon)) }
+            if status.is_success() { Ok(body) } else { Err(rejection(status, &body, is_lone_daemon)) }
         };
         let late = |_| {
             io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", time_limit.as_secs()))
@@ -156,8 +162,8 @@ pub(super) fn response<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
 }
 
 /// `is_lone_daemon` is true for an HSM daemon for which web.conf lists no standby.
-fn refusal(code: StatusCode, body: &[u8], is_lone_daemon: bool) -> io::Error {
-    let words = match ErrorResponse::parse(code, body).filter(|response| !response.errors.is_empty()) {
+fn rejection(code: StatusCode, body: &[u8], is_lone_daemon: bool) -> io::Error {
+    let message = match ErrorResponse::parse(code, body).filter(|response| !response.errors.is_empty()) {
         Some(ErrorResponse { kind: Some(ErrorKind::UnknownPath), errors }) => {
             format!(
                 "the manager or daemon is older than the web UI and does not support this request: {}",
@@ -173,7 +179,7 @@ fn refusal(code: StatusCode, body: &[u8], is_lone_daemon: bool) -> io::Error {
         Some(response) => response.errors.join("; "),
         None => format!("unexpected HTTP response ({code}); another program may be using that port"),
     };
-    io::Error::new(io::ErrorKind::InvalidInput, words)
+    io::Error::new(io::ErrorKind::InvalidInput, message)
 }
 
 #[cfg(test)]
@@ -196,7 +202,7 @@ mod tests {
             ("<html>", "unexpected HTTP response (404 Not Found); another program may be using that port"),
         ] {
             assert_eq!(
-                super::refusal(super::StatusCode::NOT_FOUND, body.as_bytes(), false).to_string(),
+                super::rejection(super::StatusCode::NOT_FOUND, body.as_bytes(), false).to_string(),
                 wanted
             );
         }

@@ -1,13 +1,13 @@
 //! Polls the active HSM daemon of a file system for its status and its failed requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_hsm_core::ops::Status;
 
-use super::{Connection, RETRY_DELAY, State, next_status};
+use super::{Connection, RETRY_DELAY, SharedState, next_status};
 use crate::config::HostPort;
 use crate::events::{Event, Subsystem};
 use crate::site::ConnectionState;
@@ -20,8 +20,9 @@ const POLL_DELAY: Duration = Duration::from_millis(700);
 /// For this long after a failure, the daemons of a failover group are polled quickly and no alert is raised.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(6);
 const TAKEOVER_POLL_DELAY: Duration = Duration::from_millis(200);
+const FAILED_LIST_PERIOD_SECONDS: u64 = 30;
 
-pub async fn poll_forever(at: String, mut connection: Connection, state: Arc<State>) {
+pub(crate) async fn poll_forever(at: String, mut connection: Connection, state: Arc<SharedState>) {
     let mut known = Daemon::default();
     let mut revision = 0;
     let mut outage = None;
@@ -31,33 +32,29 @@ pub async fn poll_forever(at: String, mut connection: Connection, state: Arc<Sta
                 outage = None;
                 next
             }
-            Err(error) if connection.has_standbys() => {
-                let Outage { started, errors } = outage.get_or_insert_with(Outage::new);
-                let address = connection.to();
-                errors.insert(address.clone(), format!("{address}: {error}"));
+            Err(error) if !connection.has_standbys() => known.lost(error.to_string()),
+            // The address may belong to a standby, or a takeover may be in progress. Try the next daemon.
+            Err(error) => {
+                let outage = outage.get_or_insert_with(Outage::new);
+                outage.record(connection.to(), &error);
                 connection.try_next();
-                if started.elapsed() < TAKEOVER_GRACE || !errors.contains_key(connection.to()) {
+                if outage.may_be_takeover(connection.to()) {
                     tokio::time::sleep(TAKEOVER_POLL_DELAY).await;
                     continue;
                 }
-                let errors: Vec<&str> = errors.values().map(String::as_str).collect();
-                Daemon { contact: ConnectionState::Lost(errors.join("; ")), ..known.clone() }
+                known.lost(outage.describe())
             }
-            Err(error) => Daemon { contact: ConnectionState::Lost(error.to_string()), ..known.clone() },
         };
+
         if let (Some(before), Some(status)) = (&known.status, &next.status) {
-            state.add_events(
-                events_of_movers(before, status).into_iter().chain(takeover_event(before, status)),
-            );
+            let events = events_of_movers(before, status).into_iter().chain(takeover_event(before, status));
+            state.add_events(events);
         }
         state.change_metrics(|site| site.daemons.insert(at.clone(), next.clone()));
         known = next;
-        tokio::time::sleep(if known.contact == ConnectionState::Responding {
-            POLL_DELAY
-        } else {
-            RETRY_DELAY
-        })
-        .await;
+
+        let delay = if known.connection == ConnectionState::Responding { POLL_DELAY } else { RETRY_DELAY };
+        tokio::time::sleep(delay).await;
     }
 }
 
@@ -72,41 +69,72 @@ impl Outage {
     fn new() -> Self {
         Self { started: Instant::now(), errors: BTreeMap::new() }
     }
+
+    fn record(&mut self, address: &HostPort, error: &io::Error) {
+        self.errors.insert(address.clone(), format!("{address}: {error}"));
+    }
+
+    /// Returns true until the grace time is over and every daemon has failed. `next` is polled next.
+    fn may_be_takeover(&self, next: &HostPort) -> bool {
+        self.started.elapsed() < TAKEOVER_GRACE || !self.errors.contains_key(next)
+    }
+
+    fn describe(&self) -> String {
+        self.errors.values().map(String::as_str).collect::<Vec<_>>().join("; ")
+    }
 }
 
 fn takeover_event(before: &Status, status: &Status) -> Option<Event> {
     let old = &before.failover.as_ref()?.name;
     let new = &status.failover.as_ref()?.name;
+    if old == new {
+        return None;
+    }
     let text = format!("{new} is the active daemon instead of {old}");
-    (old != new).then(|| Event::new(seconds(status.now), Subsystem::Hsm, &status.fsname, "takeover", text))
+    Some(Event::new(seconds(status.now), Subsystem::Hsm, &status.fsname, "takeover", text))
 }
 
 async fn poll_once(connection: &mut Connection, known: &Daemon, revision: &mut u32) -> io::Result<Daemon> {
     let status: Arc<Status> = next_status(connection, "hsm", revision).await?;
-    // The list of failed requests can be long. Fetch it only when the counters change, and otherwise every 30
-    // seconds.
-    let mark = |status: &Status| (status.dead_letters, status.counters.retried, seconds(status.now) / 30);
     let failed = match &known.status {
-        Some(before) if mark(before) == mark(&status) => known.failed.clone(),
+        Some(before) if !should_fetch_failed_requests(before, &status) => known.failed.clone(),
         _ => connection.get("/api/v1/hsm/dead-letters").await?,
     };
-    Ok(Daemon { contact: ConnectionState::Responding, status: Some(status), failed })
+    Ok(Daemon { connection: ConnectionState::Responding, status: Some(status), failed })
 }
 
+/// The list of failed requests can be long, so it is fetched only periodically and when its counters change.
+fn should_fetch_failed_requests(before: &Status, status: &Status) -> bool {
+    before.dead_letters != status.dead_letters
+        || before.counters.retried != status.counters.retried
+        || seconds(before.now) / FAILED_LIST_PERIOD_SECONDS
+            != seconds(status.now) / FAILED_LIST_PERIOD_SECONDS
+}
+
+/// Returns an event for each mover that has appeared, disappeared or changed its state.
 fn events_of_movers(before: &Status, status: &Status) -> Vec<Event> {
-    let mut states = BTreeMap::new();
-    for (when, status) in [before, status].into_iter().enumerate() {
-        for mover in status.movers.iter().filter(|mover| mover.is_mover) {
-            states.entry(&mover.id).or_insert(["gone"; 2])[when] = match mover.state() {
-                lasting @ ("away" | "quarantined" | "drained") => lasting,
-                _ => "ready",
-            };
+    let old_states = mover_states(before);
+    let new_states = mover_states(status);
+    let ids: BTreeSet<_> = old_states.keys().chain(new_states.keys()).collect();
+
+    let mut events = Vec::new();
+    for id in ids {
+        if old_states.get(id) != new_states.get(id) {
+            let state = new_states.get(id).unwrap_or(&"gone");
+            let text = format!("mover of {}", status.fsname);
+            events.push(Event::new(seconds(status.now), Subsystem::Hsm, id, state, text));
         }
     }
-    let changed = states.into_iter().filter(|(_, [before, now])| before != now);
-    changed
-        .map(|(id, [_, now])| {
-            Event::new(seconds(status.now), Subsystem::Hsm, id, now, format!("mover of {}", status.fsname))
+    events
+}
+
+/// Returns the state of each mover, by id. The states of a usable mover all count as `ready`.
+fn mover_states(status: &Status) -> BTreeMap<&str, &str> {
+    let movers = status.movers.iter().filter(|mover| mover.is_mover);
+    movers
+        .map(|mover| match mover.state() {
+            lasting @ ("away" | "quarantined" | "drained") => (mover.id.as_str(), lasting),
+            _ => (mover.id.as_str(), "ready"),
         })
         .collect()
 }

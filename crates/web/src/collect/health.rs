@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::State;
+use super::SharedState;
 use crate::history::SLOT_SECONDS;
 use crate::site::Health;
 use crate::time::now;
@@ -13,7 +13,7 @@ const DELAY_SECONDS: u64 = 2;
 /// A second assessment in each slot covers the observers that responded late.
 const PERIOD_SECONDS: u64 = SLOT_SECONDS / 2;
 
-pub async fn assess_forever(state: Arc<State>) {
+pub(crate) async fn assess_forever(state: Arc<SharedState>) {
     let mut health = Health::default();
     loop {
         let elapsed = now().saturating_sub(DELAY_SECONDS) % PERIOD_SECONDS;

@@ -8,10 +8,10 @@ use std::time::Duration;
 use serde::Deserialize;
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::{Connection, State};
-use crate::address::Address;
+use super::{Connection, SharedState};
 use crate::logs::{Line, MICROS_PER_SECOND, Severity, Update};
 use crate::time::now;
+use crate::url::Url;
 
 /// The pause after a poll and after a write. It also limits how often an open Logs page is refreshed.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -36,7 +36,9 @@ struct Response {
 impl Response {
     fn into_update(self, server: String, now: u64) -> Update {
         let Self { mut lines, mut problems, missed, now_us, .. } = self;
-        if let Some(first) = lines.first().filter(|_| missed > 0) {
+        if missed > 0
+            && let Some(first) = lines.first()
+        {
             lines.push(Line {
                 time_us: first.time_us.saturating_sub(1),
                 source: "kernel".to_owned(),
@@ -46,10 +48,11 @@ impl Response {
                 ),
             });
         }
+
         if now.abs_diff(now_us / MICROS_PER_SECOND) > MAX_CLOCK_ERROR_SECONDS {
             problems.push(format!(
-                "the clock differs from the web UI's by more than {MAX_CLOCK_ERROR_SECONDS} s, so lines appear \
-                 at the wrong time"
+                "the clock differs from the web UI's by more than {MAX_CLOCK_ERROR_SECONDS} s, so lines \
+                 appear at the wrong time"
             ));
         }
         Update { server, lines, problems }
@@ -57,7 +60,7 @@ impl Response {
 }
 
 /// Starts the thread that stores the updates.
-pub fn start_writer(state: Arc<State>) -> io::Result<Sender<Update>> {
+pub(crate) fn start_writer(state: Arc<SharedState>) -> io::Result<Sender<Update>> {
     let (sender, mut receiver) = channel(MAX_QUEUED_UPDATES);
     std::thread::Builder::new().name("logs".into()).spawn(move || {
         let mut updates = Vec::new();
@@ -73,7 +76,7 @@ pub fn start_writer(state: Arc<State>) -> io::Result<Sender<Update>> {
     Ok(sender)
 }
 
-pub async fn poll_forever(server: String, mut connection: Connection, writer: Sender<Update>) {
+pub(crate) async fn poll_forever(server: String, mut connection: Connection, writer: Sender<Update>) {
     let mut cursor = String::new();
     let mut problems = Vec::new();
     loop {
@@ -102,7 +105,7 @@ async fn poll_once(connection: &mut Connection, cursor: &str) -> io::Result<Resp
     if cursor.is_empty() && !String::from_utf8_lossy(&connection.fetch("/").await?).contains("/api/v1/logs") {
         return Err(io::Error::other("this version of the observer does not serve logs; upgrade it"));
     }
-    let body = connection.fetch(&Address::new("/api/v1/logs").with("after", cursor).to_string()).await?;
+    let body = connection.fetch(&Url::new("/api/v1/logs").with("after", cursor).to_string()).await?;
     if body.len() > MAX_RESPONSE_BYTES {
         return Err(io::Error::other(format!("the response is longer than {MAX_RESPONSE_BYTES} bytes")));
     }

@@ -15,30 +15,43 @@ use crate::site::manager::Manager;
 /// Delay between polls, which limits the load on the manager during a failover.
 const POLL_DELAY: Duration = Duration::from_millis(200);
 
-pub async fn poll_forever(at: String, mut connection: Connection, observers: Observers) {
+pub(crate) async fn poll_forever(at: String, mut connection: Connection, observers: Observers) {
     let mut known = Manager::default();
     let mut revision = 0;
     loop {
-        let lost =
-            |error: io::Error| Manager { contact: ConnectionState::Lost(error.to_string()), ..known.clone() };
-        let next = poll_once(&mut connection, &known, &mut revision).await.unwrap_or_else(lost);
-        if (&next.contact, &next.status, next.events.last())
-            != (&known.contact, &known.status, known.events.last())
-        {
-            for host in next.status.iter().flat_map(|status| &status.hosts) {
-                if let Ok(agent) = HostPort::parse(&host.address, 0) {
-                    observers.add(host.id.as_str(), HostPort { port: OBSERVER_PORT, ..agent });
-                }
-            }
+        let next = match poll_once(&mut connection, &known, &mut revision).await {
+            Ok(next) => next,
+            Err(error) => Manager { connection: ConnectionState::Lost(error.to_string()), ..known.clone() },
+        };
+
+        // Each change refreshes all open pages.
+        if has_changed(&known, &next) {
+            observe_hosts(&next, &observers);
             observers.state.change(|site| site.managers.insert(at.clone(), next.clone()));
         }
         known = next;
-        tokio::time::sleep(if known.contact == ConnectionState::Responding || connection.try_next() {
-            POLL_DELAY
-        } else {
-            RETRY_DELAY
-        })
-        .await;
+
+        // After a failure, another manager may be the leader. Pause only when all of them have been tried.
+        let mut delay = POLL_DELAY;
+        if known.connection != ConnectionState::Responding && !connection.try_next() {
+            delay = RETRY_DELAY;
+        }
+        tokio::time::sleep(delay).await;
+    }
+}
+
+fn has_changed(before: &Manager, now: &Manager) -> bool {
+    before.connection != now.connection
+        || before.status != now.status
+        || before.events.last() != now.events.last()
+}
+
+/// Starts polling the observers on the manager's hosts, at the addresses of their agents.
+fn observe_hosts(manager: &Manager, observers: &Observers) {
+    for host in manager.status.iter().flat_map(|status| &status.hosts) {
+        if let Ok(agent) = HostPort::parse(&host.address, 0) {
+            observers.add(host.id.as_str(), HostPort { port: OBSERVER_PORT, ..agent });
+        }
     }
 }
 
@@ -46,13 +59,16 @@ async fn poll_once(connection: &mut Connection, known: &Manager, revision: &mut 
     let status = next_status(connection, "ha", revision).await?;
     // After a lost connection, a different manager with a different event history may respond, so reload all
     // events.
-    let mut events =
-        if known.contact == ConnectionState::Responding { known.events.clone() } else { Default::default() };
+    let mut events = if known.connection == ConnectionState::Responding {
+        known.events.clone()
+    } else {
+        Default::default()
+    };
     let since = events.last().map_or(0, |event| event.at);
     let new: Vec<Event> = connection.get(&format!("/api/v1/ha/events?since={since}")).await?;
     if !new.is_empty() {
         let too_many = (events.len() + new.len()).saturating_sub(EVENTS);
         events = events.iter().chain(&new).skip(too_many).cloned().collect();
     }
-    Ok(Manager { contact: ConnectionState::Responding, status: Some(status), events })
+    Ok(Manager { connection: ConnectionState::Responding, status: Some(status), events })
 }

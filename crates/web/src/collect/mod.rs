@@ -1,4 +1,5 @@
-//! Polls observers, managers, daemons and policy engines, with one task for each. All browsers share the results.
+//! Polls observers, managers, daemons and policy engines, with one task for each. All browsers share the
+//! results.
 
 mod connection;
 mod daemon;
@@ -16,14 +17,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use connection::Connection;
+pub(crate) use connection::Connection;
 use connection::Security;
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
-pub use queries::{Query, RenderReason, Replies, Reply};
+pub(crate) use queries::{Query, QueryCache, QueryError, QueryReply, RenderReason};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-pub use state::{Snapshot, State};
+pub(crate) use state::{SharedState, Snapshot};
 
+use self::observer::Observers;
 use crate::activity::names::Names;
 use crate::config::Config;
 use crate::history::History;
@@ -37,76 +39,100 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Connections to the configured managers and daemons, by address. The web UI never sends requests to any
 /// other address.
 #[derive(Debug, Default)]
-pub struct Apis(BTreeMap<String, Connection>);
+pub(crate) struct Apis(BTreeMap<String, Connection>);
 
 impl Apis {
-    pub fn connection(&self, at: &str) -> io::Result<Connection> {
+    pub(crate) fn connection(&self, at: &str) -> io::Result<Connection> {
         self.0
             .get(at)
             .map(Connection::new_to_same_peer)
             .ok_or_else(|| io::Error::other(format!("{at:?} is not a manager or daemon listed in web.conf")))
     }
+
+    /// Starts one task for each cluster of managers and each group of daemons. The site lists each under its
+    /// first address, whichever member is active.
+    fn poll_managers_and_daemons(&mut self, config: &Config, tls: &Endpoint, observers: &Observers) {
+        let state = &observers.state;
+        for addresses in config.ha.iter().chain(&config.hsm) {
+            let Some((first, standbys)) = addresses.split_first() else { continue };
+            let at = first.to_string();
+            let connection =
+                Connection::new(first.clone(), Security::Api(tls.clone())).with_standbys(standbys);
+            self.0.insert(at.clone(), connection.new_to_same_peer());
+
+            if config.ha.contains(addresses) {
+                state.change(|site| site.managers.insert(at.clone(), Default::default()));
+                tokio::spawn(manager::poll_forever(at, connection, observers.clone()));
+            } else {
+                state.change(|site| site.daemons.insert(at.clone(), Default::default()));
+                tokio::spawn(daemon::poll_forever(at, connection, state.clone()));
+            }
+        }
+    }
+
+    /// Starts one task for each policy engine, including the standbys.
+    fn poll_policy_engines(&mut self, config: &Config, tls: &Endpoint, state: &Arc<SharedState>) {
+        for addresses in &config.policy {
+            for address in addresses {
+                let engine = Engine {
+                    address: address.to_string(),
+                    group: addresses[0].to_string(),
+                    ..Engine::default()
+                };
+                let connection = Connection::new(address.clone(), Security::Api(tls.clone()));
+                self.0.insert(engine.address.clone(), connection.new_to_same_peer());
+
+                state.change(|site| site.engines.insert(engine.address.clone(), engine.clone()));
+                tokio::spawn(policy::poll_forever(engine, connection, state.clone()));
+            }
+        }
+    }
 }
 
 /// Starts the polling tasks, the snapshot publisher and the history recorder.
-pub fn start(config: &Config, state: &Arc<State>, history: &Arc<History>) -> io::Result<Apis> {
-    let needs_certificate = config.observe_tls || config.has_apis();
-    let tls = needs_certificate
-        .then(|| Endpoint::open(Role::Web, Paths::beside(&config.certificate), Trust::default()));
-    let advice = "to create the web UI's certificate, run `ctool cert issue web --role web`";
-    let tls = tls.transpose().map_err(|error| io::Error::other(format!("{error}; {advice}")))?;
+pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<History>) -> io::Result<Apis> {
+    let tls = if config.observe_tls || config.has_apis() { Some(open_certificate(config)?) } else { None };
 
     // Load the known targets from the history, so that a target that is already down at startup raises an
     // alert.
-    let known =
-        history.targets().filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
+    let known_targets = history
+        .targets()
+        .filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
     let names = Names::start(config.reverse_dns)?;
     state.change(|site| {
         site.names = names;
         site.storms.min_rate = config.storm_rate;
-        site.targets.extend(known.map(|target| (target.name().to_owned(), target.into())));
+        site.targets.extend(known_targets.map(|target| (target.name().to_owned(), target.into())));
         site.recorded = crate::time::now();
     });
-    let observers = observer::Observers {
+
+    let observers = Observers {
         state: state.clone(),
-        tls: tls.clone().filter(|_| config.observe_tls),
+        tls: if config.observe_tls { tls.clone() } else { None },
         log_writer: logs::start_writer(state.clone())?,
     };
-    config.observe.iter().for_each(|(name, address)| observers.add(name, address.clone()));
+    for (name, address) in &config.observe {
+        observers.add(name, address.clone());
+    }
     let mut apis = Apis::default();
-    let all = config.ha.iter().chain(&config.hsm);
-    for (addresses, tls) in all.zip(tls.iter().cycle()) {
-        let Some((first, standbys)) = addresses.split_first() else { continue };
-        let at = first.to_string();
-        let connection = Connection::new(first.clone(), Security::Api(tls.clone())).with_standbys(standbys);
-        apis.0.insert(at.clone(), connection.new_to_same_peer());
-        if config.ha.contains(addresses) {
-            state.change(|site| site.managers.insert(at.clone(), Default::default()));
-            tokio::spawn(manager::poll_forever(at, connection, observers.clone()));
-        } else {
-            state.change(|site| site.daemons.insert(at.clone(), Default::default()));
-            tokio::spawn(daemon::poll_forever(at, connection, state.clone()));
-        }
+    if let Some(tls) = &tls {
+        apis.poll_managers_and_daemons(config, tls, &observers);
+        apis.poll_policy_engines(config, tls, state);
     }
-    for (addresses, tls) in config.policy.iter().zip(tls.iter().cycle()) {
-        for address in addresses {
-            let engine =
-                Engine { address: address.to_string(), group: addresses[0].to_string(), ..Engine::default() };
-            let connection = Connection::new(address.clone(), Security::Api(tls.clone()));
-            apis.0.insert(engine.address.clone(), connection.new_to_same_peer());
-            state.change(|site| site.engines.insert(engine.address.clone(), engine.clone()));
-            tokio::spawn(policy::poll_forever(engine, connection, state.clone()));
-        }
-    }
+
     state.publish();
     tokio::spawn(health::assess_forever(state.clone()));
     tokio::spawn(state.clone().keep_publishing());
-    let state = state.clone();
-    let history = history.clone();
-    std::thread::Builder::new()
-        .name("history".into())
-        .spawn(move || recorder::run(&state, &history, tls.as_ref()))?;
+    recorder::start(state.clone(), history.clone(), tls)?;
     Ok(apis)
+}
+
+fn open_certificate(config: &Config) -> io::Result<Endpoint> {
+    Endpoint::open(Role::Web, Paths::beside(&config.certificate), Trust::default()).map_err(|error| {
+        io::Error::other(format!(
+            "{error}; to create the web UI's certificate, run `ctool cert issue web --role web`"
+        ))
+    })
 }
 
 /// Long-polls the `ha` or `hsm` status. Returns when the revision changes, or after a few seconds, because
@@ -123,7 +149,7 @@ async fn next_status<T: DeserializeOwned>(
         status: T,
     }
     let path = format!("/api/v1/{role}/status?wait=3&revision={}", std::mem::take(revision));
-    let answer: Revised<T> = connection.get(&path).await?;
-    *revision = answer.revision;
-    Ok(answer.status.into())
+    let response: Revised<T> = connection.get(&path).await?;
+    *revision = response.revision;
+    Ok(response.status.into())
 }

@@ -8,27 +8,27 @@ use coordinatool_tls::pki::Endpoint;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 
-use super::{Connection, Security, State, logs};
+use super::{Connection, Security, SharedState, logs};
 use crate::config::HostPort;
 use crate::history::SLOT_SECONDS;
 use crate::logs::Update;
 use crate::site::{ConnectionState, Server};
 use crate::time::now;
 
-/// Limits how many responses are parsed at once. All observers respond at the same time, and each parsing thread
-/// would keep its own free memory.
+/// Limits how many responses are parsed at once. All observers respond at the same time, and each parsing
+/// thread would keep its own free memory.
 static PARSING: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, Clone)]
-pub struct Observers {
-    pub state: Arc<State>,
+pub(crate) struct Observers {
+    pub state: Arc<SharedState>,
     pub tls: Option<Endpoint>,
     pub log_writer: Sender<Update>,
 }
 
 impl Observers {
     /// Starts polling a server, unless it is already being polled under its full or short host name.
-    pub fn add(&self, name: &str, address: HostPort) {
+    pub(crate) fn add(&self, name: &str, address: HostPort) {
         self.state.change(|site| {
             if site.server(name).is_none() {
                 let security =
@@ -46,23 +46,25 @@ impl Observers {
     }
 }
 
-async fn poll_forever(name: String, mut connection: Connection, state: Arc<State>) {
+async fn poll_forever(name: String, mut connection: Connection, state: Arc<SharedState>) {
     let mut server = Arc::<Server>::default();
     loop {
-        let lost = |error: io::Error| Server {
-            contact: ConnectionState::Lost(error.to_string()),
-            ..(*server).clone()
-        };
-        server = poll_once(&mut connection, name.clone(), server.clone()).await.unwrap_or_else(lost).into();
-        state.add_events(state.change_metrics(|site| site.update_server(&name, server.clone(), now())));
+        server = Arc::new(match poll_once(&mut connection, name.clone(), server.clone()).await {
+            Ok(next) => next,
+            Err(error) => {
+                Server { connection: ConnectionState::Lost(error.to_string()), ..(*server).clone() }
+            }
+        });
+        let events = state.change_metrics(|site| site.update_server(&name, server.clone(), now()));
+        state.add_events(events);
         tokio::time::sleep(Duration::from_secs(SLOT_SECONDS - now() % SLOT_SECONDS)).await;
     }
 }
 
 async fn poll_once(connection: &mut Connection, name: String, before: Arc<Server>) -> io::Result<Server> {
-    let answer = connection.fetch("/api/v1/observer").await?;
+    let response = connection.fetch("/api/v1/observer").await?;
     let received = now();
     let _permit = PARSING.acquire().await;
-    let next = tokio::task::spawn_blocking(move || before.next(&name, &answer, received)).await?;
+    let next = tokio::task::spawn_blocking(move || before.next(&name, &response, received)).await?;
     next.map_err(|error| io::Error::other(format!("the response is not valid observer data: {error}")))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_policy_core::status::Status;
 
-use super::{Connection, State};
+use super::{Connection, SharedState};
 use crate::site::ConnectionState;
 use crate::site::policy::Engine;
 
@@ -14,12 +14,12 @@ const POLL_DELAY: Duration = Duration::from_secs(2);
 /// An engine still counts as active for this long, so that a restart or a takeover raises no critical alert.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
-pub async fn poll_forever(mut known: Engine, mut connection: Connection, state: Arc<State>) {
+pub(crate) async fn poll_forever(mut known: Engine, mut connection: Connection, state: Arc<SharedState>) {
     let mut last_active = Instant::now();
     loop {
         let next = match poll_once(&mut connection, &known).await {
             Ok(next) => next,
-            Err(error) => Engine { contact: ConnectionState::Lost(error.to_string()), ..known.clone() },
+            Err(error) => Engine { connection: ConnectionState::Lost(error.to_string()), ..known.clone() },
         };
         if next.is_active() {
             last_active = Instant::now();
@@ -40,5 +40,5 @@ async fn poll_once(connection: &mut Connection, known: &Engine) -> io::Result<En
         (Some(headline), Some(usage)) if headline.time == usage.headline.time => known.usage.clone(),
         (Some(_), _) => connection.get("/api/v1/policy/usage").await?,
     };
-    Ok(Engine { contact: ConnectionState::Responding, status: Some(status), usage, ..known.clone() })
+    Ok(Engine { connection: ConnectionState::Responding, status: Some(status), usage, ..known.clone() })
 }

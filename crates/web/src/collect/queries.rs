@@ -2,6 +2,7 @@
 //! cached and shared by all users.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ const CACHE_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_CACHED_REPLIES: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Query {
+pub(crate) enum Query {
     FileSystems,
     /// The devices that each server sees. With `signatures`, the servers open every device.
     Survey {
@@ -81,100 +82,130 @@ impl Query {
 
 /// The reason for rendering a page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RenderReason {
+pub(crate) enum RenderReason {
     /// A user opened the page.
     Visit,
     /// An open page is updating automatically.
     Refresh,
 }
 
+/// The reason why a page has no data from a query.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    #[error("the HA manager is not responding")]
+    NoReply,
+    /// The request failed, or the manager rejected it.
+    #[error(transparent)]
+    Failed(Arc<io::Error>),
+    #[error("cannot parse the manager's response: {0}")]
+    InvalidResponse(#[source] io::Error),
+}
+
 #[derive(Debug, Clone)]
-pub struct Reply {
+pub(crate) struct QueryReply {
     pub query: Query,
     /// Increases when the reply changes.
     pub revision: u64,
     /// When the reply arrived, as a Unix time for display.
     pub at: u64,
-    body: Result<Bytes, String>,
+    body: Result<Bytes, Arc<io::Error>>,
     received: Instant,
     /// The manager's status at the time of the query.
     status: Arc<Status>,
 }
 
-impl Reply {
+impl QueryReply {
     /// Parses the reply, or returns the error of the query.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
-        response(self.body.as_ref()?).map_err(|error| format!("cannot parse the manager's response: {error}"))
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, QueryError> {
+        let body = self.body.as_ref().map_err(|error| QueryError::Failed(error.clone()))?;
+        response(body).map_err(QueryError::InvalidResponse)
+    }
+
+    /// Returns whether a page would show the same for `body` as for this reply.
+    fn shows_same_as(&self, body: &Result<Bytes, Arc<io::Error>>) -> bool {
+        match (&self.body, body) {
+            (Ok(old), Ok(new)) => old == new,
+            (Err(old), Err(new)) => old.to_string() == new.to_string(),
+            _ => false,
+        }
     }
 
     fn is_reusable(&self, reason: RenderReason, status: &Arc<Status>) -> bool {
-        let age = self.received.elapsed();
-        (reason == RenderReason::Refresh && self.query.is_costly())
-            || age
-                < if Arc::ptr_eq(&self.status, status) {
-                    self.query.reply_lifetime(status)
-                } else {
-                    MIN_QUERY_INTERVAL
-                }
+        if reason == RenderReason::Refresh && self.query.is_costly() {
+            return true;
+        }
+        let is_status_unchanged = Arc::ptr_eq(&self.status, status);
+        let lifetime =
+            if is_status_unchanged { self.query.reply_lifetime(status) } else { MIN_QUERY_INTERVAL };
+        self.received.elapsed() < lifetime
     }
 }
 
 /// A cache entry. It is locked during the query, so that concurrent requests wait for the same reply.
-type Slot = Arc<tokio::sync::Mutex<Option<Reply>>>;
+type Slot = Arc<tokio::sync::Mutex<Option<QueryReply>>>;
 
 #[derive(Debug, Default)]
-pub struct Replies {
+pub(crate) struct QueryCache {
     /// The cache entries by manager address and query, each with the time of its last use.
     slots: Mutex<HashMap<(String, Query), (Instant, Slot)>>,
     revisions: AtomicU64,
 }
 
-impl Replies {
+impl QueryCache {
     /// Returns the cached reply if it is still valid, and otherwise queries the manager. While the manager is
     /// unreachable, returns only the cached reply.
-    pub async fn get(
+    pub(crate) async fn get(
         self: Arc<Self>,
         (at, mut connection): (String, Connection),
         mut snapshots: watch::Receiver<Arc<Snapshot>>,
         query: Query,
         reason: RenderReason,
-    ) -> Option<Reply> {
+    ) -> Option<QueryReply> {
         let status = snapshots.borrow().site.managers.get(&at)?.status.clone()?;
         let slot = self.slot((at.clone(), query.clone()));
-        let mut kept = slot.lock().await;
-        if kept.as_ref().is_some_and(|reply| reply.is_reusable(reason, &status)) {
-            return kept.clone();
+        let mut cached = slot.lock().await;
+        if cached.as_ref().is_some_and(|reply| reply.is_reusable(reason, &status)) {
+            return cached.clone();
         }
+
         // Status polling detects a hung manager long before this query times out. Stop waiting then, so that
         // the page can report the outage.
-        let is_lost = |now: &Arc<Snapshot>| {
-            now.site.managers.get(&at).is_none_or(|one| one.contact != ConnectionState::Responding)
-        };
         let path = query.path();
         let body = tokio::select! {
             biased;
-            _ = snapshots.wait_for(is_lost) => return kept.clone(),
-            answer = connection.fetch_slow(&path) => answer.map_err(|error| error.to_string()),
+            _ = snapshots.wait_for(|snapshot| !is_responding(snapshot, &at)) => return cached.clone(),
+            result = connection.fetch_slow(&path) => result.map_err(Arc::new),
         };
-        let same = kept.as_ref().filter(|reply| reply.body == body && !query.is_costly());
-        let revision =
-            same.map_or_else(|| self.revisions.fetch_add(1, Ordering::Relaxed) + 1, |reply| reply.revision);
-        Some(
-            kept.insert(Reply { query, revision, at: now(), body, received: Instant::now(), status }).clone(),
-        )
+
+        // A new revision refreshes the open pages. They show the time of a costly query, so even an equal
+        // reply changes them.
+        let revision = match &*cached {
+            Some(previous) if !query.is_costly() && previous.shows_same_as(&body) => previous.revision,
+            _ => self.revisions.fetch_add(1, Ordering::Relaxed) + 1,
+        };
+        *cached = Some(QueryReply { query, revision, at: now(), body, received: Instant::now(), status });
+        cached.clone()
     }
 
+    /// Returns the cache entry for `key`, after dropping the idle entries and, if the cache is full, the
+    /// least recently used one.
     fn slot(&self, key: (String, Query)) -> Slot {
         let mut slots = self.slots.lock();
-        let oldest =
-            slots.values().map(|(wanted, _)| *wanted).min().filter(|_| slots.len() >= MAX_CACHED_REPLIES);
-        slots.retain(|known, (wanted, _)| {
-            *known == key || (wanted.elapsed() < CACHE_IDLE_TIMEOUT && Some(*wanted) != oldest)
+        let is_full = slots.len() >= MAX_CACHED_REPLIES;
+        let oldest_use = slots.values().map(|(used_at, _)| *used_at).min();
+        slots.retain(|known, (used_at, _)| {
+            let is_evicted = is_full && Some(*used_at) == oldest_use;
+            *known == key || (used_at.elapsed() < CACHE_IDLE_TIMEOUT && !is_evicted)
         });
-        let (wanted, slot) = slots.entry(key).or_insert_with(|| (Instant::now(), Slot::default()));
-        *wanted = Instant::now();
+
+        let (used_at, slot) = slots.entry(key).or_insert_with(|| (Instant::now(), Slot::default()));
+        *used_at = Instant::now();
         slot.clone()
     }
+}
+
+fn is_responding(snapshot: &Snapshot, at: &str) -> bool {
+    snapshot.site.managers.get(at).is_some_and(|manager| manager.connection == ConnectionState::Responding)
 }
 
 #[cfg(test)]
@@ -199,21 +230,22 @@ mod tests {
     async fn a_query_stops_waiting_when_the_manager_is_unreachable() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = silent.local_addr().unwrap().to_string();
-        let snapshot = |contact| {
+        let snapshot = |connection| {
             let mut snapshot = Snapshot::default();
             snapshot
                 .site
                 .managers
-                .insert(at.clone(), Manager { contact, status: Some(status()), ..Manager::default() });
+                .insert(at.clone(), Manager { connection, status: Some(status()), ..Manager::default() });
             Arc::new(snapshot)
         };
         let (published, snapshots) = watch::channel(snapshot(ConnectionState::Responding));
-        let whom = (at.clone(), Connection::new(HostPort::parse(&at, 0).unwrap(), Security::None));
-        let asked = tokio::spawn(Arc::<Replies>::default().get(whom, snapshots, Query::FileSystems, Visit));
+        let manager = (at.clone(), Connection::new(HostPort::parse(&at, 0).unwrap(), Security::None));
+        let task =
+            tokio::spawn(Arc::<QueryCache>::default().get(manager, snapshots, Query::FileSystems, Visit));
         let _open = silent.accept().await.unwrap();
         published.send_replace(snapshot(ConnectionState::Lost("silent".into())));
         assert!(
-            asked.await.unwrap().is_none(),
+            task.await.unwrap().is_none(),
             "no reply may be cached, so that the query is repeated when the manager is back"
         );
     }
@@ -238,7 +270,7 @@ mod tests {
             let received = Instant::now() - Duration::from_secs(age);
             let body = Ok(Bytes::new());
             let reply =
-                Reply { query: query.clone(), revision: 1, at: 0, body, received, status: then.clone() };
+                QueryReply { query: query.clone(), revision: 1, at: 0, body, received, status: then.clone() };
             let present = if has_changed { status() } else { then.clone() };
             assert_eq!(
                 !reply.is_reusable(reason, &present),

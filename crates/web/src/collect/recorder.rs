@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_tls::pki::Endpoint;
 
-use super::State;
+use super::SharedState;
 use crate::activity;
 use crate::history::{Grid, History, SLOT_SECONDS};
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 use crate::site::{ConnectionState, Site, daemon};
 use crate::time::{DAY, HOUR, now};
 
@@ -18,32 +19,41 @@ const RECORD_DELAY_SECONDS: u64 = 2;
 /// Minimum number of hourly values that are needed to compute a growth trend.
 const MIN_TREND_HOURS: usize = 12;
 
-pub fn run(state: &State, history: &History, tls: Option<&Endpoint>) {
+/// Starts the recorder thread. It also reloads `tls` from its files, which blocks on disk I/O too.
+pub(crate) fn start(state: Arc<SharedState>, history: Arc<History>, tls: Option<Endpoint>) -> io::Result<()> {
+    std::thread::Builder::new().name("history".into()).spawn(move || run(&state, &history, tls.as_ref()))?;
+    Ok(())
+}
+
+fn run(state: &SharedState, history: &History, tls: Option<&Endpoint>) {
     let mut before = state.snapshot();
-    let mut hour = 0;
+    let mut hour_of_trends = 0;
     loop {
-        if hour != now() / HOUR {
-            hour = now() / HOUR;
+        if hour_of_trends != now() / HOUR {
+            hour_of_trends = now() / HOUR;
             let growth = growth(&before.site, history).into();
             state.change(|site| site.growth = growth);
         }
-        std::thread::sleep(Duration::from_secs(
-            SLOT_SECONDS - now().saturating_sub(RECORD_DELAY_SECONDS) % SLOT_SECONDS,
-        ));
+
+        let seconds_since_recording = now().saturating_sub(RECORD_DELAY_SECONDS) % SLOT_SECONDS;
+        std::thread::sleep(Duration::from_secs(SLOT_SECONDS - seconds_since_recording));
+
         let snapshot = state.snapshot();
-        let end = now() / SLOT_SECONDS * SLOT_SECONDS;
-        let result = record(&snapshot.site, &before.site, history, end.saturating_sub(SLOT_SECONDS));
-        let result =
-            result.and(activity::recorder::record(&snapshot.site, &before.site, &history.activity, now()));
-        state.set_internal_problem(
-            "history",
-            result.err().map(|error| format!("cannot write the metric history: {error}")),
-        );
-        tls.inspect(|tls| tls.refresh());
-        state.set_internal_problem("certificate", tls.and_then(|tls| tls.warnings().pop()));
+        let slot_end = now() / SLOT_SECONDS * SLOT_SECONDS;
+        let metrics = record(&snapshot.site, &before.site, history, slot_end.saturating_sub(SLOT_SECONDS));
+        let rankings = activity::recorder::record(&snapshot.site, &before.site, &history.activity, now());
+        let error = metrics.and(rankings).err();
+        let problem = error.map(|error| format!("cannot write the metric history: {error}"));
+        state.set_internal_problem("history", problem);
+
+        if let Some(tls) = tls {
+            tls.refresh();
+            state.set_internal_problem("certificate", tls.warnings().pop());
+        }
+
         // Advance `recorded` only after all files are written. A partially written slot would show as a dip
         // in the charts.
-        state.change(|site| site.recorded = end);
+        state.change(|site| site.recorded = slot_end);
         activity::names::prefetch(&snapshot.site);
         before = snapshot;
     }
@@ -53,21 +63,35 @@ pub fn run(state: &State, history: &History, tls: Option<&Endpoint>) {
 /// returned.
 fn record(site: &Site, before: &Site, history: &History, time: u64) -> io::Result<()> {
     let mut result = Ok(());
-    let mut note = |kind, name: &str, values: &[f32]| {
-        if values.iter().any(|value| !value.is_nan())
-            && let Err(error) = history.record(kind, name, time, values)
-        {
-            result = Err(error);
+    for (name, target) in &site.targets {
+        result = record_if_known(history, target.kind, name, time, &target.values).and(result);
+    }
+    for (name, server) in &site.servers {
+        result = record_if_known(history, ObjectKind::Server, name, time, &server.values()).and(result);
+    }
+
+    for (at, status) in site.hsm() {
+        if site.daemons[at].connection == ConnectionState::Responding {
+            let earlier_status = before.daemons.get(at).and_then(|daemon| daemon.status.as_deref());
+            let values = daemon::values(status, earlier_status);
+            result = record_if_known(history, ObjectKind::Hsm, &status.fsname, time, &values).and(result);
         }
-    };
-    site.targets.iter().for_each(|(name, target)| note(target.kind, name, &target.values));
-    site.servers.iter().for_each(|(name, server)| note(Kind::Server, name, &server.values()));
-    for (at, status) in site.hsm().filter(|(at, _)| site.daemons[*at].contact == ConnectionState::Responding)
-    {
-        let before = before.daemons.get(at).and_then(|daemon| daemon.status.as_deref());
-        note(Kind::Hsm, &status.fsname, &daemon::values(status, before));
     }
     result
+}
+
+/// Records the values of one object, unless all of them are unknown.
+fn record_if_known(
+    history: &History,
+    kind: ObjectKind,
+    name: &str,
+    time: u64,
+    values: &[f32],
+) -> io::Result<()> {
+    if values.iter().all(|value| value.is_nan()) {
+        return Ok(());
+    }
+    history.record(kind, name, time, values)
 }
 
 fn growth(site: &Site, history: &History) -> HashMap<String, f64> {
@@ -84,10 +108,14 @@ fn growth(site: &Site, history: &History) -> HashMap<String, f64> {
 fn slope(values: &[f32]) -> Option<f64> {
     let known = (0..).zip(values).filter(|(_, value)| !value.is_nan());
     let points: Vec<(f64, f64)> = known.map(|(x, y)| (x.into(), (*y).into())).collect();
-    let middle = points.iter().map(|(x, _)| x).sum::<f64>() / points.len() as f64;
-    let spread: f64 = points.iter().map(|(x, _)| (x - middle).powi(2)).sum();
-    (points.len() >= MIN_TREND_HOURS)
-        .then(|| points.iter().map(|(x, y)| (x - middle) * y).sum::<f64>() / spread)
+    if points.len() < MIN_TREND_HOURS {
+        return None;
+    }
+
+    let mean_x = points.iter().map(|(x, _)| x).sum::<f64>() / points.len() as f64;
+    let variance: f64 = points.iter().map(|(x, _)| (x - mean_x).powi(2)).sum();
+    let covariance: f64 = points.iter().map(|(x, y)| (x - mean_x) * y).sum();
+    Some(covariance / variance)
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::alerts::{Alert, Ledger, Silence, rules};
+use crate::alerts::{Alert, AlertLedger, Silence, rules};
 use crate::events::{Event, EventLog, Events};
-use crate::incidents::{self, Incidents, Journal};
+use crate::incidents::{self, IncidentJournal, Incidents};
 use crate::logs::Logs;
 use crate::site::Site;
 use crate::{files, time};
@@ -20,7 +20,7 @@ const PUBLISH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An immutable view of all data that pages are rendered from.
 #[derive(Debug, Default)]
-pub struct Snapshot {
+pub(crate) struct Snapshot {
     pub site: Site,
     /// Sorted by urgency, most urgent first.
     pub alerts: Vec<Alert>,
@@ -34,7 +34,7 @@ pub struct Snapshot {
 }
 
 #[derive(Debug, Default)]
-struct Draft {
+struct PendingChanges {
     site: Site,
     events: Vec<Event>,
     /// Whether anything other than metrics has changed, so that all pages must be refreshed.
@@ -44,28 +44,36 @@ struct Draft {
 /// The state that is stored in files. It has its own lock, so that polling tasks never wait for disk I/O.
 #[derive(Debug)]
 struct Records {
-    ledger: Ledger,
+    ledger: AlertLedger,
     ledger_path: PathBuf,
-    journal: Journal,
+    journal: IncidentJournal,
     journal_path: PathBuf,
     log: EventLog,
 }
 
+impl Records {
+    fn save_events_and_alerts(&mut self, new_events: Vec<Event>) -> io::Result<()> {
+        self.log.add(new_events)?;
+        files::save(&self.ledger_path, &self.ledger)
+    }
+}
+
+/// The state that the polling tasks write and the pages read.
 #[derive(Debug)]
-pub struct State {
+pub(crate) struct SharedState {
     pub logs: Logs,
-    draft: Mutex<Draft>,
+    pending: Mutex<PendingChanges>,
     records: Mutex<Records>,
     changed: Notify,
     published: watch::Sender<Arc<Snapshot>>,
 }
 
-impl State {
-    pub fn open(directory: &Path) -> io::Result<Self> {
+impl SharedState {
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let ledger_path = directory.join("alerts.json");
         let journal_path = directory.join("incidents.json");
         let records = Records {
-            ledger: files::load::<Ledger>(&ledger_path)?.restarted(time::now()),
+            ledger: files::load::<AlertLedger>(&ledger_path)?.restarted(time::now()),
             ledger_path,
             journal: files::load(&journal_path)?,
             journal_path,
@@ -76,44 +84,44 @@ impl State {
         let first = Snapshot { revision, hsm_revision: revision, ..Snapshot::default() };
         Ok(Self {
             logs: Logs::open(directory)?,
-            draft: Mutex::default(),
+            pending: Mutex::default(),
             records: records.into(),
             changed: Notify::new(),
             published: watch::Sender::new(first.into()),
         })
     }
 
-    pub fn snapshot(&self) -> Arc<Snapshot> {
+    pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
         self.published.borrow().clone()
     }
 
-    pub fn subscribe(&self) -> watch::Receiver<Arc<Snapshot>> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.published.subscribe()
     }
 
     /// Modifies the site and refreshes all open pages immediately.
-    pub fn change<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
-        let mut draft = self.draft.lock();
-        draft.needs_refresh = true;
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
+        let mut pending = self.pending.lock();
+        pending.needs_refresh = true;
         self.changed.notify_one();
-        change(&mut draft.site)
+        change(&mut pending.site)
     }
 
     /// Like [`Self::change`], for changes to metrics. Open pages show them with the next history slot, or
     /// immediately if they raise an alert.
-    pub fn change_metrics<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
-        let mut draft = self.draft.lock();
+    pub(crate) fn change_metrics<T>(&self, change: impl FnOnce(&mut Site) -> T) -> T {
+        let mut pending = self.pending.lock();
         self.changed.notify_one();
-        change(&mut draft.site)
+        change(&mut pending.site)
     }
 
-    pub fn add_events(&self, events: impl IntoIterator<Item = Event>) {
-        self.draft.lock().events.extend(events);
+    pub(crate) fn add_events(&self, events: impl IntoIterator<Item = Event>) {
+        self.pending.lock().events.extend(events);
         self.changed.notify_one();
     }
 
     /// Acknowledges, mutes or reopens alerts. Blocks on disk I/O.
-    pub fn silence(&self, alerts: &[&Alert], silence: Option<Silence>) -> io::Result<()> {
+    pub(crate) fn silence(&self, alerts: &[&Alert], silence: Option<Silence>) -> io::Result<()> {
         let mut records = self.records.lock();
         for alert in alerts {
             records.ledger.silence(&alert.key, silence.clone());
@@ -122,54 +130,65 @@ impl State {
     }
 
     /// Evaluates the alert rules and publishes a new snapshot. Blocks on disk I/O.
-    pub fn publish(&self) {
+    pub(crate) fn publish(&self) {
         let mut records = self.records.lock();
-        let Draft { site, mut events, mut needs_refresh } = {
-            let mut draft = self.draft.lock();
-            let next = Draft { site: draft.site.clone(), ..Draft::default() };
-            std::mem::replace(&mut *draft, next)
-        };
+        let PendingChanges { site, mut events, mut needs_refresh } = self.take_pending_changes();
+
         let mut alerts = rules::find(&site);
         events.extend(records.ledger.update(&mut alerts, site.is_complete(), time::now()));
         if !events.is_empty() {
             needs_refresh = true;
-            let saved =
-                records.log.add(events).and_then(|()| files::save(&records.ledger_path, &records.ledger));
-            self.set_internal_problem(
-                "events",
-                saved.err().map(|error| format!("cannot save events and alerts: {error}")),
-            );
+            let error = records.save_events_and_alerts(events).err();
+            let problem = error.map(|error| format!("cannot save events and alerts: {error}"));
+            self.set_internal_problem("events", problem);
         }
-        let last = self.snapshot();
+
+        let previous = self.snapshot();
         let incidents =
             records.journal.update(incidents::group(alerts.clone()), site.is_complete(), time::now());
-        if records.journal.has_new_steps(&last.incidents) {
+        if records.journal.has_new_steps(&previous.incidents) {
             needs_refresh = true;
-            let saved = files::save(&records.journal_path, &records.journal);
+            let error = files::save(&records.journal_path, &records.journal).err();
             self.set_internal_problem(
                 "incidents",
-                saved.err().map(|error| format!("cannot save incidents: {error}")),
+                error.map(|error| format!("cannot save incidents: {error}")),
             );
         }
-        let revision = last.revision + u64::from(needs_refresh);
-        let hsm_revision = last.hsm_revision + 1;
-        self.published.send_replace(
-            Snapshot { site, alerts, incidents, events: records.log.events(), revision, hsm_revision }.into(),
-        );
+
+        self.published.send_replace(Arc::new(Snapshot {
+            site,
+            alerts,
+            incidents,
+            events: records.log.events(),
+            revision: previous.revision + u64::from(needs_refresh),
+            hsm_revision: previous.hsm_revision + 1,
+        }));
+    }
+
+    /// Returns the current site with the changes since the last call. The lock is held only briefly, so that
+    /// the polling tasks continue while the snapshot is built.
+    fn take_pending_changes(&self) -> PendingChanges {
+        let mut pending = self.pending.lock();
+        let next = PendingChanges { site: pending.site.clone(), ..PendingChanges::default() };
+        std::mem::replace(&mut *pending, next)
     }
 
     /// Sets or clears (`None`) an internal problem of the web UI. The problem is logged once and shown as an
     /// alert.
-    pub fn set_internal_problem(&self, subject: &'static str, text: Option<String>) {
-        let internal_problems = &mut self.draft.lock().site.internal_problems;
-        if let (None, Some(text)) = (internal_problems.remove(subject), &text) {
+    pub(crate) fn set_internal_problem(&self, subject: &'static str, text: Option<String>) {
+        let problems = &mut self.pending.lock().site.internal_problems;
+        let Some(text) = text else {
+            problems.remove(subject);
+            return;
+        };
+        if !problems.contains_key(subject) {
             tracing::warn!("{subject}: {text}");
         }
-        internal_problems.extend(text.map(|text| (subject, text)));
+        problems.insert(subject, text);
     }
 
     /// Publishes a snapshot after each change, until the process exits.
-    pub async fn keep_publishing(self: Arc<Self>) {
+    pub(crate) async fn keep_publishing(self: Arc<Self>) {
         loop {
             self.changed.notified().await;
             let state = self.clone();

@@ -6,15 +6,15 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
 
-use super::guard::Call;
+use super::guard::UserRequest;
 use super::listen::Peer;
 use super::live::static_page;
 use super::{ErrorPage, HandlerResult, login, work};
-use crate::address::Address;
 use crate::auth::{Account, Change, LoginMethod, Role};
 use crate::events::{Event, Subsystem};
 use crate::pages::accounts as pages;
 use crate::time::now;
+use crate::url::Url;
 
 enum FormError {
     /// The form is shown again with this status and reason.
@@ -33,22 +33,22 @@ fn invalid(reason: impl ToString) -> FormError {
 }
 
 /// Handles `GET` for `/accounts`, `/account?name=` and `/password`.
-pub async fn form(call: Call) -> HandlerResult {
-    show(call, None).await
+pub(crate) async fn form(request: UserRequest) -> HandlerResult {
+    show(request, None).await
 }
 
-async fn show(call: Call, problem: Option<String>) -> HandlerResult {
-    if call.address.path() != "/password" {
-        call.require(Role::Administrator)?;
+async fn show(request: UserRequest, problem: Option<String>) -> HandlerResult {
+    if request.url.path() != "/password" {
+        request.require(Role::Administrator)?;
     }
-    let app = call.app.clone();
+    let app = request.app.clone();
     let accounts = app.accounts.all()?;
-    let entered = call.form.clone();
-    static_page(call, move |view, user| {
-        let page = match view.address.path() {
+    let entered = request.form.clone();
+    static_page(request, move |view, user| {
+        let page = match view.url.path() {
             "/password" => pages::password(view, user),
             "/account" => {
-                let account = accounts.iter().find(|account| account.name == view.address.get("name"))?;
+                let account = accounts.iter().find(|account| account.name == view.url.get("name"))?;
                 pages::one(user, account, app.proxy_role)
             }
             _ => pages::all(view, user, accounts, &entered, app.has_proxy),
@@ -58,79 +58,100 @@ async fn show(call: Call, problem: Option<String>) -> HandlerResult {
     .await
 }
 
-async fn show_error(call: Call, error: FormError) -> HandlerResult {
+async fn show_error(request: UserRequest, error: FormError) -> HandlerResult {
     match error {
-        FormError::Rejected(status, reason) => Ok((status, show(call, Some(reason)).await?).into_response()),
+        FormError::Rejected(status, reason) => {
+            Ok((status, show(request, Some(reason)).await?).into_response())
+        }
         FormError::Internal(error) => Err(error.into()),
     }
 }
 
 /// Handles `POST /accounts` and `POST /account?name=`. The form field `do` selects the change.
-pub async fn manage(call: Call) -> HandlerResult {
-    call.require(Role::Administrator)?;
+pub(crate) async fn manage(request: UserRequest) -> HandlerResult {
+    request.require(Role::Administrator)?;
     // Otherwise a leaked token could create accounts that outlast its replacement.
-    if call.user.form_token.is_none() {
+    if request.user.is_script() {
         return Err(ErrorPage::forbidden(
             "Tokens cannot change accounts. Log in, or run `coordinatool-web user`.",
         ));
     }
-    let (result, call) = work(call.app.hashing.clone(), move || Ok((apply_form(&call), call))).await?;
+    let (result, request) =
+        work(request.app.hashing.clone(), move || Ok((apply_form(&request), request))).await?;
     match result {
         Ok(Some(token)) => {
-            let page = pages::new_token(account_name(&call), &token);
-            static_page(call, |_, _| Some(page)).await
+            let page = pages::new_token(account_name(&request), &token);
+            static_page(request, |_, _| Some(page)).await
         }
         // Administrators who changed their own account may no longer have access to the list.
-        Ok(None) if account_name(&call) == call.user.name => Ok(Redirect::to("/").into_response()),
+        Ok(None) if account_name(&request) == request.user.name => Ok(Redirect::to("/").into_response()),
         Ok(None) => Ok(Redirect::to("/accounts?saved=yes").into_response()),
-        Err(error) => show_error(call, error).await,
+        Err(error) => show_error(request, error).await,
     }
 }
 
-fn account_name(call: &Call) -> &str {
-    if call.address.path() == "/account" { call.address.get("name") } else { call.form.get("name").trim() }
+fn account_name(request: &UserRequest) -> &str {
+    if request.url.path() == "/account" { request.url.get("name") } else { request.form.get("name").trim() }
 }
 
 /// Carries out an administrator's change. Returns the token if one was generated.
-fn apply_form(call: &Call) -> Result<Option<String>, FormError> {
-    let name = account_name(call);
-    let form = &call.form;
-    let role = || form.get("role").parse::<Role>().map_err(invalid);
-    let mut token = None;
-    let (change, description) = match form.get("do") {
-        "add" => {
-            let mut new = Account::new(name, role()?).map_err(invalid)?;
-            let method =
-                LoginMethod::named(form.get("method")).ok_or_else(|| invalid("unknown login method"))?;
-            token = set_secret(&mut new, method, form)?;
-            (Change::Add(new), format!("added with the role {}", role()?))
+fn apply_form(request: &UserRequest) -> Result<Option<String>, FormError> {
+    let name = account_name(request);
+    match request.form.get("do") {
+        "add" => add_account(request, name),
+        "role" => {
+            let role = chosen_role(&request.form)?;
+            save(request, name, Change::SetRole(role), format!("role set to {role}"))?;
+            Ok(None)
         }
-        "role" => (Change::SetRole(role()?), format!("role set to {}", role()?)),
-        "password" if name == call.user.name => {
-            return Err(invalid("use Change password, which checks your current password"));
+        "password" if name == request.user.name => {
+            Err(invalid("use Change password, which checks your current password"))
         }
-        secret @ ("password" | "token") => {
-            let old =
-                call.app.accounts.named(name)?.filter(|account| account.login_method().name() == secret);
-            let old = old.ok_or_else(|| invalid(format!("the account has no {secret}")))?;
-            let mut new = old.clone();
-            token = set_secret(&mut new, old.login_method(), form)?;
-            (Change::SetSecret { old, new }, format!("{secret} replaced"))
+        "password" => replace_secret(request, name, LoginMethod::Password),
+        "token" => replace_secret(request, name, LoginMethod::Token),
+        "remove" => {
+            if request.form.get("typed").trim() != name {
+                return Err(invalid(format!("type {name} to confirm the removal")));
+            }
+            save(request, name, Change::Remove, "removed".to_owned())?;
+            Ok(None)
         }
-        "remove" if form.get("typed").trim() == name => (Change::Remove, "removed".to_owned()),
-        "remove" => return Err(invalid(format!("type {name} to confirm the removal"))),
-        _ => return Err(invalid("the form field `do` must be add, role, password, token or remove")),
-    };
-    save(call, name, change, description)?;
+        _ => Err(invalid("the form field `do` must be add, role, password, token or remove")),
+    }
+}
+
+fn chosen_role(form: &Url) -> Result<Role, FormError> {
+    form.get("role").parse().map_err(invalid)
+}
+
+fn add_account(request: &UserRequest, name: &str) -> Result<Option<String>, FormError> {
+    let role = chosen_role(&request.form)?;
+    let mut account = Account::new(name, role).map_err(invalid)?;
+    let method =
+        LoginMethod::named(request.form.get("method")).ok_or_else(|| invalid("unknown login method"))?;
+    let token = set_secret(&mut account, method, &request.form)?;
+
+    save(request, name, Change::Add(account), format!("added with the role {role}"))?;
+    Ok(token)
+}
+
+/// Replaces the password or the token of an account that already has one.
+fn replace_secret(
+    request: &UserRequest,
+    name: &str,
+    method: LoginMethod,
+) -> Result<Option<String>, FormError> {
+    let old = request.app.accounts.named(name)?.filter(|account| account.login_method() == method);
+    let old = old.ok_or_else(|| invalid(format!("the account has no {}", method.name())))?;
+    let mut new = old.clone();
+    let token = set_secret(&mut new, method, &request.form)?;
+
+    save(request, name, Change::SetSecret { old, new }, format!("{} replaced", method.name()))?;
     Ok(token)
 }
 
 /// Sets the password from the form, or generates a token and returns it.
-fn set_secret(
-    account: &mut Account,
-    method: LoginMethod,
-    form: &Address,
-) -> Result<Option<String>, FormError> {
+fn set_secret(account: &mut Account, method: LoginMethod, form: &Url) -> Result<Option<String>, FormError> {
     let password = form.get("password");
     match method {
         LoginMethod::Password if password != form.get("repeated") => Err(invalid("the two passwords differ")),
@@ -144,45 +165,46 @@ fn set_secret(
 }
 
 /// Stores a change, ends the sessions of the account and records an event.
-fn save(call: &Call, name: &str, change: Change, description: String) -> Result<(), FormError> {
-    let app = &call.app;
+fn save(request: &UserRequest, name: &str, change: Change, description: String) -> Result<(), FormError> {
+    let app = &request.app;
     app.accounts
         .change(name, change, app.has_proxy)?
         .map_err(|rejection| FormError::Rejected(StatusCode::CONFLICT, rejection.to_string()))?;
     app.sessions.lock().end_all_of(name);
-    tracing::info!("account {name}: {description} by {}", call.user.name);
-    app.state
-        .add_events([Event::new(now(), Subsystem::Page, name, "account", description).by(&call.user.name)]);
+    tracing::info!("account {name}: {description} by {}", request.user.name);
+    app.state.add_events([
+        Event::new(now(), Subsystem::WebUi, name, "account", description).by(&request.user.name)
+    ]);
     Ok(())
 }
 
 /// Handles `POST /password`. The browser gets a new session, and all earlier sessions of the account end.
-pub async fn change_password(Extension(peer): Extension<Peer>, call: Call) -> HandlerResult {
+pub(crate) async fn change_password(Extension(peer): Extension<Peer>, request: UserRequest) -> HandlerResult {
     // The form could be used to guess the current password, so it shares the limits of the login form.
-    if !call.app.logins.lock().admit(peer.0, &call.user.name, now()) {
+    if !request.app.logins.lock().admit(peer.0, &request.user.name, now()) {
         let reason = "too many attempts; try again in one minute".to_owned();
-        return show_error(call, FormError::Rejected(StatusCode::TOO_MANY_REQUESTS, reason)).await;
+        return show_error(request, FormError::Rejected(StatusCode::TOO_MANY_REQUESTS, reason)).await;
     }
-    let (result, call) =
-        work(call.app.hashing.clone(), move || Ok((set_own_password(&call, &peer), call))).await?;
+    let (result, request) =
+        work(request.app.hashing.clone(), move || Ok((set_own_password(&request, &peer), request))).await?;
     match result {
-        Ok(account) => login::start_session(&call.app, account, "/password?changed=yes"),
-        Err(error) => show_error(call, error).await,
+        Ok(account) => login::start_session(&request.app, account, "/password?changed=yes"),
+        Err(error) => show_error(request, error).await,
     }
 }
 
-fn set_own_password(call: &Call, peer: &Peer) -> Result<Account, FormError> {
-    let name = &call.user.name;
-    let Some(old) = call.app.accounts.with_password(name, call.form.get("current"))? else {
+fn set_own_password(request: &UserRequest, peer: &Peer) -> Result<Account, FormError> {
+    let name = &request.user.name;
+    let Some(old) = request.app.accounts.with_password(name, request.form.get("current"))? else {
         tracing::warn!("failed password change of user {name}");
         return Err(FormError::Rejected(
             StatusCode::FORBIDDEN,
             "the current password is incorrect".to_owned(),
         ));
     };
-    call.app.logins.lock().succeeded(peer.0, name);
+    request.app.logins.lock().succeeded(peer.0, name);
     let mut new = old.clone();
-    set_secret(&mut new, LoginMethod::Password, &call.form)?;
-    save(call, name, Change::SetSecret { old, new: new.clone() }, "password changed".to_owned())?;
+    set_secret(&mut new, LoginMethod::Password, &request.form)?;
+    save(request, name, Change::SetSecret { old, new: new.clone() }, "password changed".to_owned())?;
     Ok(new)
 }

@@ -8,28 +8,70 @@ use axum::response::{IntoResponse, Redirect};
 
 use super::drain::Coordinators;
 use super::export::envelope;
-use super::guard::Call;
+use super::guard::UserRequest;
 use super::live::static_page;
 use super::{ErrorPage, HandlerResult};
 use crate::actions::Action;
-use crate::address::Address;
 use crate::auth::digest;
 use crate::events::{Event, Subsystem};
 use crate::pages::action::Preview;
 use crate::pages::{self, requests};
 use crate::time::now;
+use crate::url::Url;
 
-const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the coordinator \
-         on the HSM page.";
+const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the \
+     coordinator on the HSM page.";
 
-fn action_from_url(call: &Call) -> Result<Action, ErrorPage> {
-    let action = Action::of(&call.address, &call.snapshot.site).ok_or_else(ErrorPage::not_found)?;
-    call.require(action.verb.required_role)?;
+/// The reason why a confirmed action was not carried out, or may not have been.
+#[derive(Debug, thiserror::Error)]
+enum SubmitError {
+    #[error("No changes were made. Type {expected} to confirm this action.")]
+    NotConfirmed { expected: String },
+    #[error(
+        "No changes were made: the effects of this action have changed since the preview. Review them and \
+         confirm again."
+    )]
+    PreviewOutdated,
+    /// A check failed, or the API rejected the action.
+    #[error("No changes were made: {}.", .0.to_string().trim_end_matches('.'))]
+    Rejected(#[source] io::Error),
+    #[error(
+        "The file system was not stopped: {}. Confirm again later, or choose \"Stop immediately\". \
+         {HOLD_NOTICE}",
+        .obstacles.join("; ")
+    )]
+    NotDrained { obstacles: Vec<String> },
+    /// Like `Rejected`, after the HSM work was held.
+    #[error("The file system was not stopped ({0}). {HOLD_NOTICE}")]
+    StopRejected(#[source] io::Error),
+    #[error(
+        "No response from {at} ({source}). Check whether the action was carried out before you try again."
+    )]
+    OutcomeUnknown { at: String, source: io::Error },
+}
+
+impl SubmitError {
+    /// Classifies the error of the API request. Only a rejection or a refused connection proves that the
+    /// action was not carried out.
+    fn of_request(action: &Action, error: io::Error) -> Self {
+        if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::ConnectionRefused) {
+            Self::OutcomeUnknown { at: action.at.clone(), source: error }
+        } else if action.stops() {
+            Self::StopRejected(error)
+        } else {
+            Self::Rejected(error)
+        }
+    }
+}
+
+fn action_from_url(request: &UserRequest) -> Result<Action, ErrorPage> {
+    let action = Action::from_url(&request.url, &request.snapshot.site).ok_or_else(ErrorPage::not_found)?;
+    request.require(action.verb.required_role)?;
     Ok(action)
 }
 
-pub async fn preview(call: Call) -> HandlerResult {
-    show(call, None).await
+pub(crate) async fn preview(request: UserRequest) -> HandlerResult {
+    show(request, None).await
 }
 
 /// Returns a digest of the previewed effects. It is used to detect whether they changed before the user
@@ -38,122 +80,119 @@ fn fingerprint(consequences: &[String]) -> String {
     digest(&consequences.join("\n"))
 }
 
-async fn build_preview(call: &Call, action: &Action) -> io::Result<Preview> {
-    let manager_effects = action.consequences(&call.app.apis, &call.user.name, "").await?;
+async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Preview> {
+    let manager_effects = action.consequences(&request.app.apis, &request.user.name, "").await?;
     // The HSM lines are not part of the fingerprint. The number of running requests changes constantly, and
     // it is checked again before a stop.
-    let hsm_effects = Coordinators::of(call, action).await?.consequences(action).await;
-    let seen = action.has_stable_preview().then(|| fingerprint(&manager_effects));
+    let hsm_effects = Coordinators::of(request, action).await?.consequences(action).await;
+    let seen = if action.has_stable_preview() { Some(fingerprint(&manager_effects)) } else { None };
     Ok(Preview { consequences: [hsm_effects, manager_effects].concat(), seen })
 }
 
-async fn show(call: Call, problem: Option<String>) -> HandlerResult {
-    let action = action_from_url(&call)?;
-    let preview = build_preview(&call, &action).await.map_err(|error| error.to_string());
-    if call.user.form_token.is_none() {
+async fn show(request: UserRequest, problem: Option<String>) -> HandlerResult {
+    let action = action_from_url(&request)?;
+    let preview = build_preview(&request, &action).await;
+    if request.user.is_script() {
         return Ok(envelope(preview.map(|preview| preview.consequences)));
     }
+
     let code = if problem.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
-    let form = call.form.clone();
-    let page = static_page(call, move |view, user| {
+    let form = request.form.clone();
+    let page = static_page(request, move |view, user| {
         Some(pages::action::page(view, user, &action, &preview, form.get("reason"), problem))
     });
     Ok((code, page.await?).into_response())
 }
 
-pub async fn submit(call: Call) -> HandlerResult {
-    let action = action_from_url(&call)?;
-    let result = check_and_submit(&call, &action).await;
+pub(crate) async fn submit(request: UserRequest) -> HandlerResult {
+    let action = action_from_url(&request)?;
+    let result = check_and_submit(&request, &action).await;
+    if request.user.is_script() {
+        return Ok(envelope(result));
+    }
     match result {
-        _ if call.user.form_token.is_none() => Ok(envelope(result)),
-        Ok(answer) => Ok(Redirect::to(&action.page_after(&answer).to_string()).into_response()),
-        Err(why) => show(call, Some(why)).await,
+        Ok(response) => Ok(Redirect::to(&action.page_after(&response).to_string()).into_response()),
+        Err(error) => show(request, Some(error.to_string())).await,
     }
 }
 
-async fn check_and_submit(call: &Call, action: &Action) -> Result<serde_json::Value, String> {
-    let apis = &call.app.apis;
-    let person = &call.user.name;
-    let [typed, reason, seen] = ["typed", "reason", "seen"].map(|field| call.form.get(field).trim());
-    if let Some(name) = action.confirmation_name().filter(|name| *name != typed) {
-        return Err(format!("No changes were made. Type {name} to confirm this action."));
+/// Carries out a confirmed action, and returns the response of the API.
+async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serde_json::Value, SubmitError> {
+    let typed = request.form.get("typed").trim();
+    let reason = request.form.get("reason").trim();
+    if let Some(expected) = action.confirmation_name()
+        && expected != typed
+    {
+        return Err(SubmitError::NotConfirmed { expected: expected.to_owned() });
     }
-    let no_changes =
-        |error: io::Error| format!("No changes were made: {}.", error.to_string().trim_end_matches('.'));
-    // Repeat the dry run. The form may have been open for hours, and coordinators must not be held for an
-    // action that the manager would reject.
-    if !seen.is_empty() || action.stops() {
-        let now = action.consequences(apis, person, reason).await.map_err(no_changes)?;
-        if !seen.is_empty() && fingerprint(&now) != seen {
-            return Err("No changes were made: the effects of this action have changed since the preview. \
-                 Review them and confirm again."
-                .to_owned());
+    repeat_dry_run(request, action, reason).await?;
+
+    // Drain the HSM requests before a stop. An urgent stop also holds the work, but does not wait for it.
+    let coordinators = Coordinators::of(request, action).await.map_err(SubmitError::Rejected)?;
+    if action.stops() {
+        let obstacles = coordinators.hold().await;
+        if !obstacles.is_empty() && !action.is_urgent {
+            return Err(SubmitError::NotDrained { obstacles });
         }
     }
-    let coordinators = Coordinators::of(call, action).await.map_err(no_changes)?;
-    let obstacles = if action.stops() { coordinators.hold().await } else { Vec::new() };
-    if !obstacles.is_empty() && !action.is_urgent {
-        return Err(format!(
-            "The file system was not stopped: {}. Confirm again later, or choose \"Stop \
-                 immediately\". {HOLD_NOTICE}",
-            obstacles.join("; ")
-        ));
-    }
-    let answer = action.submit(apis, person, typed, reason).await.map_err(|error| match error.kind() {
-        ErrorKind::InvalidInput | ErrorKind::ConnectionRefused if action.stops() => {
-            format!("The file system was not stopped ({error}). {HOLD_NOTICE}")
-        }
-        ErrorKind::InvalidInput | ErrorKind::ConnectionRefused => no_changes(error),
-        _ => {
-            format!(
-                "No response from {} ({error}). Check whether the action was carried out before you \
-                 try again.",
-                action.at
-            )
-        }
-    })?;
-    if let Some(command) = answer["command"].as_u64() {
+
+    let result = action.submit(&request.app.apis, &request.user.name, typed, reason).await;
+    let response = result.map_err(|error| SubmitError::of_request(action, error))?;
+    if let Some(command) = response["command"].as_u64() {
         coordinators.resume_after(action, command);
     }
+
     // Record only HSM and policy actions. A manager records HA actions in its own history.
     if !action.scope.is_ha() {
         let text = format!("{} {reason}", action.value).trim().to_owned();
-        call.app.state.add_events([Event::new(
-            now(),
-            Subsystem::Hsm,
-            &action.object(),
-            action.verb.name,
-            text,
-        )
-        .by(person)]);
+        let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
+        request.app.state.add_events([event.by(&request.user.name)]);
     }
-    Ok(answer)
+    Ok(response)
+}
+
+/// Checks that the action still has the previewed effects, because the form may have been open for hours.
+async fn repeat_dry_run(request: &UserRequest, action: &Action, reason: &str) -> Result<(), SubmitError> {
+    // A stop is checked even without a preview, because HSM work must not be held for an action that the
+    // manager would reject.
+    let previewed = request.form.get("seen").trim();
+    if previewed.is_empty() && !action.stops() {
+        return Ok(());
+    }
+
+    let result = action.consequences(&request.app.apis, &request.user.name, reason).await;
+    let effects = result.map_err(SubmitError::Rejected)?;
+    if !previewed.is_empty() && fingerprint(&effects) != previewed {
+        return Err(SubmitError::PreviewOutdated);
+    }
+    Ok(())
 }
 
 /// Handles `GET /requests?name=FS`, which lists HSM requests. With `fid`, it shows the requests of one file
 /// and why they are queued.
-pub async fn requests(call: Call) -> HandlerResult {
-    let daemon = call.snapshot.site.hsm().find(|(_, status)| status.fsname == call.address.get("name"));
-    let at = daemon.ok_or_else(ErrorPage::not_found)?.0.to_owned();
-    let mut connection = call.app.apis.connection(&at)?;
-    let failed = |error: io::Error| match error.kind() {
-        ErrorKind::InvalidInput => ErrorPage::invalid(error.to_string()),
-        _ => ErrorPage(StatusCode::BAD_GATEWAY, format!("The HSM daemon is not responding: {error}")),
-    };
-    let fid = call.address.get("fid").trim();
+pub(crate) async fn requests(request: UserRequest) -> HandlerResult {
+    let daemon = request.snapshot.site.hsm().find(|(_, status)| status.fsname == request.url.get("name"));
+    let (at, _) = daemon.ok_or_else(ErrorPage::not_found)?;
+    let at = at.to_owned();
+    let mut connection = request.app.apis.connection(&at)?;
+
+    let fid = request.url.get("fid").trim();
     if fid.is_empty() {
-        let path = Address::new("/api/v1/hsm/requests")
-            .with_parameters_from(&["action", "archive_id", "mover"], &call.address);
-        let list = connection
-            .get(&path.with("limit", requests::MAX_LISTED_REQUESTS).to_string())
-            .await
-            .map_err(failed)?;
-        static_page(call, move |view, _| Some(requests::list(view, list))).await
+        let query = Url::new("/api/v1/hsm/requests")
+            .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
+            .with("limit", requests::MAX_LISTED_REQUESTS);
+        let list = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
+        static_page(request, move |view, _| Some(requests::list(view, list))).await
     } else {
-        let report = connection
-            .get(&Address::new("/api/v1/hsm/explain").with("fid", fid).to_string())
-            .await
-            .map_err(failed)?;
-        static_page(call, move |view, _| Some(requests::file(view, &at, &report))).await
+        let query = Url::new("/api/v1/hsm/explain").with("fid", fid);
+        let report = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
+        static_page(request, move |view, _| Some(requests::file(view, &at, &report))).await
+    }
+}
+
+fn daemon_error_page(error: io::Error) -> ErrorPage {
+    match error.kind() {
+        ErrorKind::InvalidInput => ErrorPage::invalid(error),
+        _ => ErrorPage(StatusCode::BAD_GATEWAY, format!("The HSM daemon is not responding: {error}")),
     }
 }

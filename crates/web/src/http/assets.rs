@@ -25,7 +25,7 @@ static ASSETS: [(&str, &str, &[u8], &[u8]); 3] = [
     asset!("style.css", "text/css"),
 ];
 
-pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> HandlerResult {
+pub(crate) async fn file(Path(name): Path<String>, headers: HeaderMap) -> HandlerResult {
     let (_, kind, plain, packed) =
         *ASSETS.iter().find(|asset| asset.0 == name).ok_or_else(ErrorPage::not_found)?;
     let head =

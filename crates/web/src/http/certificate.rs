@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::files::at;
 
 #[derive(Debug, Clone)]
-pub enum Certificate {
+pub(crate) enum Certificate {
     Given {
         certificate: PathBuf,
         key: PathBuf,
@@ -35,7 +35,7 @@ pub enum Certificate {
 impl Certificate {
     /// Loads the certificate. A self-issued certificate is first created or renewed if necessary. Blocks on
     /// disk I/O.
-    pub fn load(&self) -> io::Result<TlsAcceptor> {
+    pub(crate) fn load(&self) -> io::Result<TlsAcceptor> {
         let (certificate, key) = match self {
             Self::Given { certificate, key } => (certificate.clone(), key.clone()),
             Self::Own { directory, address } => ensure_self_issued(directory, *address)
@@ -55,7 +55,7 @@ impl Certificate {
     }
 }
 
-pub fn host_name() -> String {
+pub(crate) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().to_lowercase()
 }
 
@@ -63,24 +63,29 @@ pub fn host_name() -> String {
 fn ensure_self_issued(directory: &Path, address: IpAddr) -> Result<Paths, pki::Error> {
     let mut request = Request::new("localhost", Role::Server);
     let name = host_name();
-    request.other_names.extend(rustls::pki_types::DnsName::try_from(&*name).is_ok().then(|| name.clone()));
+    if rustls::pki_types::DnsName::try_from(&*name).is_ok() {
+        request.other_names.push(name.clone());
+    }
     request.addresses = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into(), address].into();
     request.addresses.retain(|address| !address.is_unspecified());
 
     let paths = Paths::in_directory(directory, &request.name);
-    let is_good = |known: Identity| {
-        known.warnings(SystemTime::now()).is_empty()
-            && request.other_names.iter().all(|name| known.peer().dns_names.contains(name))
-            && request.addresses.iter().all(|address| known.peer().addresses.contains(address))
-    };
-    if Identity::load(&paths).is_ok_and(is_good) {
+    if Identity::load(&paths).is_ok_and(|existing| satisfies(&existing, &request)) {
         return Ok(paths);
     }
+
     request.renew = paths.key.exists() || paths.certificate.exists();
     let authority = if paths.authority.exists() {
-        Authority::open(directory)
+        Authority::open(directory)?
     } else {
-        Authority::create(directory, &format!("web UI on {name}"))
+        Authority::create(directory, &format!("web UI on {name}"))?
     };
-    authority?.issue(&request)
+    authority.issue(&request)
+}
+
+/// Returns whether a certificate needs no renewal, and has all the requested names and addresses.
+fn satisfies(existing: &Identity, request: &Request) -> bool {
+    existing.warnings(SystemTime::now()).is_empty()
+        && request.other_names.iter().all(|name| existing.peer().dns_names.contains(name))
+        && request.addresses.iter().all(|address| existing.peer().addresses.contains(address))
 }

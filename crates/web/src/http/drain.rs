@@ -1,5 +1,5 @@
-//! Drains HSM requests when a file system is stopped: sets a hold in its coordinator before the stop, and ends
-//! the hold after the next start.
+//! Drains HSM requests when a file system is stopped: sets a hold in its coordinator before the stop, and
+//! ends the hold after the next start.
 //!
 //! A stop is never queued. If requests are still running, the user must confirm the stop again later. Only
 //! the hold persists; the coordinator stores it and raises an alert for it.
@@ -13,8 +13,8 @@ use coordinatool_hsm_core::ops::Status;
 use serde_json::Value;
 
 use super::App;
-use super::guard::Call;
-use crate::actions::{Action, Scope};
+use super::guard::UserRequest;
+use crate::actions::{Action, ActionScope};
 use crate::collect::Snapshot;
 use crate::events::{Event, Subsystem};
 use crate::site::ConnectionState;
@@ -22,94 +22,121 @@ use crate::time::now;
 
 /// The HSM coordinators of the file systems that an action stops or starts. Only those listed in `web.conf`
 /// are known.
-pub struct Coordinators {
+pub(crate) struct Coordinators {
     app: Arc<App>,
-    person: String,
+    user: String,
     file_systems: Vec<String>,
 }
 
+/// The result of a manager's command that has ended.
+enum Outcome {
+    Succeeded,
+    Failed,
+    /// The manager's status no longer lists the command.
+    Unknown,
+}
+
+/// Returns `None` while the command is running, or has not appeared in the manager's status yet.
+fn outcome(snapshot: &Snapshot, at: &str, id: u64) -> Option<Outcome> {
+    let commands = &snapshot.site.managers.get(at)?.status.as_ref()?.commands;
+    match commands.iter().find(|command| command.id.0 == id).map(|command| &command.progress) {
+        Some(Progress::Running { .. }) => None,
+        Some(Progress::Done { .. }) => Some(Outcome::Succeeded),
+        Some(Progress::Failed { .. }) => Some(Outcome::Failed),
+        None if commands.iter().any(|later| later.id.0 > id) => Some(Outcome::Unknown),
+        None => None,
+    }
+}
+
+/// Describes what an action would do to the hold of one coordinator.
+fn effects_on_coordinator(action: &Action, status: &Status) -> Vec<String> {
+    let name = &status.fsname;
+    let mut lines = Vec::new();
+    if action.stops() {
+        let hold = if status.is_held_for_stop() { "is already held" } else { "will be held first" };
+        lines.push(format!("the HSM work of {name} {hold}; running requests: {}", status.running.sum()));
+    }
+    if action.starts() && (action.stops() || status.release_after_stop().is_some()) {
+        lines.push(format!("the hold on the HSM work of {name} will end when the command succeeds"));
+    }
+    lines
+}
+
 impl Coordinators {
-    pub async fn of(call: &Call, action: &Action) -> io::Result<Self> {
-        let file_systems = if call.snapshot.site.daemons.is_empty() || !(action.stops() || action.starts()) {
+    pub(crate) async fn of(request: &UserRequest, action: &Action) -> io::Result<Self> {
+        let file_systems = if request.snapshot.site.daemons.is_empty() || !(action.stops() || action.starts())
+        {
             Vec::new()
-        } else if action.scope == Scope::Site {
+        } else if action.scope == ActionScope::Site {
             let all: Vec<FileSystemStatus> =
-                call.app.apis.connection(&action.at)?.get("/api/v1/ha/file-systems").await?;
+                request.app.apis.connection(&action.at)?.get("/api/v1/ha/file-systems").await?;
             all.into_iter().filter(|system| system.configured).map(|system| system.name).collect()
         } else {
             vec![action.name.clone()]
         };
-        Ok(Self { app: call.app.clone(), person: call.user.name.clone(), file_systems })
+        Ok(Self { app: request.app.clone(), user: request.user.name.clone(), file_systems })
     }
 
     /// Returns the address and current status of each affected coordinator. A daemon that has never responded
     /// is included, because its file system is unknown.
     async fn statuses(&self) -> Vec<(String, io::Result<Status>)> {
-        let mut all = Vec::new();
+        let mut affected = Vec::new();
+        if self.file_systems.is_empty() {
+            return affected;
+        }
+
         for (at, daemon) in &self.app.state.snapshot().site.daemons {
-            if self
-                .file_systems
-                .iter()
-                .any(|name| daemon.status.as_ref().is_none_or(|last| last.fsname == *name))
-            {
-                let status = match &daemon.contact {
-                    ConnectionState::Lost(why) => Err(io::Error::other(why.clone())),
-                    _ => self.status(at).await,
-                };
-                all.push((at.clone(), status));
+            if daemon.status.as_ref().is_some_and(|last| self.serves_other_file_system(last)) {
+                continue;
+            }
+            let status = match &daemon.connection {
+                ConnectionState::Lost(why) => Err(io::Error::other(why.clone())),
+                _ => self.status(at).await,
+            };
+            if !status.as_ref().is_ok_and(|current| self.serves_other_file_system(current)) {
+                affected.push((at.clone(), status));
             }
         }
-        all.retain(|(_, status)| {
-            status.as_ref().map_or(true, |status| self.file_systems.contains(&status.fsname))
-        });
-        all
+        affected
+    }
+
+    fn serves_other_file_system(&self, daemon: &Status) -> bool {
+        !self.file_systems.contains(&daemon.fsname)
     }
 
     async fn status(&self, at: &str) -> io::Result<Status> {
         self.app.apis.connection(at)?.get("/api/v1/hsm/status").await
     }
 
-    /// Sends a request that sets or ends the hold. Records an event even on failure, because the user may have
-    /// closed the browser.
-    async fn change(
+    /// Sends a request that sets or ends the hold. Records an event even on failure, because the user may
+    /// have closed the browser.
+    async fn change_hold(
         &self,
         at: &str,
-        name: &str,
+        fsname: &str,
         (path, body): (&str, Value),
-        change: &str,
+        description: &str,
     ) -> io::Result<()> {
-        let answer = self.app.apis.connection(at)?.post(path, &body, &self.person, name).await;
-        let text = match &answer {
-            Ok(_) => format!("HSM work {change}"),
-            Err(error) => format!("HSM work was not {change}: {error}"),
+        let result = self.app.apis.connection(at)?.post(path, &body, &self.user, fsname).await;
+
+        let text = match &result {
+            Ok(_) => format!("HSM work {description}"),
+            Err(error) => format!("HSM work was not {description}: {error}"),
         };
-        self.app.state.add_events([Event::new(now(), Subsystem::Hsm, name, "lock", text).by(&self.person)]);
-        answer.map(drop)
+        self.app.state.add_events([Event::new(now(), Subsystem::Hsm, fsname, "lock", text).by(&self.user)]);
+        result.map(drop)
     }
 
     /// Describes the coordinators' state and how the action would affect them, without changing anything.
-    pub async fn consequences(&self, action: &Action) -> Vec<String> {
+    pub(crate) async fn consequences(&self, action: &Action) -> Vec<String> {
         let mut lines = Vec::new();
         for (at, status) in self.statuses().await {
-            let status = match status {
-                Ok(status) => status,
-                Err(why) => {
-                    lines.push(format!("the HSM daemon at {at} is not responding: {why}"));
-                    continue;
-                }
-            };
-            let name = &status.fsname;
-            if action.stops() {
-                let state = if status.is_held_for_stop() { "is already held" } else { "will be held first" };
-                lines.push(format!(
-                    "the HSM work of {name} {state}; running requests: {}",
-                    status.running.sum()
-                ));
-            }
-            if action.starts() && (action.stops() || status.release_after_stop().is_some()) {
-                lines.push(format!("the hold on the HSM work of {name} will end when the command succeeds"));
+            match status {
+                Ok(status) => lines.extend(effects_on_coordinator(action, &status)),
+                Err(why) => lines.push(format!("the HSM daemon at {at} is not responding: {why}")),
             }
         }
+
         if lines.is_empty() && action.stops() {
             lines.push(format!(
                 "the web UI itself will drain no HSM requests: web.conf lists no HSM coordinator for {}",
@@ -119,70 +146,71 @@ impl Coordinators {
         lines
     }
 
-    /// Holds the work of the coordinators. Returns one message for each that is not drained, so an empty result
-    /// means that the stop can proceed.
-    pub async fn hold(&self) -> Vec<String> {
+    /// Holds the work of the coordinators. Returns one message for each that is not drained, so an empty
+    /// result means that the stop can proceed.
+    pub(crate) async fn hold(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
         for (at, status) in self.statuses().await {
-            let held = async {
-                let status = status?;
-                if !status.is_held_for_stop() {
-                    let change = "held before a file system stop";
-                    self.change(&at, &status.fsname, status.hold_for_stop(), change).await?;
-                }
-                // Query the status again, because requests may have been dispatched just before the hold.
-                self.status(&at).await
+            let held = match status {
+                Ok(status) => self.hold_coordinator(&at, &status).await,
+                Err(error) => Err(error),
             };
-            obstacles.extend(match held.await {
-                Ok(status) if status.running.sum() == 0 => None,
-                Ok(status) => {
-                    Some(format!("the HSM work of {} is held, but requests are still running", status.fsname))
-                }
-                Err(why) => Some(format!("the HSM daemon at {at} cannot be drained: {why}")),
-            });
+            match held {
+                Ok(status) if status.running.sum() == 0 => {}
+                Ok(status) => obstacles.push(format!(
+                    "the HSM work of {} is held, but requests are still running",
+                    status.fsname
+                )),
+                Err(why) => obstacles.push(format!("the HSM daemon at {at} cannot be drained: {why}")),
+            }
         }
         obstacles
     }
 
-    /// Ends the holds when the action's command `id` has started the file systems, or has failed to stop them.
-    pub fn resume_after(self, action: &Action, id: u64) {
-        let on_success = action.starts().then_some("resumed after a file system start");
-        let on_failure = action.stops().then_some("resumed after a failed command");
-        let at = action.at.clone();
-        if on_success.or(on_failure).is_none() {
+    /// Sets the hold of one coordinator, and returns its status after that.
+    async fn hold_coordinator(&self, at: &str, status: &Status) -> io::Result<Status> {
+        if !status.is_held_for_stop() {
+            self.change_hold(at, &status.fsname, status.hold_for_stop(), "held before a file system stop")
+                .await?;
+        }
+        // Query the status again, because requests may have been dispatched just before the hold.
+        self.status(at).await
+    }
+
+    /// Ends the holds when the action's command `id` has started the file systems, or has failed to stop
+    /// them.
+    pub(crate) fn resume_after(self, action: &Action, id: u64) {
+        let starts = action.starts();
+        let stops = action.stops();
+        if !starts && !stops {
             return;
         }
+
+        let manager = action.at.clone();
         tokio::spawn(async move {
-            let Some(succeeded) = self.outcome(&at, id).await else { return };
-            let Some(change) = (if succeeded { on_success } else { on_failure }) else { return };
-            for (at, status) in self.statuses().await {
-                if let Ok(status) = status
-                    && let Some(request) = status.release_after_stop()
-                {
-                    // A failure is recorded as an event, and the coordinator's alert stays active.
-                    let _ = self.change(&at, &status.fsname, request, change).await;
-                }
+            match self.wait_for_command(&manager, id).await {
+                Some(Outcome::Succeeded) if starts => self.resume("resumed after a file system start").await,
+                Some(Outcome::Failed) if stops => self.resume("resumed after a failed command").await,
+                _ => {}
             }
         });
     }
 
-    /// Waits for command `id` of the manager `at`. Returns whether it succeeded, or `None` if that is unknown.
-    async fn outcome(&self, at: &str, id: u64) -> Option<bool> {
-        let mut snapshots = self.app.state.subscribe();
-        let mut succeeded = None;
-        let has_ended = |snapshot: &Snapshot, succeeded: &mut Option<bool>| {
-            let status = snapshot.site.managers.get(at).and_then(|manager| manager.status.as_ref());
-            let commands = status.map_or(&[][..], |status| &status.commands);
-            match commands.iter().find(|command| command.id.0 == id).map(|command| &command.progress) {
-                Some(Progress::Running { .. }) => false,
-                Some(progress) => {
-                    *succeeded = Some(matches!(progress, Progress::Done { .. }));
-                    true
-                }
-                None => commands.iter().any(|later| later.id.0 > id),
+    async fn resume(&self, description: &str) {
+        for (at, status) in self.statuses().await {
+            if let Ok(status) = status
+                && let Some(request) = status.release_after_stop()
+            {
+                // A failure is recorded as an event, and the coordinator's alert stays active.
+                let _ = self.change_hold(&at, &status.fsname, request, description).await;
             }
-        };
-        snapshots.wait_for(|now| has_ended(now, &mut succeeded)).await.ok()?;
-        succeeded
+        }
+    }
+
+    /// Waits until the command `id` of the manager at the address `at` has ended.
+    async fn wait_for_command(&self, at: &str, id: u64) -> Option<Outcome> {
+        let mut snapshots = self.app.state.subscribe();
+        let snapshot = snapshots.wait_for(|snapshot| outcome(snapshot, at, id).is_some()).await.ok()?;
+        outcome(&snapshot, at, id)
     }
 }

@@ -1,5 +1,6 @@
 //! CSV exports and the JSON API for scripts.
 
+use std::fmt::Display;
 use std::io;
 
 use axum::Json;
@@ -8,22 +9,24 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use coordinatool_base::api_error::ErrorKind;
 use serde::Serialize;
-use serde_json::{Map, json};
+use serde_json::{Map, Value, json};
 
-use super::guard::Call;
+use super::guard::UserRequest;
 use super::{ErrorPage, HandlerResult};
 use crate::alerts::severity_name;
+use crate::history::Grid;
 use crate::incidents::Incident;
 use crate::pages::layout::printable;
 use crate::pages::{self};
-use crate::site::target::{State, Target};
-use crate::widget::Widget;
+use crate::site::target::{MountState, Target};
+use crate::widget::{Group, Widget};
 
 /// Wraps a result in the same JSON envelope that the manager and daemon APIs use.
-pub fn envelope(result: Result<impl Serialize, String>) -> Response {
+pub(crate) fn envelope(result: Result<impl Serialize, impl Display>) -> Response {
     match result {
-        Ok(response) => Json(json!({"errors": [], "response": response, "success": true})).into_response(),
-        Err(why) => {
+        Ok(response) => success(response),
+        Err(error) => {
+            let why = error.to_string();
             let kind = ErrorKind::Conflict.name();
             let body = json!({"errors": [why], "kind": kind, "response": null, "success": false});
             (StatusCode::CONFLICT, Json(body)).into_response()
@@ -31,85 +34,105 @@ pub fn envelope(result: Result<impl Serialize, String>) -> Response {
     }
 }
 
+/// Wraps a response in the JSON envelope.
+fn success(response: impl Serialize) -> Response {
+    Json(json!({"errors": [], "response": response, "success": true})).into_response()
+}
+
 /// Handles `GET /api/v1/site`, which returns all alerts, open incidents and targets.
-pub async fn site(call: Call) -> HandlerResult {
-    call.work(|_, view| {
-        let target = |target: &Target| {
-            let metrics = target.kind.metrics().iter().zip(&target.values);
-            json!({
-                "name": target.name(),
-                "file_system": target.file_system,
-                "server": (target.state == State::Mounted).then_some(&target.server),
-                "recovering": target.recovery().is_some(),
-                "figures": metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect::<Map<_, _>>(),
-            })
-        };
-        let targets: Vec<_> = view.site.targets.values().map(|one| target(one)).collect();
-        let incidents = view.incidents.open.iter().map(|Incident { record, alerts }| {
-            json!({
-                "id": record.id,
-                "severity": alerts.severity(),
-                "began": record.began,
-                "alerts": alerts.iter().map(|alert| &alert.key).collect::<Vec<_>>(),
-                "timeline": record.timeline,
-            })
-        });
-        let incidents: Vec<_> = incidents.collect();
-        Ok(envelope(Ok(json!({"alerts": view.alerts, "incidents": incidents, "targets": targets}))))
-    })
-    .await
+pub(crate) async fn site(request: UserRequest) -> HandlerResult {
+    request
+        .work(|_, view| {
+            let targets: Vec<_> = view.site.targets.values().map(|target| target_json(target)).collect();
+            let incidents: Vec<_> = view.incidents.open.iter().map(incident_json).collect();
+            Ok(success(json!({"alerts": view.alerts, "incidents": incidents, "targets": targets})))
+        })
+        .await
 }
 
-pub async fn events(call: Call) -> HandlerResult {
-    call.work(|_, view| {
-        let rows = pages::events::filtered(view).into_iter().map(|event| {
-            [&time(event.at), event.part.name(), &event.subject, &event.what, &event.text, &event.by]
+fn target_json(target: &Target) -> Value {
+    let server = if target.state == MountState::Mounted { Some(&target.server) } else { None };
+    let metrics = target.kind.metrics().iter().zip(&target.values);
+    let figures: Map<_, _> = metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect();
+    json!({
+        "name": target.name(),
+        "file_system": target.file_system,
+        "server": server,
+        "recovering": target.recovery().is_some(),
+        "figures": figures,
+    })
+}
+
+fn incident_json(Incident { record, alerts }: &Incident) -> Value {
+    json!({
+        "id": record.id,
+        "severity": alerts.severity(),
+        "began": record.began,
+        "alerts": alerts.iter().map(|alert| &alert.key).collect::<Vec<_>>(),
+        "timeline": record.timeline,
+    })
+}
+
+pub(crate) async fn events(request: UserRequest) -> HandlerResult {
+    request
+        .work(|_, view| {
+            let rows = pages::events::filtered(view).into_iter().map(|event| {
+                [&time(event.at), event.subsystem.name(), &event.subject, &event.what, &event.text, &event.by]
+                    .map(cell)
+            });
+            csv(["time", "part", "subject", "event", "text", "by"].map(cell), rows)
+        })
+        .await
+}
+
+pub(crate) async fn alerts(request: UserRequest) -> HandlerResult {
+    request
+        .work(|_, view| {
+            let rows = pages::alerts::filtered(view).map(|alert| {
+                let by = alert.silence.as_ref().map_or("", |silence| &silence.by);
+                let command = alert.command().unwrap_or_default();
+                [
+                    &time(alert.since()),
+                    severity_name(alert.severity),
+                    alert.subsystem.name(),
+                    &alert.subject,
+                    &alert.text,
+                    &command,
+                    by,
+                ]
                 .map(cell)
-        });
-        csv(["time", "part", "subject", "event", "text", "by"].map(cell), rows)
-    })
-    .await
-}
-
-pub async fn alerts(call: Call) -> HandlerResult {
-    call.work(|_, view| {
-        let rows = pages::alerts::filtered(view).map(|alert| {
-            let by = alert.silence.as_ref().map_or("", |silence| &silence.by);
-            let command = alert.command.as_deref().unwrap_or("");
-            [
-                &time(alert.since),
-                severity_name(alert.severity),
-                alert.part.name(),
-                &alert.subject,
-                &alert.text,
-                command,
-                by,
-            ]
-            .map(cell)
-        });
-        csv(["since", "severity", "part", "subject", "text", "command", "seen by"].map(cell), rows)
-    })
-    .await
+            });
+            csv(["since", "severity", "part", "subject", "text", "command", "seen by"].map(cell), rows)
+        })
+        .await
 }
 
 /// Exports a widget's data with one row per time step and one column per group and metric.
-pub async fn widget(call: Call) -> HandlerResult {
-    call.work(|_, view| {
-        let widget = Widget::of(view.address).map_err(ErrorPage::invalid)?;
-        let grid = view.grid(&widget);
-        let groups = widget.groups(view.site, view.history, &grid);
-        let names = groups.iter().flat_map(|group| {
-            widget.metrics.each().iter().map(|metric| cell(&format!("{} {}", group.name, metric.name)))
-        });
-        let row = |point| {
-            let values = groups.iter().flat_map(|group| &group.values).map(|values: &Vec<f32>| values[point]);
-            let values =
-                values.map(|value: f32| if value.is_nan() { String::new() } else { value.to_string() });
-            [time(grid.time(point))].into_iter().chain(values).collect::<Vec<_>>()
-        };
-        csv([cell("time")].into_iter().chain(names).collect(), (0..grid.points).map(row))
-    })
-    .await
+pub(crate) async fn widget(request: UserRequest) -> HandlerResult {
+    request
+        .work(|_, view| {
+            let widget = Widget::from_url(view.url).map_err(ErrorPage::invalid)?;
+            let grid = view.grid(&widget);
+            let groups = widget.groups(view.site, view.history, &grid);
+
+            let mut titles = vec![cell("time")];
+            for group in &groups {
+                for metric in widget.metrics.each() {
+                    titles.push(cell(&format!("{} {}", group.name, metric.name)));
+                }
+            }
+            csv(titles, (0..grid.points).map(|point| widget_row(&groups, &grid, point)))
+        })
+        .await
+}
+
+fn widget_row(groups: &[Group], grid: &Grid, point: usize) -> Vec<String> {
+    let mut row = vec![time(grid.time(point))];
+    for series in groups.iter().flat_map(|group| &group.values) {
+        let value = series[point];
+        row.push(if value.is_nan() { String::new() } else { value.to_string() });
+    }
+    row
 }
 
 fn time(at: u64) -> String {

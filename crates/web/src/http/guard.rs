@@ -14,14 +14,14 @@ use axum::response::{IntoResponse, Redirect, Response};
 
 use super::listen::Peer;
 use super::{App, ErrorPage, HandlerResult};
-use crate::address::Address;
 use crate::auth::{Account, LoginMethod, Role, User, digest};
-use crate::collect::{Reply, Snapshot};
+use crate::collect::{QueryReply, Snapshot};
 use crate::pages::View;
 use crate::time::now;
+use crate::url::Url;
 
 /// The `__Host-` prefix prevents other hosts in the same domain from setting this cookie.
-pub const COOKIE_NAME: &str = "__Host-coordinatool";
+pub(crate) const COOKIE_NAME: &str = "__Host-coordinatool";
 /// Limit for a query string and for a form body.
 const MAX_INPUT_BYTES: usize = 8192;
 /// Timeout for receiving a form body.
@@ -39,9 +39,9 @@ const SECURITY_HEADERS: [(&str, &str); 4] = [
     ("cache-control", "no-store"),
 ];
 
-/// Middleware that rejects forms that the browser marks as coming from another site, and adds [`SECURITY_HEADERS`] to
-/// each response. This also protects the login form, which has no CSRF token.
-pub async fn secure_request(request: Request, next: Next) -> Response {
+/// Middleware that rejects forms that the browser marks as coming from another site, and adds
+/// [`SECURITY_HEADERS`] to each response. This also protects the login form, which has no CSRF token.
+pub(crate) async fn secure_request(request: Request, next: Next) -> Response {
     let is_foreign = matches!(header(request.headers(), "sec-fetch-site"), "cross-site" | "same-site");
     let mut response = if is_foreign && !request.method().is_safe() {
         ErrorPage::forbidden("The request was rejected because the form was submitted from another site.")
@@ -61,15 +61,15 @@ pub async fn secure_request(request: Request, next: Next) -> Response {
 }
 
 /// Returns the value of a header, or an empty string if it is missing or not UTF-8.
-pub fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| std::str::from_utf8(value.as_bytes()).ok()).unwrap_or("")
 }
 
-pub fn accepts_gzip(headers: &HeaderMap) -> bool {
+pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     header(headers, "accept-encoding").split(',').any(|coding| coding.trim() == "gzip")
 }
 
-pub fn cookie(headers: &HeaderMap) -> &str {
+pub(crate) fn cookie(headers: &HeaderMap) -> &str {
     // HTTP/2 can send each cookie in a separate header.
     let mut cookies =
         headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
@@ -80,14 +80,14 @@ pub fn cookie(headers: &HeaderMap) -> &str {
         .unwrap_or("")
 }
 
-pub fn address(uri: &Uri) -> Address {
-    Address::new(uri.path_and_query().map_or("/", |both| both.as_str()))
+pub(crate) fn url(uri: &Uri) -> Url {
+    Url::new(uri.path_and_query().map_or("/", |both| both.as_str()))
 }
 
-/// Reads a URL-encoded form body and returns its fields as the parameters of an [`Address`].
-pub async fn form(body: Body) -> Result<Address, ErrorPage> {
+/// Reads a URL-encoded form body and returns its fields as the parameters of an [`Url`].
+pub(crate) async fn form(body: Body) -> Result<Url, ErrorPage> {
     match tokio::time::timeout(FORM_TIMEOUT, axum::body::to_bytes(body, MAX_INPUT_BYTES)).await {
-        Ok(Ok(bytes)) => Ok(Address::new(&format!("?{}", String::from_utf8_lossy(&bytes)))),
+        Ok(Ok(bytes)) => Ok(Url::new(&format!("?{}", String::from_utf8_lossy(&bytes)))),
         _ => Err(ErrorPage::invalid(format!(
             "Cannot read the form. It must be at most {MAX_INPUT_BYTES} bytes long and arrive within \
                  {FORM_TIMEOUT:?}."
@@ -96,18 +96,18 @@ pub async fn form(body: Body) -> Result<Address, ErrorPage> {
 }
 
 /// An authenticated request. If it changes state, its CSRF token has been verified.
-pub struct Call {
+pub(crate) struct UserRequest {
     pub app: Arc<App>,
     pub user: User,
-    pub address: Address,
+    pub url: Url,
     pub headers: HeaderMap,
-    pub form: Address,
+    pub form: Url,
     pub snapshot: Arc<Snapshot>,
     /// The manager's replies to the queries that this page needs.
-    pub replies: Vec<Reply>,
+    pub replies: Vec<QueryReply>,
 }
 
-impl FromRequest<Arc<App>> for Call {
+impl FromRequest<Arc<App>> for UserRequest {
     type Rejection = HandlerResult;
 
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, HandlerResult> {
@@ -115,6 +115,8 @@ impl FromRequest<Arc<App>> for Call {
         let user = identify(app, &head)
             .map_err(|error| Err(error.into()))?
             .ok_or_else(|| Ok(reject_unauthenticated(&head)))?;
+
+        // A browser adds its credentials to any request, so a change also needs the CSRF token.
         let form = form(body).await.map_err(Err)?;
         if !head.method.is_safe()
             && user.form_token.as_ref().is_some_and(|token| digest(token) != digest(form.get("token")))
@@ -124,10 +126,11 @@ impl FromRequest<Arc<App>> for Call {
                      the page and try again.",
             )));
         }
+
         Ok(Self {
             app: app.clone(),
             user,
-            address: address(&head.uri),
+            url: url(&head.uri),
             headers: head.headers,
             form,
             snapshot: app.state.snapshot(),
@@ -136,8 +139,8 @@ impl FromRequest<Arc<App>> for Call {
     }
 }
 
-impl Call {
-    pub fn require(&self, role: Role) -> Result<(), ErrorPage> {
+impl UserRequest {
+    pub(crate) fn require(&self, role: Role) -> Result<(), ErrorPage> {
         if self.user.role < role {
             Err(ErrorPage::forbidden(format!(
                 "This action requires the role {role}, but your account has the role {}.",
@@ -149,7 +152,7 @@ impl Call {
     }
 
     /// Runs `work` on the blocking thread pool, with a [`View`] of the data that pages are rendered from.
-    pub async fn work(
+    pub(crate) async fn work(
         self,
         work: impl FnOnce(&Self, &View<'_>) -> HandlerResult + Send + 'static,
     ) -> HandlerResult {
@@ -164,7 +167,7 @@ impl Call {
                 history: &self.app.history,
                 charts: &self.app.charts,
                 dashboards: &dashboards,
-                address: &self.address,
+                url: &self.url,
                 role: self.user.role,
                 replies: &self.replies,
             };
@@ -174,24 +177,36 @@ impl Call {
     }
 }
 
+/// Authenticates a request by the proxy's header, a bearer token or a session cookie, in this order.
 fn identify(app: &App, head: &Parts) -> io::Result<Option<User>> {
-    let proxied = header(&head.headers, "remote-user");
-    let (account, credential) = if matches!(head.extensions.get(), Some(Peer(None))) && !proxied.is_empty() {
-        (app.accounts.named(proxied)?.or_else(|| Account::new(proxied, app.proxy_role?).ok()), Some(proxied))
-    } else if let Some(token) = header(&head.headers, "authorization").strip_prefix("Bearer ") {
-        (app.accounts.with_token(token)?, None)
-    } else {
-        let cookie = cookie(&head.headers);
-        let Some(at_login) = app.sessions.lock().account(cookie, now()) else { return Ok(None) };
-        (app.accounts.named(&at_login.name)?.filter(|account| *account == at_login), Some(cookie))
-    };
-    let form_token = credential.map(|credential| app.sessions.lock().form_token(credential));
-    Ok(account.map(|account| User {
+    // Any client can send this header, so it counts only on the proxy socket.
+    let proxy_user = header(&head.headers, "remote-user");
+    if matches!(head.extensions.get(), Some(Peer(None))) && !proxy_user.is_empty() {
+        let account = app.accounts.named(proxy_user)?;
+        let account = account.or_else(|| Account::new(proxy_user, app.proxy_role?).ok());
+        let form_token = app.sessions.lock().form_token(proxy_user);
+        return Ok(account.map(|account| user_of(account, Some(form_token))));
+    }
+
+    if let Some(token) = header(&head.headers, "authorization").strip_prefix("Bearer ") {
+        return Ok(app.accounts.with_token(token)?.map(|account| user_of(account, None)));
+    }
+
+    // A session ends when its account changes, also if the command line has changed it.
+    let cookie = cookie(&head.headers);
+    let Some(at_login) = app.sessions.lock().account(cookie, now()) else { return Ok(None) };
+    let account = app.accounts.named(&at_login.name)?.filter(|account| *account == at_login);
+    let form_token = app.sessions.lock().form_token(cookie);
+    Ok(account.map(|account| user_of(account, Some(form_token))))
+}
+
+fn user_of(account: Account, form_token: Option<String>) -> User {
+    User {
         has_password: account.login_method() == LoginMethod::Password,
         name: account.name,
         role: account.role,
         form_token,
-    }))
+    }
 }
 
 /// Responds to an unauthenticated request. Browsers are redirected to the login page and return to the
@@ -205,6 +220,6 @@ fn reject_unauthenticated(head: &Parts) -> Response {
         )
             .into_response();
     }
-    let next = if head.method.is_safe() { address(&head.uri) } else { Address::default() };
-    Redirect::to(&Address::new("/login").with("next", next).to_string()).into_response()
+    let next = if head.method.is_safe() { url(&head.uri) } else { Url::default() };
+    Redirect::to(&Url::new("/login").with("next", next).to_string()).into_response()
 }

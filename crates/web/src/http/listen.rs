@@ -37,50 +37,67 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
 const CERTIFICATE_RELOAD_INTERVAL: Duration = Duration::from_secs(600);
 /// The first byte of a TLS handshake record (RFC 8446, 5.1).
 const TLS_HANDSHAKE_BYTE: u8 = 22;
+const HTTPS_REQUIRED_RESPONSE: &[u8] =
+    b"HTTP/1.0 400 Bad Request\r\n\r\nThe web UI requires HTTPS. Use a URL that begins with https://\n";
 
 /// The client's IP address, or `None` for a request through the proxy socket.
 #[derive(Debug, Clone, Copy)]
-pub struct Peer(pub Option<IpAddr>);
+pub(crate) struct Peer(pub Option<IpAddr>);
+
+#[derive(Debug, Clone, Copy)]
+enum Protocol {
+    Http1,
+    Http2,
+}
 
 /// Binds the configured sockets and spawns the tasks that serve them until the process exits.
-pub async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<()> {
+pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<()> {
     let router = super::router(app);
     if let Some(path) = &config.proxy_socket {
         tokio::spawn(serve_proxy(bind(path).map_err(at(path))?, router.clone()));
         tracing::info!("listening for a proxy on {}", path.display());
+        // Behind a proxy, the HTTPS port is opened only if web.conf asks for it.
         if config.listen.is_none() {
             return Ok(());
         }
     }
+
     let address = config.listen.unwrap_or(SocketAddr::from(([0; 4], PORT)));
-    let certificate = match config.https_certificate.clone() {
-        Some(certificate) => Certificate::Given {
-            key: config.https_key.clone().unwrap_or(certificate.with_extension("key")),
-            certificate,
-        },
-        None => {
-            let directory = directory.join("tls");
-            tracing::info!(
-                "using a self-issued HTTPS certificate; to avoid browser warnings, import \
-                     {}/ca.crt or set https_certificate in web.conf",
-                directory.display()
-            );
-            Certificate::Own { directory, address: address.ip() }
-        }
-    };
+    let certificate = choose_certificate(config, directory, address.ip());
     let tls = certificate.load()?;
     let listener = TcpListener::bind(address).await.map_err(|error| {
         io::Error::other(format!("cannot listen on {address}: {error}; check `listen` in web.conf"))
     })?;
-    let address = listener.local_addr()?;
-    let shown = if address.ip().is_unspecified() {
+
+    let authority = url_authority(listener.local_addr()?);
+    tracing::info!("coordinatool {} listening on https://{authority}/", coordinatool_base::VERSION);
+    tokio::spawn(serve_browsers(listener, tls, certificate, router));
+    Ok(())
+}
+
+/// Returns the configured HTTPS certificate, or else a self-issued one in the state `directory`.
+fn choose_certificate(config: &Config, directory: &Path, address: IpAddr) -> Certificate {
+    if let Some(certificate) = &config.https_certificate {
+        let key = config.https_key.clone().unwrap_or(certificate.with_extension("key"));
+        return Certificate::Given { certificate: certificate.clone(), key };
+    }
+
+    let directory = directory.join("tls");
+    tracing::info!(
+        "using a self-issued HTTPS certificate; to avoid browser warnings, import {}/ca.crt or set \
+         https_certificate in web.conf",
+        directory.display()
+    );
+    Certificate::Own { directory, address }
+}
+
+/// Returns the `HOST:PORT` at which a browser can reach a listening address.
+fn url_authority(address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
         format!("{}:{}", host_name(), address.port())
     } else {
         address.to_string()
-    };
-    tracing::info!("coordinatool {} listening on https://{shown}/", coordinatool_base::VERSION);
-    tokio::spawn(serve_browsers(listener, tls, certificate, router));
-    Ok(())
+    }
 }
 
 fn bind(path: &Path) -> io::Result<UnixListener> {
@@ -101,7 +118,7 @@ async fn serve_proxy(listener: UnixListener, router: Router) {
     let mut connections = connections(listener);
     loop {
         let (stream, ..) = connections.accept().await;
-        tokio::spawn(serve_http(stream, false, Peer(None), router.clone()));
+        tokio::spawn(serve_http(stream, Protocol::Http1, Peer(None), router.clone()));
     }
 }
 
@@ -113,73 +130,79 @@ async fn serve_browsers(
 ) {
     let mut connections = connections(listener).max_connections(MAX_CONNECTIONS);
     let mut per_address = AddressLimit::new(MAX_CONNECTIONS_PER_ADDRESS);
-    let mut loaded = Instant::now();
+    let mut loaded_at = Instant::now();
     loop {
         let (stream, from, slot) = connections.accept().await;
-        let Some(share) = per_address.admit(from.ip()) else { continue };
-        if loaded.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
-            loaded = Instant::now();
-            tls = certificate
-                .load()
-                .inspect_err(|error| {
-                    tracing::warn!("cannot reload the HTTPS certificate; keeping the previous one: {error}")
-                })
-                .unwrap_or(tls);
+        let Some(address_slot) = per_address.admit(from.ip()) else { continue };
+
+        // A renewed certificate takes effect without a restart.
+        if loaded_at.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
+            loaded_at = Instant::now();
+            match certificate.load() {
+                Ok(reloaded) => tls = reloaded,
+                Err(error) => {
+                    tracing::warn!("cannot reload the HTTPS certificate; keeping the previous one: {error}");
+                }
+            }
         }
+
         let tls = tls.clone();
         let router = router.clone();
         tokio::spawn(async move {
             if let Err(error) = serve_tls(stream, tls, Peer(Some(from.ip())), router).await {
                 tracing::debug!("connection from {from} failed: {error}");
             }
-            drop((slot, share));
+            // The connection counts towards both limits until here.
+            drop((slot, address_slot));
         });
     }
 }
 
 async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: Router) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let mut first = [0; 4096];
-    timeout(CLIENT_TIMEOUT, stream.peek(&mut first)).await??;
-    if first[0] != TLS_HANDSHAKE_BYTE {
+
+    let mut first_bytes = [0; 4096];
+    timeout(CLIENT_TIMEOUT, stream.peek(&mut first_bytes)).await??;
+    if first_bytes[0] != TLS_HANDSHAKE_BYTE {
         // Read the request first. Closing a socket with unread data sends a reset, and the client would lose
         // the response.
-        stream.try_read(&mut first)?;
-        return stream
-            .write_all(b"HTTP/1.0 400 Bad Request\r\n\r\nThe web UI requires HTTPS. Use a URL that begins with https://\n")
-            .await;
+        stream.try_read(&mut first_bytes)?;
+        return stream.write_all(HTTPS_REQUIRED_RESPONSE).await;
     }
+
     let stream = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await??;
-    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    serve_http(stream, is_http2, peer, router).await
+    let (_, session) = stream.get_ref();
+    let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
+    serve_http(stream, protocol, peer, router).await
 }
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    is_http2: bool,
+    protocol: Protocol,
     peer: Peer,
     router: Router,
 ) -> io::Result<()> {
     let stream = TokioIo::new(stream);
     let router = TowerToHyperService::new(router);
+    // The handlers need the peer to limit logins, and to trust `Remote-User` only from the proxy.
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer);
         router.call(request)
     });
-    if is_http2 {
-        let mut server = http2::Builder::new(TokioExecutor::new());
-        let connection = server
-            .timer(TokioTimer::new())
-            .keep_alive_interval(CLIENT_TIMEOUT)
-            .serve_connection(stream, service);
-        serve_until_expired(connection, http2::Connection::graceful_shutdown).await
-    } else {
-        let mut server = http1::Builder::new();
-        let connection = server
-            .timer(TokioTimer::new())
-            .header_read_timeout(CLIENT_TIMEOUT)
-            .serve_connection(stream, service);
-        serve_until_expired(connection, http1::Connection::graceful_shutdown).await
+
+    match protocol {
+        Protocol::Http1 => {
+            let mut server = http1::Builder::new();
+            server.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT);
+            let connection = server.serve_connection(stream, service);
+            serve_until_expired(connection, http1::Connection::graceful_shutdown).await
+        }
+        Protocol::Http2 => {
+            let mut server = http2::Builder::new(TokioExecutor::new());
+            server.timer(TokioTimer::new()).keep_alive_interval(CLIENT_TIMEOUT);
+            let connection = server.serve_connection(stream, service);
+            serve_until_expired(connection, http2::Connection::graceful_shutdown).await
+        }
     }
 }
 

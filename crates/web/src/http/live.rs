@@ -1,8 +1,8 @@
 //! Serves pages and their live updates.
 //!
-//! `live.js` long-polls the URL of its page and sends its current revision in the [`REVISION_HEADER`] header. The
-//! server responds when the revision changes. The update is identical for all users with the same role, so it
-//! is rendered and compressed only once.
+//! `live.js` long-polls the URL of its page and sends its current revision in the [`REVISION_HEADER`] header.
+//! The server responds when the revision changes. The update is identical for all users with the same role,
+//! so it is rendered and compressed only once.
 
 use std::io::Write;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use axum::http::header::CONTENT_ENCODING;
 use axum::response::{Html, IntoResponse};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::guard::{Call, header};
+use super::guard::{UserRequest, header};
 use super::{App, ErrorPage, HandlerResult};
-use crate::address::Address;
 use crate::auth::{Role, User};
-use crate::collect::{Query, RenderReason, Reply};
+use crate::collect::{Query, QueryReply, RenderReason};
 use crate::pages::{Page, View, layout};
+use crate::url::Url;
 
 const REVISION_HEADER: &str = "coordinatool-shown";
 /// The request header with the number of seconds that the browser is willing to wait for a change.
@@ -32,72 +33,97 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
 const REPLY_CHECK_INTERVAL: Duration = Duration::from_millis(350);
 
 /// Renders a page. Returns `None` if the object in the URL does not exist.
-pub type RenderFn = fn(&View<'_>) -> Option<Page>;
+pub(crate) type RenderFn = fn(&View<'_>) -> Option<Page>;
 
 /// Returns the manager queries that the page at a URL needs.
-pub type QueriesFn = fn(&Address) -> Vec<Query>;
+pub(crate) type QueriesFn = fn(&Url) -> Vec<Query>;
 
-pub async fn page(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> HandlerResult {
-    let queries = queries_for(&call.address);
-    let Ok(shown) = header(&call.headers, REVISION_HEADER).parse::<u64>() else {
-        call.replies = replies(&call, &queries, RenderReason::Visit).await;
-        // Do not compress a full page. It contains both the CSRF token and text from the URL, so its
-        // compressed length could reveal the token (BREACH).
-        let full_page = call.work(move |call, view| {
+/// Responds with the full page, or with a live update if the request has a revision.
+pub(crate) async fn page(request: UserRequest, queries_for: QueriesFn, render: RenderFn) -> HandlerResult {
+    let queries = queries_for(&request.url);
+    match header(&request.headers, REVISION_HEADER).parse() {
+        Ok(shown_revision) => update(request, &queries, render, shown_revision).await,
+        Err(_) => full_page(request, &queries, render).await,
+    }
+}
+
+/// A full page is not compressed. It contains both the CSRF token and text from the URL, so its compressed
+/// length could reveal the token (BREACH).
+async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn) -> HandlerResult {
+    request.replies = replies(&request, queries, RenderReason::Visit).await;
+    request
+        .work(move |request, view| {
             // Read the revision first, because log lines can arrive during rendering.
-            let revision = revision(call);
-            let page = make(view).ok_or_else(ErrorPage::not_found)?;
-            Ok(Html(layout::full_page(view, &call.user, &page, Some(revision))).into_response())
-        });
-        return full_page.await;
-    };
-    let wait =
-        Duration::from_secs(header(&call.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS));
-    if !timeout(UPDATE_TIMEOUT, wait_for_change(&mut call, &queries, shown, Instant::now() + wait))
+            let revision = revision(request);
+            let page = render(view).ok_or_else(ErrorPage::not_found)?;
+            Ok(Html(layout::full_page(view, &request.user, &page, Some(revision))).into_response())
+        })
         .await
-        .unwrap_or(false)
-    {
+}
+
+/// Responds with the new content as soon as it differs from `shown_revision`, or with no content if it does
+/// not change in time.
+async fn update(
+    mut request: UserRequest,
+    queries: &[Query],
+    render: RenderFn,
+    shown_revision: u64,
+) -> HandlerResult {
+    let wait_seconds = header(&request.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS);
+    let deadline = Instant::now() + Duration::from_secs(wait_seconds);
+    let change = wait_for_change(&mut request, queries, shown_revision, deadline);
+    let has_changed = timeout(UPDATE_TIMEOUT, change).await.unwrap_or(false);
+    if !has_changed {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let revision = revision(&call);
-    call.work(move |call, view| {
-        let update = call.app.updates.get((call.address.clone(), view.role, revision), || {
-            let packed = make(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
-            (packed.clone(), packed.map_or(0, |packed| packed.len()))
-        });
-        Ok(([(CONTENT_ENCODING, "gzip")], Html(update.ok_or_else(ErrorPage::not_found)?)).into_response())
-    })
-    .await
+
+    let revision = revision(&request);
+    request
+        .work(move |request, view| {
+            let update = request.app.updates.get((request.url.clone(), view.role, revision), || {
+                let compressed = render(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
+                let bytes = compressed.as_ref().map_or(0, Bytes::len);
+                (compressed, bytes)
+            });
+            let update = update.ok_or_else(ErrorPage::not_found)?;
+            Ok(([(CONTENT_ENCODING, "gzip")], Html(update)).into_response())
+        })
+        .await
 }
 
 /// Returns the combined revision of the page's data. Each term only increases, so any change produces a new
 /// sum.
-fn revision(call: &Call) -> u64 {
-    let site = if matches!(call.address.path(), "/hsm" | "/data") {
-        call.snapshot.hsm_revision
+fn revision(request: &UserRequest) -> u64 {
+    let site = if matches!(request.url.path(), "/hsm" | "/data") {
+        request.snapshot.hsm_revision
     } else {
-        call.snapshot.revision
+        request.snapshot.revision
     };
-    let logs = if shows_logs(call) { call.app.state.logs.revision() } else { 0 };
-    site + logs + call.replies.iter().map(|reply| reply.revision).sum::<u64>()
+    let logs = if shows_logs(request) { request.app.state.logs.revision() } else { 0 };
+    site + logs + request.replies.iter().map(|reply| reply.revision).sum::<u64>()
 }
 
-fn shows_logs(call: &Call) -> bool {
-    call.address.path() == "/logs"
+fn shows_logs(request: &UserRequest) -> bool {
+    request.url.path() == "/logs"
 }
 
 /// Refreshes the data in `call` until its revision differs from `shown` or the deadline passes. Returns
 /// whether the revision changed.
-async fn wait_for_change(call: &mut Call, queries: &[Query], shown: u64, deadline: Instant) -> bool {
-    let mut snapshots = call.app.state.subscribe();
+async fn wait_for_change(
+    request: &mut UserRequest,
+    queries: &[Query],
+    shown: u64,
+    deadline: Instant,
+) -> bool {
+    let mut snapshots = request.app.state.subscribe();
     loop {
-        call.snapshot = snapshots.borrow_and_update().clone();
-        call.replies = replies(call, queries, RenderReason::Refresh).await;
-        let has_changed = revision(call) != shown;
+        request.snapshot = snapshots.borrow_and_update().clone();
+        request.replies = replies(request, queries, RenderReason::Refresh).await;
+        let has_changed = revision(request) != shown;
         if has_changed || Instant::now() >= deadline {
             return has_changed;
         }
-        let next_check = if queries.is_empty() && !shows_logs(call) {
+        let next_check = if queries.is_empty() && !shows_logs(request) {
             deadline
         } else {
             deadline.min(Instant::now() + REPLY_CHECK_INTERVAL)
@@ -110,46 +136,60 @@ async fn wait_for_change(call: &mut Call, queries: &[Query], shown: u64, deadlin
 
 /// Fetches the replies to the queries. Each runs in its own task, so they run concurrently and finish even if
 /// the browser disconnects.
-async fn replies(call: &Call, queries: &[Query], reason: RenderReason) -> Vec<Reply> {
-    let queries_for = |query: &Query| {
-        let App { apis, replies, state, .. } = &*call.app;
-        let (at, _) = call.snapshot.site.manager(&call.address)?;
-        let whom = (at.to_owned(), apis.connection(at).ok()?);
-        Some(tokio::spawn(replies.clone().get(whom, state.subscribe(), query.clone(), reason)))
-    };
+async fn replies(request: &UserRequest, queries: &[Query], reason: RenderReason) -> Vec<QueryReply> {
+    let tasks: Vec<_> = queries.iter().filter_map(|query| spawn_query(request, query, reason)).collect();
     let mut replies = Vec::new();
-    for asked in queries.iter().filter_map(queries_for).collect::<Vec<_>>() {
-        replies.extend(asked.await.ok().flatten());
+    for task in tasks {
+        if let Ok(Some(reply)) = task.await {
+            replies.push(reply);
+        }
     }
     replies
 }
 
+/// Returns `None` if the URL names no known manager.
+fn spawn_query(
+    request: &UserRequest,
+    query: &Query,
+    reason: RenderReason,
+) -> Option<JoinHandle<Option<QueryReply>>> {
+    let App { apis, replies, state, .. } = &*request.app;
+    let (at, _) = request.snapshot.site.manager(&request.url)?;
+    let manager = (at.to_owned(), apis.connection(at).ok()?);
+    Some(tokio::spawn(replies.clone().get(manager, state.subscribe(), query.clone(), reason)))
+}
+
 /// Serves a page with a form that changes state. The page has no live updates, so it does not change while
 /// the user fills it in.
-pub async fn form(
-    call: Call,
+pub(crate) async fn form(
+    request: UserRequest,
     make: impl FnOnce(&View<'_>, &User) -> Option<Page> + Send + 'static,
 ) -> HandlerResult {
-    call.require(Role::Operator)?;
-    static_page(call, make).await
+    request.require(Role::Operator)?;
+    static_page(request, make).await
 }
 
 /// Like [`form`], for a page that needs replies from a manager.
-pub async fn form_with_queries(mut call: Call, queries_for: QueriesFn, make: RenderFn) -> HandlerResult {
-    call.replies = replies(&call, &queries_for(&call.address), RenderReason::Visit).await;
-    form(call, move |view, _| make(view)).await
+pub(crate) async fn form_with_queries(
+    mut request: UserRequest,
+    queries_for: QueriesFn,
+    make: RenderFn,
+) -> HandlerResult {
+    request.replies = replies(&request, &queries_for(&request.url), RenderReason::Visit).await;
+    form(request, move |view, _| make(view)).await
 }
 
 /// Serves a page without live updates.
-pub async fn static_page(
-    call: Call,
+pub(crate) async fn static_page(
+    request: UserRequest,
     make: impl FnOnce(&View<'_>, &User) -> Option<Page> + Send + 'static,
 ) -> HandlerResult {
-    call.work(|call, view| {
-        let page = make(view, &call.user).ok_or_else(ErrorPage::not_found)?;
-        Ok(Html(layout::full_page(view, &call.user, &page, None)).into_response())
-    })
-    .await
+    request
+        .work(|request, view| {
+            let page = make(view, &request.user).ok_or_else(ErrorPage::not_found)?;
+            Ok(Html(layout::full_page(view, &request.user, &page, None)).into_response())
+        })
+        .await
 }
 
 fn gzip(text: &str) -> Option<Bytes> {

@@ -7,56 +7,57 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::SET_COOKIE;
 use axum::http::{StatusCode, Uri};
-use axum::response::{Html, IntoResponse, Redirect};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 
-use super::guard::{self, COOKIE_NAME, Call};
+use super::guard::{self, COOKIE_NAME, UserRequest};
 use super::listen::Peer;
 use super::{App, HandlerResult, work};
-use crate::address::Address;
 use crate::auth::Account;
 use crate::pages::layout::login;
 use crate::time::now;
+use crate::url::Url;
 
-pub async fn form(uri: Uri) -> Html<String> {
-    Html(login(&guard::address(&uri), None))
+pub(crate) async fn form(uri: Uri) -> Html<String> {
+    Html(login(&guard::url(&uri), None))
 }
 
-pub async fn log_in(
+pub(crate) async fn log_in(
     State(app): State<Arc<App>>,
     Extension(Peer(from)): Extension<Peer>,
     uri: Uri,
     body: Body,
 ) -> HandlerResult {
-    let address = guard::address(&uri);
+    let url = guard::url(&uri);
     let form = guard::form(body).await?;
     let name = form.get("name").trim().to_owned();
     if !app.logins.lock().admit(from, &name, now()) {
-        return Ok((
-            StatusCode::TOO_MANY_REQUESTS,
-            Html(login(&address, Some("Too many login attempts. Try again in one minute."))),
-        )
-            .into_response());
+        let problem = "Too many login attempts. Try again in one minute.";
+        return Ok(rejected_login(StatusCode::TOO_MANY_REQUESTS, &url, problem));
     }
+
+    // Password hashing is deliberately slow, so it runs on the blocking thread pool.
     work(app.hashing.clone(), move || {
-        let place = from.map_or("the proxy".to_owned(), |from| from.to_string());
+        let client = from.map_or("the proxy".to_owned(), |from| from.to_string());
         let Some(account) = app.accounts.with_password(&name, form.get("password"))? else {
             // Do not log the account name: users sometimes type their password into that field.
-            tracing::warn!("failed login from {place}");
-            return Ok((
-                StatusCode::FORBIDDEN,
-                Html(login(&address, Some("Incorrect user name or password."))),
-            )
-                .into_response());
+            tracing::warn!("failed login from {client}");
+            return Ok(rejected_login(StatusCode::FORBIDDEN, &url, "Incorrect user name or password."));
         };
-        tracing::info!("user {name} logged in from {place}");
+
+        tracing::info!("user {name} logged in from {client}");
         app.logins.lock().succeeded(from, &name);
-        start_session(&app, account, &local_redirect_target(address.get("next")))
+        start_session(&app, account, &local_redirect_target(url.get("next")))
     })
     .await
 }
 
+/// Shows the login form again, with the reason for the rejection.
+fn rejected_login(status: StatusCode, url: &Url, problem: &str) -> Response {
+    (status, Html(login(url, Some(problem)))).into_response()
+}
+
 /// Starts a session, and returns the response that sets its cookie and redirects to `page`.
-pub fn start_session(app: &App, account: Account, page: &str) -> HandlerResult {
+pub(crate) fn start_session(app: &App, account: Account, page: &str) -> HandlerResult {
     // Use SameSite=Lax, so that following a link from email or chat does not require a new login.
     let cookie = format!(
         "{COOKIE_NAME}={}; Path=/; Secure; HttpOnly; SameSite=Lax",
@@ -68,7 +69,7 @@ pub fn start_session(app: &App, account: Account, page: &str) -> HandlerResult {
 /// Returns `next` if it is a local page, and `/` otherwise. This prevents an open redirect through the login
 /// page.
 fn local_redirect_target(next: &str) -> String {
-    let next = Address::new(next);
+    let next = Url::new(next);
     let is_own = next
         .path()
         .strip_prefix('/')
@@ -76,8 +77,8 @@ fn local_redirect_target(next: &str) -> String {
     if is_own && !next.path().contains("//") { next.to_string() } else { "/".to_owned() }
 }
 
-pub async fn log_out(call: Call) -> Redirect {
-    call.app.sessions.lock().end(guard::cookie(&call.headers));
+pub(crate) async fn log_out(request: UserRequest) -> Redirect {
+    request.app.sessions.lock().end(guard::cookie(&request.headers));
     Redirect::to("/login")
 }
 

@@ -24,26 +24,32 @@ use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::middleware::{Next, from_fn};
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
-pub use listen::listen;
+use axum::routing::{MethodRouter, get, post};
+pub(crate) use listen::listen;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::activity::ActorKind;
-use crate::address::Address;
 use crate::auth::{Accounts, LoginLimits, Role, Sessions};
 use crate::cache::Cache;
-use crate::collect::{Apis, Replies, State};
+use crate::collect::{Apis, QueryCache, SharedState};
 use crate::config::Config;
 use crate::dashboards::Dashboards;
 use crate::history::History;
+use crate::pages::configure::{draft, file_systems, new_file_system, parameters, servers, volumes};
+use crate::url::Url;
 use crate::{files, pages, time};
 
-pub struct App {
-    state: Arc<State>,
+const MAX_CONCURRENT_RENDERINGS: usize = 4;
+const MAX_CONCURRENT_PASSWORD_CHECKS: usize = 1;
+const MAX_CONCURRENT_PATH_LOOKUPS: usize = 4;
+
+/// The state that all request handlers share.
+pub(crate) struct App {
+    state: Arc<SharedState>,
     history: Arc<History>,
     apis: Apis,
-    replies: Arc<Replies>,
+    replies: Arc<QueryCache>,
     accounts: Accounts,
     has_proxy: bool,
     proxy_role: Option<Role>,
@@ -53,7 +59,7 @@ pub struct App {
     dashboards_path: PathBuf,
     charts: pages::Charts,
     /// Cache of compressed live updates, by URL, role and revision.
-    updates: Cache<(Address, Role, u64), Option<Bytes>>,
+    updates: Cache<(Url, Role, u64), Option<Bytes>>,
     /// Limits how many pages are rendered concurrently.
     rendering: Arc<Semaphore>,
     /// Limits concurrent password checks. It is separate from `rendering`, so that unauthenticated clients
@@ -64,10 +70,10 @@ pub struct App {
 }
 
 impl App {
-    pub fn new(
+    pub(crate) fn new(
         config: &Config,
         directory: &Path,
-        state: Arc<State>,
+        state: Arc<SharedState>,
         history: Arc<History>,
         apis: Apis,
     ) -> io::Result<Self> {
@@ -77,6 +83,7 @@ impl App {
                 "no accounts exist yet; create one with `coordinatool-web user add NAME --role admin`"
             );
         }
+
         let dashboards_path = directory.join("dashboards.json");
         Ok(Self {
             state,
@@ -92,89 +99,128 @@ impl App {
             dashboards_path,
             charts: Cache::new(),
             updates: Cache::new(),
-            rendering: Semaphore::new(4).into(),
-            hashing: Semaphore::new(1).into(),
-            path_lookups: Semaphore::new(4).into(),
+            rendering: Semaphore::new(MAX_CONCURRENT_RENDERINGS).into(),
+            hashing: Semaphore::new(MAX_CONCURRENT_PASSWORD_CHECKS).into(),
+            path_lookups: Semaphore::new(MAX_CONCURRENT_PATH_LOOKUPS).into(),
         })
     }
 }
 
-/// Builds the router. Every handler except login and assets takes a [`guard::Call`], which can only be
+/// Builds the router. Every handler except login and assets takes a [`guard::UserRequest`], which can only be
 /// extracted from an authenticated request.
 fn router(app: App) -> Router {
-    use pages::configure::{draft, file_systems, new_file_system, parameters, servers, volumes};
-    let page_with_queries =
-        |queries: live::QueriesFn, make: live::RenderFn| get(move |call| live::page(call, queries, make));
-    let page = |make| page_with_queries(|_| Vec::new(), make);
-    // Drafts require a higher role, because each new name is a separate query that opens all devices on all
-    // servers.
-    let drafting = |call: guard::Call| async {
-        call.require(draft::REQUIRED_ROLE)?;
-        live::page(call, draft::queries, draft::page).await
-    };
-    let choosing_disks = |call: guard::Call| async {
-        call.require(new_file_system::REQUIRED_ROLE)?;
-        live::form_with_queries(call, volumes::queries, new_file_system::page).await
-    };
     Router::new()
-        .route("/", page(pages::dashboard::page))
-        .route("/fs", page(pages::file_system::page))
-        .route("/target", page(pages::target::page))
-        .route("/servers", page(pages::servers::all))
-        .route("/server", page(pages::servers::one))
-        .route("/storage", page(pages::storage::page))
-        .route("/quotas", page(pages::quotas::page))
-        .route("/heat", page(pages::heat::page))
-        .route("/widget", page(pages::widget::page))
-        .route("/data", page(pages::data::page))
-        .route("/hsm", page(pages::hsm::page))
-        .route("/ha", page(pages::ha::page))
-        .route("/configure", page_with_queries(file_systems::queries, file_systems::all))
-        .route("/configure/fs", page_with_queries(file_systems::queries, file_systems::one))
-        .route("/configure/mgts", page_with_queries(file_systems::queries, file_systems::mgts))
-        .route("/configure/volumes", page_with_queries(volumes::queries, volumes::page))
-        .route("/configure/servers", page_with_queries(servers::queries, servers::page))
-        .route(new_file_system::PATH, get(choosing_disks))
-        .route("/configure/draft", get(drafting))
-        .route("/configure/parameters", page_with_queries(parameters::queries, parameters::all))
-        .route("/configure/parameter", page_with_queries(parameters::queries, parameters::one))
-        .route("/commands", page(pages::commands::all))
-        .route("/command", page_with_queries(pages::commands::queries, pages::commands::one))
-        .route("/incidents", page(pages::incidents::all))
-        .route("/incident", page(pages::incidents::one))
-        .route("/incident/silence", get(|call| live::form(call, pages::incidents::form)).post(edit::incident))
-        .route("/alerts", page(pages::alerts::page))
-        .route("/logs", page(pages::logs::page))
-        .route("/events", page(pages::events::page))
-        .route("/jobs", page(pages::jobs::page))
-        .route("/job", page(|view| pages::actor::page(view, ActorKind::Job)))
-        .route("/user", page(|view| pages::actor::page(view, ActorKind::User)))
-        .route("/client", page(|view| pages::actor::page(view, ActorKind::Client)))
-        .route("/requests", get(action::requests))
-        .route("/order", get(action::preview).post(action::submit))
-        .route("/alert", get(|call| live::form(call, pages::alerts::form)).post(edit::alert))
-        .route("/dashboard", get(|call| live::form(call, pages::dashboard::form)).post(edit::dashboard))
-        .route("/forget", get(|call| live::form(call, pages::target::forget)).post(edit::forget))
+        .merge(status_routes())
+        .merge(configure_routes())
+        .merge(form_routes())
+        .merge(account_routes())
         .route("/events.csv", get(export::events))
         .route("/alerts.csv", get(export::alerts))
         .route("/widget.csv", get(export::widget))
         .route("/api/v1/site", get(export::site))
-        .route("/search", get(search::page))
-        .route("/accounts", get(accounts::form).post(accounts::manage))
-        .route("/account", get(accounts::form).post(accounts::manage))
-        .route("/password", get(accounts::form).post(accounts::change_password))
-        .route("/login", get(login::form).post(login::log_in))
-        .route("/logout", post(login::log_out))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
-        .fallback(|_: guard::Call| async { ErrorPage::not_found() })
+        .fallback(|_: guard::UserRequest| async { ErrorPage::not_found() })
         .layer(from_fn(keep_range_in_redirect))
         .layer(from_fn(guard::secure_request))
         .with_state(Arc::new(app))
 }
 
+/// The pages that show the state and the history of the site.
+fn status_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/", live_page(pages::dashboard::page))
+        .route("/search", get(search::page))
+        .merge(system_routes())
+        .route("/heat", live_page(pages::heat::page))
+        .route("/widget", live_page(pages::widget::page))
+        .route("/quotas", live_page(pages::quotas::page))
+        .route("/jobs", live_page(pages::jobs::page))
+        .route("/job", live_page(|view| pages::actor::page(view, ActorKind::Job)))
+        .route("/user", live_page(|view| pages::actor::page(view, ActorKind::User)))
+        .route("/client", live_page(|view| pages::actor::page(view, ActorKind::Client)))
+        .route("/incidents", live_page(pages::incidents::all))
+        .route("/incident", live_page(pages::incidents::one))
+        .route("/alerts", live_page(pages::alerts::page))
+        .route("/logs", live_page(pages::logs::page))
+        .route("/events", live_page(pages::events::page))
+}
+
+/// The pages of file systems, servers and services.
+fn system_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/fs", live_page(pages::file_system::page))
+        .route("/target", live_page(pages::target::page))
+        .route("/servers", live_page(pages::servers::all))
+        .route("/server", live_page(pages::servers::one))
+        .route("/storage", live_page(pages::storage::page))
+        .route("/data", live_page(pages::data::page))
+        .route("/hsm", live_page(pages::hsm::page))
+        .route("/requests", get(action::requests))
+        .route("/ha", live_page(pages::ha::page))
+        .route("/commands", live_page(pages::commands::all))
+        .route("/command", queried_page(pages::commands::queries, pages::commands::one))
+}
+
+fn configure_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/configure", queried_page(file_systems::queries, file_systems::all))
+        .route("/configure/fs", queried_page(file_systems::queries, file_systems::one))
+        .route("/configure/mgts", queried_page(file_systems::queries, file_systems::mgts))
+        .route("/configure/volumes", queried_page(volumes::queries, volumes::page))
+        .route("/configure/servers", queried_page(servers::queries, servers::page))
+        .route(new_file_system::PATH, get(new_file_system_form))
+        .route("/configure/draft", get(draft_page))
+        .route("/configure/parameters", queried_page(parameters::queries, parameters::all))
+        .route("/configure/parameter", queried_page(parameters::queries, parameters::one))
+}
+
+/// The routes on which `GET` shows a form and `POST` carries it out.
+fn form_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/order", get(action::preview).post(action::submit))
+        .route(
+            "/incident/silence",
+            get(|request| live::form(request, pages::incidents::form)).post(edit::incident),
+        )
+        .route("/alert", get(|request| live::form(request, pages::alerts::form)).post(edit::alert))
+        .route("/dashboard", get(|request| live::form(request, pages::dashboard::form)).post(edit::dashboard))
+        .route("/forget", get(|request| live::form(request, pages::target::forget)).post(edit::forget))
+}
+
+fn account_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/accounts", get(accounts::form).post(accounts::manage))
+        .route("/account", get(accounts::form).post(accounts::manage))
+        .route("/password", get(accounts::form).post(accounts::change_password))
+        .route("/login", get(login::form).post(login::log_in))
+        .route("/logout", post(login::log_out))
+}
+
+/// Serves a page with live updates.
+fn live_page(render: live::RenderFn) -> MethodRouter<Arc<App>> {
+    queried_page(|_| Vec::new(), render)
+}
+
+/// Like [`live_page`], for a page that needs replies from a manager.
+fn queried_page(queries: live::QueriesFn, render: live::RenderFn) -> MethodRouter<Arc<App>> {
+    get(move |request| live::page(request, queries, render))
+}
+
+/// Drafts require a higher role, because each new name is a separate query that opens all devices on all
+/// servers.
+async fn draft_page(request: guard::UserRequest) -> HandlerResult {
+    request.require(draft::REQUIRED_ROLE)?;
+    live::page(request, draft::queries, draft::page).await
+}
+
+async fn new_file_system_form(request: guard::UserRequest) -> HandlerResult {
+    request.require(new_file_system::REQUIRED_ROLE)?;
+    live::form_with_queries(request, volumes::queries, new_file_system::page).await
+}
+
 /// Middleware that passes the chosen time range on to the page that follows a form.
 async fn keep_range_in_redirect(request: Request, next: Next) -> Response {
-    let range = time::chosen_range(&guard::address(request.uri()), time::now());
+    let range = time::chosen_range(&guard::url(request.uri()), time::now());
     let mut response = next.run(request).await;
     let location = pages::keep_range::in_url(guard::header(response.headers(), LOCATION.as_str()), &range);
     if let Some(location) = location.and_then(|location| location.parse().ok()) {
@@ -185,7 +231,7 @@ async fn keep_range_in_redirect(request: Request, next: Next) -> Response {
 
 /// An error response: the HTTP status and a message for the user.
 #[derive(Debug)]
-pub struct ErrorPage(StatusCode, String);
+pub(crate) struct ErrorPage(StatusCode, String);
 
 type HandlerResult = Result<Response, ErrorPage>;
 
@@ -194,8 +240,8 @@ impl ErrorPage {
         Self(StatusCode::NOT_FOUND, "This page or object does not exist, or it has been removed.".to_owned())
     }
 
-    fn invalid(why: impl Into<String>) -> Self {
-        Self(StatusCode::BAD_REQUEST, why.into())
+    fn invalid(why: impl ToString) -> Self {
+        Self(StatusCode::BAD_REQUEST, why.to_string())
     }
 
     fn forbidden(why: impl Into<String>) -> Self {
@@ -225,6 +271,11 @@ async fn work<T: Send + 'static>(
     slots: Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, ErrorPage> + Send + 'static,
 ) -> Result<T, ErrorPage> {
-    let slot = slots.acquire_owned().await;
-    tokio::task::spawn_blocking(move || (work(), slot).0).await.map_err(io::Error::from)?
+    let permit = slots.acquire_owned().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let result = work();
+        drop(permit);
+        result
+    });
+    task.await.map_err(io::Error::from)?
 }

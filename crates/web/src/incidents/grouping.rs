@@ -3,78 +3,104 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
-use crate::alerts::{Alert, Severity, Shared};
+use crate::alerts::{Alert, Fault, Severity, Shared};
 
 /// An alert, and the alerts that it explains directly or indirectly.
 #[derive(Debug, Clone)]
-pub struct AlertGroup {
+pub(crate) struct AlertGroup {
     pub cause: Alert,
     pub effects: Vec<Alert>,
 }
 
 impl AlertGroup {
-    pub fn iter(&self) -> impl Iterator<Item = &Alert> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Alert> + Clone {
         std::iter::once(&self.cause).chain(&self.effects)
     }
 
     /// Returns the highest severity. Muted alerts count only if all are muted.
-    pub fn severity(&self) -> Severity {
+    pub(crate) fn severity(&self) -> Severity {
         self.iter().min_by_key(|alert| (alert.is_muted(), alert.severity)).unwrap_or(&self.cause).severity
     }
 
     /// A group is muted only if all its alerts are, so that a muted cause cannot hide a new effect.
-    pub fn is_muted(&self) -> bool {
+    pub(crate) fn is_muted(&self) -> bool {
         self.iter().all(Alert::is_muted)
     }
 
     /// Returns whether an alert of the group is neither acknowledged nor muted.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.iter().any(|alert| alert.silence.is_none())
     }
 
-    pub fn affects(&self, file_system: &str) -> bool {
+    pub(crate) fn affects(&self, file_system: &str) -> bool {
         self.iter().any(|alert| alert.file_systems.contains(file_system))
     }
 }
 
-/// Returns the groups with the highest impact first. The time is linear in the number of alerts, apart from sorting.
-pub fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
-    alerts.sort_by_key(|alert| (alert.fault, alert.is_muted(), alert.severity, alert.since));
-    let mut groups: Vec<AlertGroup> = Vec::new();
-    // For each fault and object, the index of the group that contains the first such alert.
-    let mut group_indexes = HashMap::new();
-    // The same for only the alerts at the root of a group. An alert does not inherit the cause of a similar one.
-    let mut root_indexes = HashMap::new();
+/// Returns the groups with the highest impact first. The time is linear in the number of alerts, apart from
+/// sorting.
+pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
+    // `Fault` declares causes before their effects, so each alert comes after all that can explain it.
+    alerts.sort_by_key(|alert| (alert.kind, alert.is_muted(), alert.severity, alert.since()));
+    let mut grouping = Grouping::default();
     for alert in &alerts {
-        let explained_by = alert.fault.causes().iter().find_map(|&(cause, shared)| {
-            let indexes = if cause == alert.fault { &root_indexes } else { &group_indexes };
-            objects(alert, shared)
-                .into_iter()
-                .find_map(|object| indexes.get(&(cause, shared, object)).copied())
-        });
-        let index = explained_by.unwrap_or(groups.len());
-        match groups.get_mut(index) {
-            Some(group) => group.effects.push(alert.clone()),
-            None => groups.push(AlertGroup { cause: alert.clone(), effects: Vec::new() }),
-        }
-        for shared in [Shared::Server, Shared::Target, Shared::FileSystem] {
-            for object in objects(alert, shared) {
-                group_indexes.entry((alert.fault, shared, object)).or_insert(index);
-                if explained_by.is_none() {
-                    root_indexes.insert((alert.fault, shared, object), index);
-                }
-            }
-        }
+        grouping.add(alert);
     }
+
+    let mut groups = grouping.groups;
     for group in &mut groups {
-        group.effects.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.fault.impact()));
+        group.effects.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.kind.impact()));
     }
     groups.sort_by_cached_key(|group| {
-        let impact = group.iter().map(|alert| alert.fault.impact()).min();
+        let impact = group.iter().map(|alert| alert.kind.impact()).min();
         let targets: BTreeSet<_> = group.iter().flat_map(|alert| &alert.targets).collect();
         (group.is_muted(), group.severity(), !group.is_new(), impact, Reverse(targets.len()))
     });
     groups
+}
+
+/// A fault, with the type and the name of an object that it involves.
+type FaultOnObject<'a> = (Fault, Shared, &'a String);
+
+/// The groups that have been formed so far.
+#[derive(Default)]
+struct Grouping<'a> {
+    groups: Vec<AlertGroup>,
+    /// The index of the group that contains the first alert for each fault and object.
+    group_indexes: HashMap<FaultOnObject<'a>, usize>,
+    /// The same for only the alerts at the root of a group.
+    root_indexes: HashMap<FaultOnObject<'a>, usize>,
+}
+
+impl<'a> Grouping<'a> {
+    /// Adds an alert to the group of its most likely cause, or else starts a group with it.
+    fn add(&mut self, alert: &'a Alert) {
+        let group_of_cause = self.group_of_cause(alert);
+        let index = group_of_cause.unwrap_or(self.groups.len());
+        match group_of_cause {
+            Some(index) => self.groups[index].effects.push(alert.clone()),
+            None => self.groups.push(AlertGroup { cause: alert.clone(), effects: Vec::new() }),
+        }
+
+        for shared in [Shared::Server, Shared::Target, Shared::FileSystem] {
+            for object in objects(alert, shared) {
+                self.group_indexes.entry((alert.kind, shared, object)).or_insert(index);
+                if group_of_cause.is_none() {
+                    self.root_indexes.insert((alert.kind, shared, object), index);
+                }
+            }
+        }
+    }
+
+    fn group_of_cause(&self, alert: &'a Alert) -> Option<usize> {
+        alert.kind.causes().iter().find_map(|&(cause, shared)| {
+            // An alert does not inherit the cause of a similar one, so it joins only one that has no cause.
+            let indexes = if cause == alert.kind { &self.root_indexes } else { &self.group_indexes };
+            objects(alert, shared)
+                .into_iter()
+                .find_map(|object| indexes.get(&(cause, shared, object)).copied())
+        })
+    }
 }
 
 fn objects(alert: &Alert, shared: Shared) -> Vec<&String> {

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertGroup, Incident, Incidents};
-use crate::address::Address;
 use crate::alerts::{Alert, Fault, Severity, Step};
 use crate::events::Subsystem;
+use crate::url::Url;
 
 const MAX_PAST_INCIDENTS: usize = 500;
 /// A longer timeline keeps its beginning and its end.
 pub(super) const MAX_STEPS: usize = 60;
 /// Maximum number of targets that a record names.
 const MAX_TARGETS: usize = 64;
-/// A cause that returns within this time continues its incident. This covers a fault that flaps, and the rules
-/// that need several readings after a restart of the web UI.
+/// A cause that returns within this time continues its incident. This covers a fault that flaps, and the
+/// rules that need several readings after a restart of the web UI.
 const REOPEN_SECONDS: u64 = 180;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct IncidentId(pub u64);
+pub(crate) struct IncidentId(pub u64);
 
 impl fmt::Display for IncidentId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,10 +31,12 @@ impl fmt::Display for IncidentId {
 
 /// The alert at the root of an incident.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cause {
+pub(crate) struct Cause {
+    /// [`Alert::incident_key`].
     identity: String,
     pub fault: Fault,
-    pub part: Subsystem,
+    #[serde(rename = "part")]
+    pub subsystem: Subsystem,
     pub subject: String,
     pub text: String,
     pub page: String,
@@ -44,19 +46,19 @@ pub struct Cause {
 impl From<&Alert> for Cause {
     fn from(alert: &Alert) -> Self {
         Self {
-            identity: alert.identity.clone(),
-            fault: alert.fault,
-            part: alert.part,
+            identity: alert.incident_key.clone(),
+            fault: alert.kind,
+            subsystem: alert.subsystem,
             subject: alert.subject.clone(),
             text: alert.text.clone(),
-            page: alert.page.clone(),
+            page: alert.page.to_string(),
             server: alert.servers.first().cloned(),
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub(crate) struct IncidentRecord {
     pub id: IncidentId,
     /// The deepest cause that was found. It stays when only its effects are left.
     pub cause: Cause,
@@ -72,13 +74,13 @@ pub struct Record {
     open_alerts: BTreeMap<String, Option<String>>,
 }
 
-impl Record {
+impl IncidentRecord {
     fn new(id: IncidentId, cause: &Alert) -> Self {
         Self {
             id,
             cause: cause.into(),
             severity: cause.severity,
-            began: cause.since,
+            began: cause.since(),
             ended: None,
             file_systems: BTreeSet::new(),
             targets: BTreeSet::new(),
@@ -87,49 +89,62 @@ impl Record {
         }
     }
 
-    pub fn address(&self) -> Address {
-        Address::new("/incident").with("id", self.id)
+    pub(crate) fn url(&self) -> Url {
+        Url::new("/incident").with("id", self.id)
     }
 
     /// Returns whether the incident involves the file system, server or target with this name.
-    pub fn involves(&self, name: &str) -> bool {
+    pub(crate) fn involves(&self, name: &str) -> bool {
         self.cause.server.as_deref() == Some(name)
             || self.file_systems.contains(name)
             || self.targets.contains(name)
     }
 
+    /// Updates the record with the alerts that the incident currently has.
     fn add_alerts(&mut self, group: &AlertGroup) {
         self.ended = None;
+        // The highest severity and the deepest cause sort first.
         self.severity = self.severity.min(group.severity());
-        self.began = self.began.min(group.cause.since);
-        if group.cause.fault <= self.cause.fault {
+        self.began = self.began.min(group.cause.since());
+        if group.cause.kind <= self.cause.fault {
             self.cause = (&group.cause).into();
         }
+
         for alert in group.iter() {
             self.file_systems.extend(alert.file_systems.iter().cloned());
-            self.targets
-                .extend(alert.targets.iter().take(MAX_TARGETS.saturating_sub(self.targets.len())).cloned());
-            for step in &alert.steps {
-                if self.timeline.len() < MAX_STEPS
-                    && self.timeline.iter().all(|known| known.text != step.text)
-                {
-                    self.timeline.push(step.clone());
-                }
-            }
-            if !self.open_alerts.contains_key(&alert.identity) {
-                let raised = match alert.steps.first() {
-                    Some(first) => Some(first.text.clone()),
-                    // The steps of the cause already describe its effects.
-                    None if !group.cause.steps.is_empty() => None,
-                    None => {
-                        self.timeline.push(Step { at: alert.since, text: alert.headline() });
-                        Some(alert.headline())
-                    }
-                };
-                self.open_alerts
-                    .insert(alert.identity.clone(), raised.map(|text| format!("Cleared: {text}")));
+            let free_entries = MAX_TARGETS.saturating_sub(self.targets.len());
+            self.targets.extend(alert.targets.iter().take(free_entries).cloned());
+
+            self.add_new_steps(&alert.steps);
+            if !self.open_alerts.contains_key(&alert.incident_key) {
+                self.open_alert(alert, &group.cause);
             }
         }
+    }
+
+    /// An alert repeats all its steps at each update.
+    fn add_new_steps(&mut self, steps: &[Step]) {
+        for step in steps {
+            let is_new = self.timeline.iter().all(|known| known.text != step.text);
+            if is_new && self.timeline.len() < MAX_STEPS {
+                self.timeline.push(step.clone());
+            }
+        }
+    }
+
+    /// Notes that an alert has joined the incident, and prepares the timeline entry for its end.
+    fn open_alert(&mut self, alert: &Alert, cause: &Alert) {
+        let raised_text = match alert.steps.first() {
+            Some(first) => Some(first.text.clone()),
+            // The steps of the cause already describe its effects.
+            None if !cause.steps.is_empty() => None,
+            None => {
+                self.timeline.push(Step { at: alert.since(), text: alert.headline() });
+                Some(alert.headline())
+            }
+        };
+        self.open_alerts
+            .insert(alert.incident_key.clone(), raised_text.map(|text| format!("Cleared: {text}")));
     }
 
     /// Forgets the alerts that are no longer in this incident. `owners` has the incident of each open alert.
@@ -163,21 +178,22 @@ impl Record {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Journal {
+pub(crate) struct IncidentJournal {
     last_id: IncidentId,
-    records: BTreeMap<IncidentId, Arc<Record>>,
+    records: BTreeMap<IncidentId, Arc<IncidentRecord>>,
 }
 
-impl Journal {
+impl IncidentJournal {
     /// Assigns each group to an incident. Incidents end only if `is_complete`, which means that all sources
     /// have been polled.
-    pub fn update(&mut self, groups: Vec<AlertGroup>, is_complete: bool, now: u64) -> Incidents {
+    pub(crate) fn update(&mut self, groups: Vec<AlertGroup>, is_complete: bool, now: u64) -> Incidents {
         let ids = self.identify(&groups, now);
         let mut owners = HashMap::new();
         for (id, group) in ids.iter().zip(&groups) {
-            let record = self.records.entry(*id).or_insert_with(|| Record::new(*id, &group.cause).into());
+            let record =
+                self.records.entry(*id).or_insert_with(|| IncidentRecord::new(*id, &group.cause).into());
             Arc::make_mut(record).add_alerts(group);
-            owners.extend(group.iter().map(|alert| (alert.identity.as_str(), *id)));
+            owners.extend(group.iter().map(|alert| (alert.incident_key.as_str(), *id)));
         }
         for record in self.records.values_mut().filter(|record| record.ended.is_none()).map(Arc::make_mut) {
             if is_complete {
@@ -191,9 +207,9 @@ impl Journal {
         Incidents { open: open.collect(), records: self.records.values().cloned().collect() }
     }
 
-    /// Returns whether a timeline or its end differs from that in `earlier`. Numbers in the text of an alert change with
-    /// every reading, which is no reason to write the file.
-    pub fn has_new_steps(&self, earlier: &Incidents) -> bool {
+    /// Returns whether a timeline or its end differs from that in `earlier`. Numbers in the text of an alert
+    /// change with every reading, which is no reason to write the file.
+    pub(crate) fn has_new_steps(&self, earlier: &Incidents) -> bool {
         self.records.len() != earlier.records.len()
             || self.records.values().zip(&earlier.records).any(|(record, earlier)| {
                 !Arc::ptr_eq(record, earlier)
@@ -212,11 +228,12 @@ impl Journal {
         }
         // If an incident splits, the part with the deeper cause keeps the id.
         let mut order: Vec<usize> = (0..groups.len()).collect();
-        order.sort_by_key(|index| groups[*index].cause.fault);
+        order.sort_by_key(|index| groups[*index].cause.kind);
         let mut ids = vec![IncidentId::default(); groups.len()];
         let mut taken = BTreeSet::new();
         for index in order {
-            let mut candidates = groups[index].iter().filter_map(|alert| known.get(&alert.identity).copied());
+            let mut candidates =
+                groups[index].iter().filter_map(|alert| known.get(&alert.incident_key).copied());
             ids[index] = candidates.find(|id| taken.insert(*id)).unwrap_or_else(|| {
                 self.last_id.0 += 1;
                 self.last_id

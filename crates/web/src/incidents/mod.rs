@@ -1,33 +1,33 @@
-//! Incidents: alerts that are grouped under their cause. [`group`] forms the groups, and the [`Journal`] gives
-//! each an identity and a timeline that outlast its alerts.
+//! Incidents: alerts that are grouped under their cause. [`group`] forms the groups, and the
+//! [`IncidentJournal`] gives each an identity and a timeline that outlast its alerts.
 
 mod grouping;
 mod journal;
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 
-pub use grouping::{AlertGroup, group};
-pub use journal::{IncidentId, Journal, Record};
+pub(crate) use grouping::{AlertGroup, group};
+pub(crate) use journal::{IncidentId, IncidentJournal, IncidentRecord};
 
 /// An incident that has open alerts.
 #[derive(Debug, Clone)]
-pub struct Incident {
-    pub record: Arc<Record>,
+pub(crate) struct Incident {
+    pub record: Arc<IncidentRecord>,
     pub alerts: AlertGroup,
 }
 
 #[derive(Debug, Default)]
-pub struct Incidents {
+pub(crate) struct Incidents {
     /// Ordered by impact, highest first.
     pub open: Vec<Incident>,
     /// The records of open and past incidents, oldest first.
-    pub records: Vec<Arc<Record>>,
+    pub records: Vec<Arc<IncidentRecord>>,
 }
 
 impl Incidents {
-    pub fn open_with_id(&self, id: IncidentId) -> Option<&Incident> {
+    pub(crate) fn open_with_id(&self, id: IncidentId) -> Option<&Incident> {
         self.open.iter().find(|incident| incident.record.id == id)
     }
 }

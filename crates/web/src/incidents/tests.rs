@@ -4,29 +4,26 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::alerts::Severity::{self, Critical, Warning};
-use crate::alerts::rules::{self, AlertSubject};
-use crate::alerts::{Alert, Fault, Ledger, Silence};
-use crate::events::Subsystem;
+use crate::alerts::rules;
+use crate::alerts::{Alert, AlertLedger, AlertSubject, Fault, Silence};
+
 use crate::site::manager::Manager;
 use crate::site::tests::receive_targets;
 use crate::site::{ConnectionState, Site};
 use crate::time::time_of_day;
 
 /// Returns an alert of the file system `a`. `name` is its subject, and `place` is `SERVER/TARGET`.
-pub fn alert(name: &str, fault: Fault, severity: Severity, place: &str) -> Alert {
+pub(crate) fn alert(name: &str, fault: Fault, severity: Severity, place: &str) -> Alert {
     let (server, target) = place.split_once('/').unwrap();
-    let about = AlertSubject { part: Subsystem::Lustre, subject: name, page: "/" };
-    Alert {
-        servers: vec![server.to_owned()],
-        targets: target.split_terminator(',').map(str::to_owned).collect(),
-        file_systems: ["a".to_owned()].into(),
-        since: 100,
-        fault,
-        ..about.alert(severity, "kind", "text".to_owned())
-    }
+    let alert = AlertSubject::target(name)
+        .alert(fault, severity, "rule", "text")
+        .with_targets(target.split_terminator(','))
+        .with_file_systems(["a"])
+        .with_since(100);
+    Alert { servers: vec![server.to_owned()], ..alert }
 }
 
-pub fn muted(alert: Alert) -> Alert {
+pub(crate) fn muted(alert: Alert) -> Alert {
     Alert {
         silence: Some(Silence { by: "admin".into(), note: String::new(), muted_until: Some(999) }),
         ..alert
@@ -40,7 +37,7 @@ fn subjects(groups: &[AlertGroup]) -> Vec<String> {
         .collect()
 }
 
-fn timeline(record: &Record) -> Vec<String> {
+fn timeline(record: &IncidentRecord) -> Vec<String> {
     record.timeline.iter().map(|step| format!("{} {}", step.at, step.text)).collect()
 }
 
@@ -74,7 +71,7 @@ fn an_alert_does_not_inherit_the_cause_of_a_similar_one() {
 #[test]
 fn a_stored_journal_of_format_1_loads_completely() {
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/web-incidents-1.json");
-    let mut journal: Journal = crate::files::load(sample.as_ref()).unwrap();
+    let mut journal: IncidentJournal = crate::files::load(sample.as_ref()).unwrap();
     let incidents = journal.update(group(vec![alert("new", Fault::Other, Warning, "x/")]), false, 100);
     let crash = &incidents.records[2];
     assert_eq!((crash.cause.fault, &*crash.cause.subject, crash.ended), (Fault::ServerDown, "oss2", None));
@@ -94,8 +91,8 @@ fn a_muted_cause_does_not_hide_a_new_effect() {
 #[test]
 fn an_incident_keeps_its_id_and_its_deepest_cause() {
     let slow = |severity| alert("slow", Fault::TargetSlow, severity, "x/0");
-    let disk = || Alert { since: 90, ..alert("disk", Fault::Storage, Warning, "x/0") };
-    let mut journal = Journal::default();
+    let disk = || alert("disk", Fault::Storage, Warning, "x/0").with_since(90);
+    let mut journal = IncidentJournal::default();
     for (now, alerts, is_complete, expected) in [
         (100, vec![slow(Warning)], true, (1, "slow", None)),
         (110, vec![slow(Critical)], true, (1, "slow", None)),
@@ -103,7 +100,7 @@ fn an_incident_keeps_its_id_and_its_deepest_cause() {
         (130, vec![], false, (1, "disk", None)),
         (140, vec![slow(Warning)], true, (1, "disk", None)),
         (150, vec![], true, (1, "disk", Some(150))),
-        (160, vec![Alert { since: 160, ..disk() }], true, (1, "disk", None)),
+        (160, vec![disk().with_since(160)], true, (1, "disk", None)),
         (170, vec![], true, (1, "disk", Some(170))),
         (900, vec![disk()], true, (2, "disk", None)),
     ] {
@@ -124,7 +121,7 @@ fn an_incident_keeps_its_id_and_its_deepest_cause() {
 fn two_incidents_merge_when_their_common_cause_appears() {
     let mut alerts =
         vec![alert("a", Fault::TargetSlow, Warning, "x/0"), alert("b", Fault::TargetSlow, Warning, "y/1")];
-    let mut journal = Journal::default();
+    let mut journal = IncidentJournal::default();
     assert_eq!(journal.update(group(alerts.clone()), true, 100).open.len(), 2);
     alerts.push(alert("array", Fault::Storage, Warning, "x/0,1"));
     let merged = journal.update(group(alerts.clone()), true, 110);
@@ -136,9 +133,9 @@ fn two_incidents_merge_when_their_common_cause_appears() {
 #[test]
 fn the_journal_is_bounded() {
     let many = |fault| (0..2000).map(|n| alert(&n.to_string(), fault, Warning, &format!("x/{n}"))).collect();
-    let incidents = Journal::default().update(group(many(Fault::TargetFull)), true, 100);
+    let incidents = IncidentJournal::default().update(group(many(Fault::TargetFull)), true, 100);
     assert_eq!((incidents.open.len(), incidents.records[0].timeline.len()), (1, journal::MAX_STEPS));
-    let mut journal = Journal::default();
+    let mut journal = IncidentJournal::default();
     assert_eq!(journal.update(group(many(Fault::Other)), true, 100).records.len(), 2000);
     assert_eq!(journal.update(Vec::new(), true, 110).records.len(), 500);
 }
@@ -147,8 +144,8 @@ fn the_journal_is_bounded() {
 #[derive(Default)]
 struct Monitor {
     site: Site,
-    ledger: Ledger,
-    journal: Journal,
+    ledger: AlertLedger,
+    journal: IncidentJournal,
 }
 
 impl Monitor {
@@ -164,7 +161,7 @@ impl Monitor {
 
     fn lose_observer(&mut self, name: &str, now: u64) {
         let mut server = (*self.site.servers[name]).clone();
-        server.contact = ConnectionState::Lost("timeout".to_owned());
+        server.connection = ConnectionState::Lost("timeout".to_owned());
         self.site.update_server(name, server.into(), now);
     }
 
@@ -177,12 +174,13 @@ impl Monitor {
         let resource = json!({"id": MDT, "kind": "", "parameters": {}, "depth": 0, "on": {}, "failures": [],
             "stopped_by_operator": false});
         let group = json!({"id": MDT, "managed": true, "phase": location.map_or("unknown", |_| "running"),
-            "waits_for": [], "home": "x", "failover": ["y"], "location": location, "stopped_by_operator": false,
+            "waits_for": [], "home": "x", "failover": ["y"], "location": location,
+                "stopped_by_operator": false,
             "resources": [resource]});
         let status = json!({"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "commands": [],
             "hosts": [host("x", state), host("y", "connected")], "groups": [group], "alerts": alerts});
         let manager = Manager {
-            contact: ConnectionState::Responding,
+            connection: ConnectionState::Responding,
             status: serde_json::from_value(status).unwrap(),
             events: serde_json::from_value(events.into()).unwrap(),
         };
@@ -199,7 +197,7 @@ fn a_silent_observer_is_one_alert_and_critical_only_without_a_cluster_manager() 
     receive_targets(&mut monitor.site, "x", 100, 100, targets);
     monitor.lose_observer("x", 118);
     let alerts = monitor.only_incident(118).alerts;
-    assert_eq!((alerts.effects.len(), alerts.severity(), alerts.cause.since), (0, Critical, 100));
+    assert_eq!((alerts.effects.len(), alerts.severity(), alerts.cause.since()), (0, Critical, 100));
     assert!(alerts.cause.text.contains("a-OST0002 and 27 more"), "{}", alerts.cause.text);
 
     monitor.set_manager("connected", Some("x"), json!([]), &[]);
@@ -209,8 +207,14 @@ fn a_silent_observer_is_one_alert_and_critical_only_without_a_cluster_manager() 
 
 #[test]
 fn a_failover_is_one_incident_with_a_timeline() {
-    let event = |at: i64, event: &str, comment: &str| json!({"at": at * 1_000_000_000, "event": event, "object": "x", "by": "manager", "comment": comment});
-    let reported = |kind: &str, severity: &str, object: &str| json!({"kind": kind, "severity": severity, "object": object, "text": kind, "since": 0});
+    let event = |at: i64, event: &str, comment: &str| {
+        json!({"at": at * 1_000_000_000, "event": event,
+        "object": "x", "by": "manager", "comment": comment})
+    };
+    let reported = |kind: &str, severity: &str, object: &str| {
+        json!({"kind": kind, "severity": severity,
+        "object": object, "text": kind, "since": 0})
+    };
     let events = [
         event(10, "lost", "no response for 8.0 s"),
         event(20, "connected", ""),
@@ -222,7 +226,7 @@ fn a_failover_is_one_incident_with_a_timeline() {
     let alerts = json!([reported("host_lost", "critical", "x"), reported("group_down", "critical", MDT)]);
     monitor.set_manager("lost", None, alerts, &events[..3]);
     let cause = monitor.only_incident(110).alerts.cause;
-    assert_eq!((cause.severity, cause.since), (Critical, 102));
+    assert_eq!((cause.severity, cause.since()), (Critical, 102));
     assert!(
         cause.text.ends_with("not been fenced yet. Unavailable until failover: a-MDT0000."),
         "{}",
@@ -260,7 +264,7 @@ fn a_failover_is_one_incident_with_a_timeline() {
     ];
     assert_eq!(timeline(&record), expected);
 
-    monitor.site.managers.get_mut("m").unwrap().contact = ConnectionState::Lost("timeout".to_owned());
+    monitor.site.managers.get_mut("m").unwrap().connection = ConnectionState::Lost("timeout".to_owned());
     assert_eq!(monitor.site.outages()[0].since, Some(102), "the outage must outlast the manager");
 }
 
@@ -282,9 +286,10 @@ fn a_failover_by_pacemaker_is_one_incident() {
         let host =
             json!({"name": "x", "online": false, "standby": false, "maintenance": false, "unclean": unclean});
         let source = |facts| json!({"age_seconds": 0, "uptime_ms": now, "facts": facts});
-        let sources = json!({"cluster": source(json!({"hosts": [host]})), "targets": source(json!({"targets": targets}))});
-        let answer = json!({"sources": sources}).to_string();
-        let server = crate::site::Server::default().next("y", answer.as_bytes(), now).unwrap();
+        let sources = json!({"cluster": source(json!({"hosts": [host]})),
+            "targets": source(json!({"targets": targets}))});
+        let response = json!({"sources": sources}).to_string();
+        let server = crate::site::Server::default().next("y", response.as_bytes(), now).unwrap();
         monitor.site.update_server("y", server.into(), now);
         let alerts = monitor.only_incident(now).alerts;
         assert!(alerts.severity() == severity && alerts.cause.text.ends_with(expected), "{alerts:#?}");

@@ -154,7 +154,8 @@ pub fn errno(text: &str) -> Option<String> {
         if !ends_message && !ERRNO_LABELS.contains(&label.trim_end_matches(':')) {
             return None;
         }
-        // A request dump has `rc REQUEST/REPLY`, where a reply status of -1 only means that there is no reply.
+        // A request dump has `rc REQUEST/REPLY`, where a reply status of -1 only means that there is no
+        // reply.
         match value.split('/').next()?.strip_prefix('-')?.parse().ok()? {
             number @ 1..=MAX_ERRNO => Some(format!("-{number} is {}.", coordinatool_hsm_text::errno(number))),
             ENOTSUPP => Some(format!("-{ENOTSUPP} is ENOTSUPP: Operation is not supported.")),

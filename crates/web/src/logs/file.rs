@@ -9,7 +9,7 @@ use super::{Line, MAX_BYTES};
 use crate::files::{self, at};
 
 #[derive(Debug)]
-pub struct LogFile {
+pub(crate) struct LogFile {
     path: PathBuf,
     /// How much can be appended before the file is rewritten. `None` if the file may end in a partial line.
     bytes_left: Option<usize>,
@@ -17,7 +17,7 @@ pub struct LogFile {
 
 impl LogFile {
     /// Loads the stored lines into `store`.
-    pub fn open(directory: &Path, store: &mut Store) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path, store: &mut Store) -> io::Result<Self> {
         let path = directory.join("logs-1.jsonl");
         let file = File::options().read(true).append(true).create(true).open(&path).map_err(at(&path))?;
         for record in BufReader::new(file).split(b'\n') {
@@ -31,7 +31,7 @@ impl LogFile {
     }
 
     /// Writes the `new` lines, which `store` already contains.
-    pub fn save(&mut self, new: &[(&str, &Line)], store: &Store) -> io::Result<()> {
+    pub(crate) fn save(&mut self, new: &[(&str, &Line)], store: &Store) -> io::Result<()> {
         let records = encode(new.iter().copied())?;
         let bytes_left = self.bytes_left.take().and_then(|left| left.checked_sub(records.len()));
         if bytes_left.is_some() {

@@ -40,11 +40,11 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub fn is_from_kernel(&self) -> bool {
+    pub(crate) fn is_from_kernel(&self) -> bool {
         matches!(&*self.source, "lustre" | "lnet" | "storage" | "kernel")
     }
 
-    pub fn seconds(&self) -> u64 {
+    pub(crate) fn seconds(&self) -> u64 {
         self.time_us / MICROS_PER_SECOND
     }
 }
@@ -68,22 +68,22 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    pub fn open(directory: &Path) -> io::Result<Self> {
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let mut store = Store::new(MAX_BYTES);
         let file = LogFile::open(directory, &mut store)?;
         Ok(Self { store: store.into(), file: file.into(), revision: AtomicU64::new(0) })
     }
 
-    pub fn read(&self) -> RwLockReadGuard<'_, Store> {
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Store> {
         self.store.read()
     }
 
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Acquire)
     }
 
     /// Blocks on disk I/O. If writing fails, the lines stay in memory and the next call writes them.
-    pub fn add(&self, updates: &[Update]) -> io::Result<()> {
+    pub(crate) fn add(&self, updates: &[Update]) -> io::Result<()> {
         let mut new = Vec::new();
         for Update { server, lines, problems } in updates {
             let mut store = self.store.write();

@@ -19,7 +19,7 @@ const MAX_NAME_BYTES: usize = 15;
 
 /// An empty string matches every line.
 #[derive(Debug, Default)]
-pub struct Filter<'a> {
+pub(crate) struct Filter<'a> {
     pub server: &'a str,
     pub target: &'a str,
     /// The server of `target`. Its kernel warnings match unless they name another target, because the
@@ -34,25 +34,27 @@ pub struct Filter<'a> {
 }
 
 impl Filter<'_> {
-    pub fn matches_server(&self, server: &str) -> bool {
+    pub(crate) fn matches_server(&self, server: &str) -> bool {
         self.server.is_empty() || is_same_host(self.server, server)
     }
 
     fn matches(&self, server: &str, line: &Line) -> bool {
-        let is_server_warning = || {
-            line.severity >= Severity::Warning
-                && line.is_from_kernel()
-                && is_same_host(self.target_server, server)
-                && !names_a_target(&line.text)
-        };
-        let has_words = || {
-            let text = line.text.to_lowercase();
-            self.words.split_whitespace().all(|word| text.contains(word) || line.source.contains(word))
-        };
         line.severity >= self.min_severity
             && (self.include_daemons || line.is_from_kernel())
-            && (has_name(&line.text, self.target) || is_server_warning())
-            && (self.words.is_empty() || has_words())
+            && (has_name(&line.text, self.target) || self.is_warning_of_target_server(server, line))
+            && (self.words.is_empty() || self.has_all_words(line))
+    }
+
+    fn is_warning_of_target_server(&self, server: &str, line: &Line) -> bool {
+        line.severity >= Severity::Warning
+            && line.is_from_kernel()
+            && is_same_host(self.target_server, server)
+            && !names_a_target(&line.text)
+    }
+
+    fn has_all_words(&self, line: &Line) -> bool {
+        let text = line.text.to_lowercase();
+        self.words.split_whitespace().all(|word| text.contains(word) || line.source.contains(word))
     }
 }
 
@@ -67,7 +69,7 @@ fn names_a_target(text: &str) -> bool {
 
 /// A line and its earlier repeats.
 #[derive(Debug)]
-pub struct Row<'a> {
+pub(crate) struct Row<'a> {
     pub server: &'a str,
     pub latest: &'a Line,
     pub first: &'a Line,
@@ -75,34 +77,38 @@ pub struct Row<'a> {
 }
 
 #[derive(Debug)]
-pub struct Found<'a> {
+pub(crate) struct Found<'a> {
     /// Newest first.
     pub rows: Vec<Row<'a>>,
     /// The end of the time range of the next page, if there are older lines.
     pub older_than_us: Option<u64>,
 }
 
-pub fn search<'a>(store: &'a Store, filter: &Filter<'_>) -> Found<'a> {
+/// Returns one page of the matching lines.
+pub(crate) fn search<'a>(store: &'a Store, filter: &Filter<'_>) -> Found<'a> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     let mut row_of_pattern = HashMap::new();
     let mut previous_us = u64::MAX;
-    for (number, (server, line)) in newest_first(store, filter).enumerate() {
+    for (lines_read, (server, line)) in newest_first(store, filter).enumerate() {
         // Lines with the same time stay on one page, because pages are addressed by time.
-        if number >= MAX_LINES || (rows.len() >= MAX_ROWS && line.time_us < previous_us) {
+        let is_page_full = rows.len() >= MAX_ROWS && line.time_us < previous_us;
+        if is_page_full || lines_read >= MAX_LINES {
             return Found { rows, older_than_us: Some(previous_us) };
         }
         previous_us = line.time_us;
+
+        // Count the line in the row of a later repeat, or else give it a row of its own.
         let key = (server, &line.source, line.severity, pattern(&line.text));
         let index = row_of_pattern.entry(key).or_insert(rows.len());
-        match rows.get_mut(*index) {
-            Some(row) if filter.collapse_repeats && row.first.time_us - line.time_us <= MAX_REPEAT_GAP_US => {
-                row.first = line;
-                row.count += 1;
-            }
-            _ => {
-                *index = rows.len();
-                rows.push(Row { server, latest: line, first: line, count: 1 });
-            }
+        if filter.collapse_repeats
+            && let Some(row) = rows.get_mut(*index)
+            && row.first.time_us - line.time_us <= MAX_REPEAT_GAP_US
+        {
+            row.first = line;
+            row.count += 1;
+        } else {
+            *index = rows.len();
+            rows.push(Row { server, latest: line, first: line, count: 1 });
         }
     }
     Found { rows, older_than_us: None }
@@ -132,23 +138,24 @@ fn newest_first<'a>(store: &'a Store, filter: &Filter<'_>) -> impl Iterator<Item
 /// Returns the words that repeats have in common. Counters, process ids and addresses may differ. Targets,
 /// NIDs, client UUIDs, error numbers and the names of hosts and devices may not.
 fn pattern(text: &str) -> Vec<&str> {
-    let is_significant = |word: &&str| {
-        let is_name = word.len() <= MAX_NAME_BYTES
-            && word.starts_with(|c: char| c.is_alphabetic() || c == '-')
-            && word.chars().all(|c| c.is_alphanumeric() || c == '-');
-        let is_nid = word.contains('@') && !word.starts_with("req@");
-        let is_uuid = word.matches('-').count() == 4;
-        is_name || is_nid || is_uuid || names_a_target(word) || !word.contains(|c: char| c.is_ascii_digit())
-    };
-    // For example `8:48`, or the SCSI address `1:0:0:3`.
-    let is_device_number = |word: &&str| {
-        let word = word.trim_end_matches([':', '.']);
-        word.contains(':') && word.chars().all(|c| c.is_ascii_digit() || c == ':')
-    };
-    text.split([' ', ',', ':', '(', ')', '/'])
-        .filter(is_significant)
-        .chain(text.split(' ').filter(is_device_number))
-        .collect()
+    let words = text.split([' ', ',', ':', '(', ')', '/']).filter(|word| is_significant(word));
+    let device_numbers = text.split(' ').filter(|word| is_device_number(word));
+    words.chain(device_numbers).collect()
+}
+
+fn is_significant(word: &str) -> bool {
+    let is_name = word.len() <= MAX_NAME_BYTES
+        && word.starts_with(|c: char| c.is_alphabetic() || c == '-')
+        && word.chars().all(|c| c.is_alphanumeric() || c == '-');
+    let is_nid = word.contains('@') && !word.starts_with("req@");
+    let is_uuid = word.matches('-').count() == 4;
+    is_name || is_nid || is_uuid || names_a_target(word) || !word.contains(|c: char| c.is_ascii_digit())
+}
+
+/// Matches `8:48`, or the SCSI address `1:0:0:3`.
+fn is_device_number(word: &str) -> bool {
+    let word = word.trim_end_matches([':', '.']);
+    word.contains(':') && word.chars().all(|c| c.is_ascii_digit() || c == ':')
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::Line;
 const LINE_OVERHEAD_BYTES: usize = 150;
 
 #[derive(Debug, Default)]
-pub struct ServerLog {
+pub(crate) struct ServerLog {
     /// A set, because an observer sends its lines again after either side restarts.
     pub lines: BTreeSet<Line>,
     pub problems: Vec<String>,
@@ -16,28 +16,28 @@ pub struct ServerLog {
 }
 
 #[derive(Debug)]
-pub struct Store {
+pub(crate) struct Store {
     servers: BTreeMap<String, ServerLog>,
     bytes: usize,
     max_bytes: usize,
 }
 
 impl Store {
-    pub fn new(max_bytes: usize) -> Self {
+    pub(crate) fn new(max_bytes: usize) -> Self {
         Self { servers: BTreeMap::new(), bytes: 0, max_bytes }
     }
 
-    pub fn servers(&self) -> impl Iterator<Item = (&str, &ServerLog)> {
+    pub(crate) fn servers(&self) -> impl Iterator<Item = (&str, &ServerLog)> {
         self.servers.iter().map(|(name, log)| (name.as_str(), log))
     }
 
-    pub fn set_problems(&mut self, server: &str, problems: Vec<String>) {
+    pub(crate) fn set_problems(&mut self, server: &str, problems: Vec<String>) {
         self.servers.entry(server.to_owned()).or_default().problems = problems;
     }
 
     /// Returns whether the line is new. At the limit, the largest log loses its oldest lines, so a noisy
     /// server cannot displace the last lines of a crashed one.
-    pub fn insert(&mut self, server: &str, line: Line) -> bool {
+    pub(crate) fn insert(&mut self, server: &str, line: Line) -> bool {
         let log = self.servers.entry(server.to_owned()).or_default();
         let bytes = size(&line);
         if !log.lines.insert(line) {

@@ -1,6 +1,8 @@
 //! The confirmation page of an action: a preview of its effects, and the form that submits it.
 
-use maud::html;
+use std::io;
+
+use maud::{Markup, html};
 
 use super::configure::new_file_system;
 use super::parts::{choice, post};
@@ -9,7 +11,7 @@ use crate::actions::{Action, verbs};
 use crate::auth::User;
 
 /// The predicted effects of an action.
-pub struct Preview {
+pub(crate) struct Preview {
     pub consequences: Vec<String>,
     /// The fingerprint of the effects that must be unchanged when the user confirms.
     pub seen: Option<String>,
@@ -17,59 +19,91 @@ pub struct Preview {
 
 /// Renders the confirmation page. Options are links that reload the preview, not form fields, so the Confirm
 /// button always does exactly what the preview describes.
-pub fn page(
+pub(crate) fn page(
     view: &View<'_>,
     user: &User,
     action: &Action,
-    preview: &Result<Preview, String>,
+    preview: &io::Result<Preview>,
     reason: &str,
     problem: Option<String>,
 ) -> Page {
-    let others = verbs(action.scope, user.role).map(|verb| (verb.name, verb.title));
-    let choices = action.choices.iter().map(|(value, title)| (&**value, &**title));
-    let is_new = action.disks.is_some();
-    let previous = if is_new { view.address.at(new_file_system::PATH) } else { action.page() };
-    let back = html! { a.button href=(previous) { "Back" } };
     let fields = html! {
         div.card.stack {
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
             p { (action.verb.description) }
-            @if !action.choices.is_empty() { (choice(view.address, "value", &action.value, choices)) }
-            @if let Some(caution) = action.caution() {
-                (choice(view.address, "force", if action.is_forced { "yes" } else { "" }, [("", caution), ("yes", "Force")]))
-            }
-            @if action.stops() && !view.site.daemons.is_empty() {
-                (choice(view.address, "urgent", if action.is_urgent { "yes" } else { "" }, [("", "Only if no HSM requests are running"), ("yes", "Stop immediately")]))
-            }
+            (options(view, action))
             @match preview {
-                Err(why) => { p.critical { "This action is not possible: " (why) } (back) }
-                Ok(Preview { consequences: lines, seen }) => {
-                    @if !lines.is_empty() {
-                        h2 { "Expected effects" } ol #consequences { @for line in lines { li { (line) } } }
-                    }
-                    @if let Some(seen) = seen { input type="hidden" name="seen" value=(seen); }
-                    label { "Reason (recorded in the history) " input name="reason" value=(reason) maxlength="250"; }
-                    @if let Some(name) = action.confirmation_name() {
-                        label {
-                            "Type " b { (name) }
-                            " to confirm " input name="typed" autocomplete="off" autocapitalize="none" required;
-                        }
-                    }
-                    p.row {
-                        button.primary.danger[action.confirmation_name().is_some()] { "Confirm" } " "
-                        @if action.stops() { a.button href=(view.address) { "Refresh preview" } " " }
-                        (back)
-                    }
+                Ok(preview) => { (effects(preview)) (confirmation(view, action, reason)) }
+                Err(why) => {
+                    p.critical { "This action is not possible: " (why) }
+                    (back_button(view, action))
                 }
             }
         }
     };
+
     let content = html! {
         div.row {
-            @if !is_new { (choice(&view.address.with("value", "").with("force", "").with("urgent", ""), "do", action.verb.name, others)) }
+            // No other verb applies to a file system that does not exist yet.
+            @if action.disks.is_none() { (other_verbs(view, user, action)) }
             p.note { "in " (action.owner) }
         }
-        (post(user, view.address, fields))
+        (post(user, view.url, fields))
     };
     Page::new(format!("{}: {}", action.verb.title, action.object()), content)
+}
+
+/// Renders links to the other actions on the same object. They do not inherit the options of this one.
+fn other_verbs(view: &View<'_>, user: &User, action: &Action) -> Markup {
+    let url = view.url.without(&["value", "force", "urgent"]);
+    choice(&url, "do", action.verb.name, verbs(action.scope, user.role).map(|verb| (verb.name, verb.title)))
+}
+
+fn options(view: &View<'_>, action: &Action) -> Markup {
+    let values = action.choices.iter().map(|choice| (choice.value.as_str(), choice.label.as_str()));
+    let force = if action.is_forced { "yes" } else { "" };
+    let urgent = if action.is_urgent { "yes" } else { "" };
+    let urgencies = [("", "Only if no HSM requests are running"), ("yes", "Stop immediately")];
+    html! {
+        @if !action.choices.is_empty() { (choice(view.url, "value", &action.value, values)) }
+        @if let Some(caution) = action.caution() {
+            (choice(view.url, "force", force, [("", caution), ("yes", "Force")]))
+        }
+        @if action.stops() && !view.site.daemons.is_empty() {
+            (choice(view.url, "urgent", urgent, urgencies))
+        }
+    }
+}
+
+fn effects(preview: &Preview) -> Markup {
+    html! {
+        @if !preview.consequences.is_empty() {
+            h2 { "Expected effects" }
+            ol #consequences { @for line in &preview.consequences { li { (line) } } }
+        }
+        @if let Some(seen) = &preview.seen { input type="hidden" name="seen" value=(seen); }
+    }
+}
+
+fn confirmation(view: &View<'_>, action: &Action, reason: &str) -> Markup {
+    html! {
+        label { "Reason (recorded in the history) " input name="reason" value=(reason) maxlength="250"; }
+        @if let Some(name) = action.confirmation_name() {
+            label {
+                "Type " b { (name) }
+                " to confirm " input name="typed" autocomplete="off" autocapitalize="none" required;
+            }
+        }
+        p.row {
+            button.primary.danger[action.confirmation_name().is_some()] { "Confirm" } " "
+            @if action.stops() { a.button href=(view.url) { "Refresh preview" } " " }
+            (back_button(view, action))
+        }
+    }
+}
+
+fn back_button(view: &View<'_>, action: &Action) -> Markup {
+    // For a new file system, return to the form with the same choice of disks.
+    let previous = if action.disks.is_some() { view.url.at(new_file_system::PATH) } else { action.page() };
+    html! { a.button href=(previous) { "Back" } }
 }

@@ -2,14 +2,15 @@
 
 use maud::{Markup, html};
 
-use super::events::part_choice;
+use super::cell::Cell;
+use super::events::subsystem_choice;
 use super::parts::{badge, post};
 use super::{Page, View};
-use crate::address::Address;
-use crate::alerts::{Alert, severity_name};
+use crate::alerts::{Alert, Silence, SuggestedAction, severity_name};
 use crate::auth::{Role, User};
 use crate::events::Subsystem;
 use crate::time::{DAY, HOUR, format_time};
+use crate::url::Url;
 
 /// Maximum number of alerts shown at the top of other pages.
 const MAX_ALERTS_SHOWN: usize = 4;
@@ -18,10 +19,11 @@ const MAX_ALERTS_SHOWN: usize = 4;
 const LOG_MARGIN_SECONDS: u64 = 300;
 
 /// Returns the alerts that match the filters in the URL.
-pub fn filtered<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Alert> {
-    let [part, only] = ["part", "only"].map(|name| view.address.get(name));
-    let of_part = view.alerts.iter().filter(move |alert| part.is_empty() || alert.part.name() == part);
-    of_part.filter(move |alert| {
+pub(crate) fn filtered<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a Alert> {
+    let [subsystem, only] = ["part", "only"].map(|name| view.url.get(name));
+    let of_subsystem =
+        view.alerts.iter().filter(move |alert| subsystem.is_empty() || alert.subsystem.name() == subsystem);
+    of_subsystem.filter(move |alert| {
         (only.is_empty() || alert.file_systems.contains(only))
             && view.matches_search("alerts", || text(alert))
     })
@@ -31,32 +33,38 @@ fn text(alert: &&Alert) -> String {
     format!("{} {} {}", severity_name(alert.severity), alert.subject, alert.text)
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let table = view.table("Open alerts", &["Alert and recommended action", "Subsystem", "Since", ""]);
     let content = html! {
         div.row {
-            (part_choice(view)) (view.file_system_choice()) a.button.end href=(view.address.at("/alerts.csv")) {
-                "Export as CSV"
-            }
+            (subsystem_choice(view))
+            (view.file_system_choice())
+            a.button.end href=(view.url.at("/alerts.csv")) { "Export as CSV" }
         }
-        (view.table("Open alerts", &["Alert and recommended action", "Subsystem", "Since", ""]).of(filtered(view), text, |alert| html! {
-            td.text { (alert_details(alert, view.role)) }
-            td { (alert.part.label()) }
-            td.name { (format_time(alert.since)) }
-            td.actions {
-                (logs_button(alert))
-                @if view.role >= Role::Operator {
-                    a.button href=(Address::new("/alert").with("key", &alert.key)) {
-                        @if alert.silence.is_some() { "Change…" } @else { "Acknowledge or mute…" }
-                    }
-                }
-            }
-        }))
+        (table.render(filtered(view), text, |alert| alert_cells(alert, view.role)))
     };
     Some(Page::new("Alerts", content))
 }
 
-pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
-    let alert = view.alerts.iter().find(|alert| alert.key == view.address.get("key"))?;
+fn alert_cells(alert: &Alert, role: Role) -> Vec<Cell> {
+    let buttons = html! {
+        (logs_button(alert))
+        @if role >= Role::Operator {
+            a.button href=(Url::new("/alert").with("key", &alert.key)) {
+                @if alert.silence.is_some() { "Change…" } @else { "Acknowledge or mute…" }
+            }
+        }
+    };
+    vec![
+        Cell::text(alert_details(alert, role)),
+        Cell::plain(alert.subsystem.label()),
+        Cell::time(alert.since()),
+        Cell::actions(buttons),
+    ]
+}
+
+pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
+    let alert = view.alerts.iter().find(|alert| alert.key == view.url.get("key"))?;
     Some(Page::new(
         "Alert",
         silence_form(view, user, alert_details(alert, view.role), alert.silence.is_some()),
@@ -64,7 +72,7 @@ pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
 }
 
 /// Renders the form that acknowledges, mutes or reopens the alerts that `summary` describes.
-pub fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_silenced: bool) -> Markup {
+pub(crate) fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_silenced: bool) -> Markup {
     let fields = html! {
         div.card.stack {
             div { (summary) }
@@ -83,66 +91,82 @@ pub fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_silenced: 
             }
         }
     };
-    post(user, view.address, fields)
+    post(user, view.url, fields)
 }
 
 /// Returns the URL of a server's log lines around the time `at`.
-pub fn logs_around(server: &str, at: u64) -> Address {
-    Address::new("/logs")
+pub(crate) fn logs_around(server: &str, at: u64) -> Url {
+    Url::new("/logs")
         .with("server", server)
         .with("from", at.saturating_sub(LOG_MARGIN_SECONDS))
         .with("to", at.saturating_add(LOG_MARGIN_SECONDS))
 }
 
-pub fn logs_button(alert: &Alert) -> Markup {
+pub(crate) fn logs_button(alert: &Alert) -> Markup {
     html! {
         @if let Some(server) = alert.servers.first() {
-            a.button href=(logs_around(server, alert.since)) aria-label={ "Log of " (server) } { "Log" } " "
+            a.button href=(logs_around(server, alert.since())) aria-label={ "Log of " (server) } { "Log" } " "
         }
     }
 }
 
-pub fn headline(alert: &Alert) -> Markup {
+pub(crate) fn headline(alert: &Alert) -> Markup {
     html! {
-        @if alert.fault.is_of_policy_engine() { "Policy of " } @else if alert.part == Subsystem::Hsm { "HSM of " }
+        @if alert.kind.is_of_policy_engine() { "Policy of " }
+        @else if alert.subsystem == Subsystem::Hsm { "HSM of " }
         a href=(alert.page) { (alert.subject) } ": " (alert.text)
     }
 }
 
-pub fn advice(alert: &Alert, role: Role) -> Markup {
+/// Renders the recommended action, and who has acknowledged or muted the alert.
+pub(crate) fn advice(alert: &Alert, role: Role) -> Markup {
     html! {
         div.note {
             (alert.advice) " "
-            @if let Some(command) = &alert.command { @if alert.advice.is_empty() { "Suggested command: " } code { (command) } " " }
-            @if let Some((action, _)) = alert.action.as_ref().filter(|(_, needs)| role >= *needs) {
-                a.button href=(action) aria-label=[alert.command.as_ref().map(|command| format!("Run {command}"))] { "Run…" }
+            @if let Some(action) = &alert.suggested_action {
+                @if alert.advice.is_empty() { "Suggested command: " }
+                code { (action) } " "
+            }
+            @if let Some(SuggestedAction::Web { command, url, required_role }) = &alert.suggested_action {
+                @if role >= *required_role { a.button href=(url) aria-label={ "Run " (command) } { "Run…" } }
             }
         }
-        @if let Some(silence) = &alert.silence {
-            div.note {
-                @if let Some(until) = silence.muted_until { "Muted until " (format_time(until)) } @else { "Acknowledged" }
-                " by " (silence.by) @if !silence.note.is_empty() { ": " (silence.note) }
+        @if let Some(silence) = &alert.silence { (silence_note(silence)) }
+    }
+}
+
+fn silence_note(silence: &Silence) -> Markup {
+    html! {
+        div.note {
+            @match silence.muted_until {
+                Some(until) => { "Muted until " (format_time(until)) }
+                None => "Acknowledged",
             }
+            " by " (silence.by) @if !silence.note.is_empty() { ": " (silence.note) }
         }
     }
 }
 
-pub fn alert_details(alert: &Alert, role: Role) -> Markup {
+pub(crate) fn alert_details(alert: &Alert, role: Role) -> Markup {
     let severity = severity_name(alert.severity);
-    html! {
-        (badge(if alert.is_muted() { "plain" } else { severity }, severity)) (headline(alert)) (advice(alert, role))
-    }
+    let tone = if alert.is_muted() { "plain" } else { severity };
+    html! { (badge(tone, severity)) (headline(alert)) (advice(alert, role)) }
 }
 
 impl View<'_> {
-    /// Renders the most urgent alerts that match the filter and are not muted, with causes before their effects.
+    /// Renders the most urgent alerts that match the filter and are not muted, with causes before their
+    /// effects.
     pub(super) fn alerts_about(&self, is_selected: impl Fn(&Alert) -> bool) -> Markup {
         let all = self.incidents.open.iter().flat_map(|incident| incident.alerts.iter());
         let alerts: Vec<_> = all.filter(|alert| !alert.is_muted() && is_selected(alert)).collect();
         html! {
             ul.card.alerts {
-                @for alert in alerts.iter().take(MAX_ALERTS_SHOWN) { li { (alert_details(alert, self.role)) } }
-                @if alerts.len() > MAX_ALERTS_SHOWN { li { a href="/alerts" { (alerts.len() - MAX_ALERTS_SHOWN) " more" } } }
+                @for alert in alerts.iter().take(MAX_ALERTS_SHOWN) {
+                    li { (alert_details(alert, self.role)) }
+                }
+                @if alerts.len() > MAX_ALERTS_SHOWN {
+                    li { a href="/alerts" { (alerts.len() - MAX_ALERTS_SHOWN) " more" } }
+                }
             }
         }
     }

@@ -6,48 +6,50 @@ use coordinatool_ha_model::ocf::Outcome;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::parts::{badge, lines, link, or_dash, query_error, stale_warning};
+use super::cell::Cell;
+use super::parts::{badge, fact, lines, link, or_dash, query_error, stale_warning};
 use super::table::Table;
 use super::{Page, View};
-use crate::actions::Scope;
-use crate::address::Address;
+use crate::actions::ActionScope;
 use crate::collect::Query;
-use crate::time::{format_time, now, seconds, span};
+use crate::time::{format_time, now, seconds};
+use crate::url::Url;
 
-pub const COLUMNS: [&str; 5] = ["Time", "Command", "User", "Reason", "Result"];
+pub(crate) const COLUMNS: [&str; 5] = ["Time", "Command", "User", "Reason", "Result"];
 
-pub fn all(view: &View<'_>) -> Option<Page> {
+pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     let content = html! {
-        @for manager in view.site.managers.values() { (stale_warning(&manager.contact)) }
+        @for manager in view.site.managers.values() { (stale_warning(&manager.connection)) }
         (table(view, view.table("Recent commands", &COLUMNS)))
     };
     Some(Page::new("Commands", content))
 }
 
 /// Renders the commands of all managers: running commands first, then the others, newest first.
-pub fn table(view: &View<'_>, table: Table<'_>) -> Markup {
+pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
     let clusters = view.site.clusters();
     let mut rows: Vec<_> =
         clusters.flat_map(|(at, status)| status.commands.iter().map(move |command| (at, command))).collect();
     rows.sort_by_key(|(_, command)| {
         std::cmp::Reverse((matches!(command.progress, Progress::Running { .. }), command.at))
     });
-    table.of(
+
+    table.render(
         rows,
         |(_, command)| format!("{} {}", command.what, command.by),
         |(at, command)| {
-            html! {
-                td.name { (format_time(seconds(command.at))) }
-                th { a href=(Address::of_command(at, command.id)) { (command.what) } }
-                td { (command.by) }
-                td { (or_dash(command.reason.as_ref())) }
-                td.text { (progress(&command.progress)) }
-            }
+            vec![
+                Cell::time(seconds(command.at)),
+                Cell::header(html! { a href=(Url::of_command(at, command.id)) { (command.what) } }),
+                Cell::plain(&command.by),
+                Cell::plain(or_dash(command.reason.as_ref())),
+                Cell::text(progress(&command.progress)),
+            ]
         },
     )
 }
 
-pub fn progress(progress: &Progress) -> Markup {
+pub(crate) fn progress(progress: &Progress) -> Markup {
     match progress {
         Progress::Running { doing } => html! { (badge("warning", "in progress")) (doing) },
         Progress::Done { result } => html! { (badge("ok", "done")) @if result != "done" { (result) } },
@@ -57,45 +59,57 @@ pub fn progress(progress: &Progress) -> Markup {
 
 /// Returns the queries for the jobs of the command `id`, and for the output of `step` if the URL has that
 /// parameter.
-pub fn queries(address: &Address) -> Vec<Query> {
-    let Some(command) = address.number("id") else { return Vec::new() };
-    let output = address.number("step").map(|step| Query::Output { command, step });
+pub(crate) fn queries(url: &Url) -> Vec<Query> {
+    let Some(command) = url.number("id") else { return Vec::new() };
+    let output = url.number("step").map(|step| Query::Output { command, step });
     std::iter::once(Query::Jobs(command)).chain(output).collect()
 }
 
-pub fn one(view: &View<'_>) -> Option<Page> {
-    let (at, manager) = view.site.manager(view.address)?;
-    let id = view.address.number("id")?;
+/// Renders the page of one command.
+pub(crate) fn one(view: &View<'_>) -> Option<Page> {
+    let (at, manager) = view.site.manager(view.url)?;
+    let id = view.url.number("id")?;
     let status: JobsStatus = match view.parsed_reply(&Query::Jobs(id)) {
         Ok(status) => status,
-        Err(why) => return Some(Page::new(format!("Command {id}"), query_error(view, &why))),
+        Err(error) => return Some(Page::new(format!("Command {id}"), query_error(view, &error))),
     };
+
     let JobsStatus { command, control, jobs } = &status;
-    let runs = matches!(command.progress, Progress::Running { .. });
-    let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
+    let is_cancelling =
+        *control == Control::Cancelled && matches!(command.progress, Progress::Running { .. });
     let content = html! {
-        (stale_warning(&manager.contact))
+        (stale_warning(&manager.connection))
         section.card #command {
             header {
                 p role="status" {
-                    @if *control == Control::Cancelled && runs { (badge("warning", "cancelling")) }
+                    @if is_cancelling { (badge("warning", "cancelling")) }
                     (progress(&command.progress))
                 }
-                div { (view.action_buttons(at, Scope::Command, &id.to_string(), available_verbs(&status))) }
+                div {
+                    (view.action_buttons(at, ActionScope::Command, &id.to_string(), available_verbs(&status)))
+                }
             }
         }
-        dl.card {
-            div { dt { "Submitted" } dd { (format_time(seconds(command.at))) } }
-            div { dt { "User" } dd { (command.by) } }
-            div { dt { "Reason" } dd { (or_dash(command.reason.as_ref())) } }
-            @if !jobs.is_empty() {
-                div { dt { "Jobs completed" } dd { progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len()) } }
-            }
-        }
+        (facts(&status))
         @if !jobs.is_empty() { (tree(view, jobs)) }
-        @if let Some(number) = view.address.number("step") { (output(view, &status, number)) }
+        @if let Some(number) = view.url.number("step") { (output(view, &status, number)) }
     };
     Some(Page::new(format!("Command {id}: {}", command.what), content))
+}
+
+fn facts(JobsStatus { command, jobs, .. }: &JobsStatus) -> Markup {
+    let done = jobs.iter().filter(|job| job.state == JobState::Done).count();
+    let completion = html! {
+        progress value=(done) max=(jobs.len()) aria-hidden="true" {} " " (done) " of " (jobs.len())
+    };
+    html! {
+        dl.card {
+            (fact("Submitted", format_time(seconds(command.at))))
+            (fact("User", &command.by))
+            (fact("Reason", or_dash(command.reason.as_ref())))
+            @if !jobs.is_empty() { (fact("Jobs completed", completion)) }
+        }
+    }
 }
 
 /// Returns the verbs that apply to the command in its current state.
@@ -122,52 +136,52 @@ fn tree(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
         format!("{} {} {} {}", job.object, job.what, job.state, hosts.join(" "))
     };
     let columns = ["Job or step", "State", "Host", "#Exit code", "Started", "#Duration", ""];
-    view.table("Jobs and steps", &columns).of(rows, text, |(job, step)| match step {
+    view.table("Jobs and steps", &columns).render(rows, text, |(job, step)| match step {
         Some(step) => step_row(view, step),
         None => job_row(job),
     })
 }
 
-fn job_row(job: &JobStatus) -> Markup {
+fn job_row(job: &JobStatus) -> Vec<Cell> {
     let tone = match job.state {
         JobState::Pending => "plain",
         JobState::Running => "warning",
         JobState::Done => "ok",
         JobState::Failed => "critical",
     };
-    html! {
-        td.text { b { (job.object) } " " (job.what) }
-        td colspan="6" { (badge(tone, job.state.to_string())) (job.detail) }
-    }
+    vec![
+        Cell::text(html! { b { (job.object) } " " (job.what) }),
+        Cell::spanning(6, html! { (badge(tone, job.state.to_string())) (job.detail) }),
+    ]
 }
 
-fn step_row(view: &View<'_>, step: &Step) -> Markup {
+fn step_row(view: &View<'_>, step: &Step) -> Vec<Cell> {
+    let state = match &step.end {
+        None => badge("warning", "running"),
+        Some(end) if end.outcome.succeeded() => badge("ok", "done"),
+        Some(end) => html! { (badge("critical", "failed")) (end.reason) },
+    };
+    let exit_code = match step.end.as_ref().map(|end| &end.outcome) {
+        Some(Outcome::Exited(code)) => Cell::number(Some(f64::from(*code)), code),
+        other => Cell::number(None, or_dash(other.map(ToString::to_string))),
+    };
     let began = seconds(step.began);
-    let end = step.end.as_ref();
-    html! {
-        td.text.step { (step.what) }
-        td {
-            @match end {
-                None => (badge("warning", "running")),
-                Some(end) if end.outcome.succeeded() => (badge("ok", "done")),
-                Some(end) => { (badge("critical", "failed")) (end.reason) }
-            }
-        }
-        td { (link("/server", step.host.as_str())) }
-        td.number {
-            @match end.map(|end| &end.outcome) {
-                Some(Outcome::Exited(code)) => (code),
-                other => (or_dash(other.map(ToString::to_string))),
-            }
-        }
-        td.name { (format_time(began)) }
-        td.number { (span(end.map_or_else(now, |end| seconds(end.at)).saturating_sub(began))) }
-        td.actions {
-            a.button href={ (view.address.with("step", step.number)) "#output" } aria-label={ "Output of step " (step.number) } {
+    let ended = step.end.as_ref().map_or_else(now, |end| seconds(end.at));
+    let output_url = view.url.with("step", step.number);
+
+    vec![
+        Cell::indented_text(&step.what),
+        Cell::plain(state),
+        Cell::plain(link("/server", step.host.as_str())),
+        exit_code,
+        Cell::time(began),
+        Cell::duration(ended.saturating_sub(began)),
+        Cell::actions(html! {
+            a.button href={ (output_url) "#output" } aria-label={ "Output of step " (step.number) } {
                 "Output"
             }
-        }
-    }
+        }),
+    ]
 }
 
 fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
@@ -180,7 +194,7 @@ fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
         section.card #output {
             header {
                 h2 { "Output of step " (number) @if let Some(step) = step { " on " (step.host) } }
-                a.button href=(view.address.with("step", "")) { "Close" }
+                a.button href=(view.url.with("step", "")) { "Close" }
             }
             @match view.parsed_reply(&Query::Output { command: status.command.id.0, step: number }) {
                 Ok(Printed { output }) if output.is_empty() => p.note { "This step has no output." },

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_ha_model::state::Event;
 use maud::{Markup, html};
 
 use super::View;
+use super::cell::Cell;
 use crate::charts::percent;
 use crate::site::manager::{Failover, Manager, cause_time, mounts};
 use crate::site::target::RECOVERED_EVENT;
-use crate::time::{format_time, nanoseconds, seconds};
+use crate::time::{nanoseconds, seconds};
 use crate::units::Unit;
 
 const MAX_FAILOVERS_PER_MANAGER: usize = 200;
@@ -25,12 +27,12 @@ struct Phase {
     end: i64,
 }
 
-pub fn table(view: &View<'_>) -> Markup {
+pub(crate) fn table(view: &View<'_>) -> Markup {
     filtered_table(view, |_| true)
 }
 
 /// Renders the failovers away from a server, if an HA manager controls it.
-pub fn of_server(view: &View<'_>, server: &str) -> Markup {
+pub(crate) fn of_server(view: &View<'_>, server: &str) -> Markup {
     html! {
         @if view.site.managed_host(server).is_some() {
             (filtered_table(view, |failover| is_same_host(failover.from.as_str(), server)))
@@ -45,11 +47,13 @@ fn filtered_table(view: &View<'_>, is_selected: impl Fn(&Failover<'_>) -> bool) 
         rows.extend(failovers.map(|failover| (manager, failover)));
     }
     rows.sort_by_key(|(_, failover)| std::cmp::Reverse(failover.steps.first().map(|step| step.at)));
+
     let mut recoveries = Recoveries::new();
     for event in view.events.iter().filter(|event| event.what == RECOVERED_EVENT) {
         recoveries.entry(&event.subject).or_default().push(event.at);
     }
-    view.table("Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"]).short().of(
+
+    view.table("Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"]).short().render(
         rows,
         |(_, failover)| format!("{} {} {}", failover.group, failover.from, failover.to),
         |(manager, failover)| {
@@ -68,6 +72,8 @@ fn recovery(
     let group = manager.status.as_ref()?.groups.iter().find(|group| group.id.as_str() == failover.group)?;
     let targets = view.site.targets.values().filter(|target| mounts(group, target));
     let running_at = failover.steps.last()?.at;
+
+    // A recovery belongs to this failover only until the group is started again.
     let next_start = manager
         .events
         .iter()
@@ -75,16 +81,43 @@ fn recovery(
     if next_start.is_none() && targets.clone().any(|target| target.recovery().is_some()) {
         return Some(Phase { color: "c5", name: "recovery so far", end: nanoseconds(view.site.recorded) });
     }
+
     let mounted = seconds(running_at)..next_start.map_or(u64::MAX, |event| seconds(event.at));
     let ends =
         targets.filter_map(|target| recoveries.get(target.name())?.iter().find(|at| mounted.contains(at)));
     Some(Phase { color: "c5", name: "recovery", end: nanoseconds(*ends.max()?) })
 }
 
-fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Markup> {
-    let first = failover.steps.first()?;
-    let steps = failover.steps.iter().map(|step| {
-        let (color, name) = match step.event.as_str() {
+fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Vec<Cell>> {
+    let cause = failover.steps.first()?;
+    let began = cause_time(cause);
+    let phases = failover.steps.iter().map(|step| Phase::ended_by(step)).chain(recovery);
+    let timeline = Timeline::new(began, phases);
+
+    Some(vec![
+        Cell::time(seconds(began)),
+        Cell::header(failover.group),
+        Cell::name(format!("{} → {}", failover.from, failover.to)),
+        Cell::name(describe_cause(failover, cause)),
+        Cell::quantity(Unit::Microseconds, timeline.nanoseconds / 1000.0),
+        Cell::text(timeline.render()),
+    ])
+}
+
+fn describe_cause(failover: &Failover<'_>, cause: &Event) -> Markup {
+    html! {
+        @match cause.event.as_str() {
+            "lost" => { (failover.from) " stopped responding" },
+            "failed" => { "failure on " (failover.from) },
+            _ => (cause.event),
+        }
+        @if cause.by != "manager" { " by " (cause.by) }
+    }
+}
+
+impl Phase {
+    fn ended_by(event: &Event) -> Self {
+        let (color, name) = match event.event.as_str() {
             "lost" => ("c9", "detection"),
             "fence" => ("c3", "fencing"),
             "running" => ("c4", "starting dependent resources"),
@@ -92,41 +125,53 @@ fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Markup> {
             "start" => ("c2", "starting"),
             _ => ("c0", "deciding"),
         };
-        Phase { color, name, end: step.at }
-    });
-    let began = cause_time(first);
-    let mut end = began;
-    let mut bars = Vec::new();
-    for phase in steps.chain(recovery) {
-        if phase.end > end {
-            bars.push((phase.color, phase.name, end.abs_diff(began) as f32, phase.end.abs_diff(end) as f32));
-            end = phase.end;
-        }
+        Self { color, name, end: event.at }
     }
-    let whole = end.abs_diff(began).max(1) as f32;
-    let took = |nanoseconds: f32| Unit::Microseconds.show(nanoseconds / 1000.0);
-    Some(html! {
-        td.name { (format_time(seconds(began))) }
-        th { (failover.group) }
-        td.name { (failover.from) " → " (failover.to) }
-        td.name {
-            @match first.event.as_str() {
-                "lost" => { (failover.from) " stopped responding" },
-                "failed" => { "failure on " (failover.from) },
-                other => (other),
+}
+
+/// The phases of a failover that took any time.
+struct Timeline {
+    bars: Vec<Bar>,
+    /// The total duration, which is never 0.
+    nanoseconds: f32,
+}
+
+/// A phase with its position in a [`Timeline`], in nanoseconds.
+struct Bar {
+    phase: Phase,
+    offset: f32,
+    length: f32,
+}
+
+impl Timeline {
+    fn new(began: i64, phases: impl Iterator<Item = Phase>) -> Self {
+        let mut bars = Vec::new();
+        let mut end = began;
+        for phase in phases {
+            if phase.end > end {
+                let offset = end.abs_diff(began) as f32;
+                let length = phase.end.abs_diff(end) as f32;
+                end = phase.end;
+                bars.push(Bar { phase, offset, length });
             }
-            @if first.by != "manager" { " by " (first.by) }
         }
-        td.number { (took(whole)) }
-        td.text {
+        Self { bars, nanoseconds: end.abs_diff(began).max(1) as f32 }
+    }
+
+    fn render(&self) -> Markup {
+        let total = self.nanoseconds;
+        html! {
             svg.phases width="100%" height="8" aria-hidden="true" {
-                @for (color, _, begin, length) in &bars {
-                    rect.(color) x=(percent(begin / whole)) width=(percent(length / whole)) height="8" {}
+                @for Bar { phase, offset, length } in &self.bars {
+                    rect.(phase.color) x=(percent(offset / total)) width=(percent(length / total))
+                        height="8" {}
                 }
             }
             ul.legend {
-                @for (color, name, _, length) in &bars { li.(color) { (name) " " b { (took(*length)) } } }
+                @for Bar { phase, length, .. } in &self.bars {
+                    li.(phase.color) { (phase.name) " " b { (Unit::Microseconds.show(length / 1000.0)) } }
+                }
             }
         }
-    })
+    }
 }

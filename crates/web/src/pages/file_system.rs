@@ -1,51 +1,24 @@
 //! The page of one file system: its targets and servers, space usage and load.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 
-use super::parts::{badge, link, list, or_dash, usage_bar};
+use super::parts::{DASH, badge, fact, link, list, or_dash, usage_bar};
 use super::{Page, View, servers, target, target_health};
-use crate::address::Address;
-use crate::metrics::{Aggregation, Kind};
-use crate::site::target::{State, Target, inodes, round_like_df, space_used, total};
+use crate::metrics::{Aggregation, ObjectKind};
+use crate::site::target::{MountState, Target, inodes, round_like_df, space_used, total};
 use crate::units::{Unit, bytes};
+use crate::url::Url;
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let name = view.address.get("name");
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let name = view.url.get("name");
     let targets = view.site.file_systems().remove(name)?;
-    let mgs = view
-        .site
-        .servers
-        .iter()
-        .filter(|(_, server)| server.is_fresh("targets") && server.mgs_of.iter().any(|one| one == name));
-    let hosts: std::collections::BTreeSet<_> = targets.iter().map(|target| &*target.server).collect();
-    let osts = targets.iter().filter(|target| target.kind == Kind::Ost);
+    let hosts: BTreeSet<_> = targets.iter().map(|target| &*target.server).collect();
+
     let content = html! {
         (view.alerts_about(|alert| alert.file_systems.contains(name)))
-        dl.card {
-            div { dt { "Space used" } dd { (space(&targets)) } }
-            div { dt { "Projected full" } dd { (target::forecast(view, &targets)) } }
-            div {
-                dt { "Imbalance" } dd { (or_dash(imbalance(osts.clone().filter_map(|target| target.space_used())))) }
-            }
-            div { dt { "Files" } dd { (sum(&targets, "files")) } }
-            div { dt { "Inodes used" } dd { (inode_usage(&targets)) } }
-            div { dt { "Read" } dd { (sum(&targets, "read")) } }
-            div { dt { "Write" } dd { (sum(&targets, "write")) } }
-            div {
-                dt { "Clients" }
-                dd { (Unit::Count.show(Aggregation::Max.of(targets.iter().map(|target| target.metric("clients"))))) }
-            }
-            div { dt { "Targets" } dd { (targets.len() - osts.clone().count()) " MDT, " (osts.count()) " OST" } }
-            div { dt { "MGS" } dd { (list(mgs.map(|(name, _)| link("/server", name)))) } }
-            div {
-                dt { "See also" }
-                dd {
-                    (list([("/heat", "heat maps"), ("/jobs", "jobs"), ("/quotas", "quotas")].map(|(path, title)| html! {
-                        a href=(Address::new(path).with("only", name)) { (title) }
-                    })))
-                }
-            }
-        }
+        (summary(view, name, &targets))
         (view.widgets(name, &["bandwidth", "each_operation&chart=area", "used&chart=area"]))
         (target::table(view, &targets))
         (servers::table(view, |server| hosts.contains(server)))
@@ -55,9 +28,40 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
+fn summary(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
+    let osts: Vec<_> = targets.iter().filter(|target| target.kind == ObjectKind::Ost).collect();
+    // A client connects to every MDT, so the MDTs' counts must not be added up.
+    let clients = Aggregation::Max.of(targets.iter().map(|target| target.metric("clients")));
+    let related_pages = [("/heat", "heat maps"), ("/jobs", "jobs"), ("/quotas", "quotas")]
+        .map(|(path, title)| html! { a href=(Url::new(path).with("only", name)) { (title) } });
+
+    html! {
+        dl.card {
+            (fact("Space used", space(targets)))
+            (fact("Projected full", target::forecast(view, targets)))
+            (fact("Imbalance", or_dash(imbalance(osts.iter().filter_map(|ost| ost.space_used())))))
+            (fact("Files", sum(targets, "files")))
+            (fact("Inodes used", inode_usage(targets)))
+            (fact("Read", sum(targets, "read")))
+            (fact("Write", sum(targets, "write")))
+            (fact("Clients", Unit::Count.show(clients)))
+            (fact("Targets", format!("{} MDT, {} OST", targets.len() - osts.len(), osts.len())))
+            (fact("MGS", mgs_servers(view, name)))
+            (fact("See also", list(related_pages)))
+        }
+    }
+}
+
+fn mgs_servers(view: &View<'_>, file_system: &str) -> Markup {
+    let servers = view.site.servers.iter().filter(|(_, server)| {
+        server.is_fresh("targets") && server.mgs_of.iter().any(|served| served == file_system)
+    });
+    list(servers.map(|(name, _)| link("/server", name)))
+}
+
 /// Renders the combined space usage of the OSTs.
-pub fn space(targets: &[&Target]) -> Markup {
-    let osts = targets.iter().filter(|target| target.kind == Kind::Ost);
+pub(crate) fn space(targets: &[&Target]) -> Markup {
+    let osts = targets.iter().filter(|target| target.kind == ObjectKind::Ost);
     let size = osts.clone().filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
     let Some(used) = space_used(osts.clone().copied()) else { return usage_bar(None) };
     html! {
@@ -75,12 +79,19 @@ fn inode_usage(targets: &[&Target]) -> Markup {
 }
 
 /// Renders the sum of a metric over the targets that have this metric.
-pub fn sum(targets: &[&Target], metric: &str) -> Markup {
+pub(crate) fn sum(targets: &[&Target], metric: &str) -> Markup {
     let total = total(targets, metric);
-    let definition = Kind::ALL.into_iter().find_map(|kind| Some((kind, kind.column(metric)?)));
-    let Some((kind, column)) = definition.filter(|_| !total.is_nan()) else { return html! { "–" } };
+    if total.is_nan() {
+        return html! { (DASH) };
+    }
+    let definition = ObjectKind::ALL.into_iter().find_map(|kind| Some((kind, kind.column(metric)?)));
+    let Some((kind, column)) = definition else { return html! { (DASH) } };
+
     let summed = targets.iter().copied().filter(|target| target.kind == kind);
-    html! { (kind.metrics()[column].unit.show(total)) (partial(summed, |target| target.known_metric(metric))) }
+    html! {
+        (kind.metrics()[column].unit.show(total))
+        (partial(summed, |target| target.known_metric(metric)))
+    }
 }
 
 /// Marks a sum as partial unless all its targets have a current value.
@@ -89,7 +100,8 @@ fn partial<'a>(
     value: impl Fn(&Target) -> Option<f64>,
 ) -> Markup {
     let all = targets.clone().count();
-    let current = targets.filter(|target| target.state == State::Mounted && value(target).is_some()).count();
+    let current =
+        targets.filter(|target| target.state == MountState::Mounted && value(target).is_some()).count();
     html! {
         @if current < all {
             br; span title={ "Only " (current) " of " (all) " targets have current data." } {

@@ -1,19 +1,30 @@
 //! The HSM page of a file system: its daemons, request queues, movers and failed requests.
 
-use coordinatool_hsm_core::ops::{ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Status};
+use coordinatool_hsm_core::ops::{ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Mover, Status};
 use coordinatool_hsm_text::{daemon_note, daemon_role, errno};
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, get_form, list, or_dash, stale_warning};
+use super::cell::Cell;
+use super::parts::{DASH, badge, choice, fact, get_form, list, or_dash, stale_warning};
 use super::{Page, View};
-use crate::actions::{self, Scope};
-use crate::address::Address;
+use crate::actions::{self, ActionScope};
 use crate::auth::Role;
 use crate::events::Subsystem;
 use crate::natural_order::NaturalKey;
 use crate::site::daemon::oldest;
 use crate::time::{format_time, seconds, span};
 use crate::units::{Unit, bytes};
+use crate::url::Url;
+
+#[rustfmt::skip]
+const QUEUE_COLUMNS: [&str; 8] = [
+    "Action", "#Archive id", "#Queued", "#Running", "#Oldest", "#Completion rate", "Reason for waiting", "",
+];
+#[rustfmt::skip]
+const MOVER_COLUMNS: [&str; 11] = [
+    "Mover", "State", "Archive ids", "#Running", "#Queued for this mover", "#Limit", "#Completed", "#Failed",
+    "#Throughput", "#Checksum failures", "",
+];
 
 /// The context for rendering the tables of one daemon.
 struct Hsm<'a> {
@@ -21,44 +32,26 @@ struct Hsm<'a> {
     at: &'a str,
     status: &'a Status,
     /// The URL of the page that lists the daemon's individual requests.
-    requests: Address,
+    requests: Url,
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+/// Renders the page of the file system in the URL, or else of the first one.
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let alerts =
-        view.alerts_about(|alert| alert.part == Subsystem::Hsm && !alert.fault.is_of_policy_engine());
-    let chosen = view.site.hsm().find(|(_, status)| status.fsname == view.address.get("name"));
+        view.alerts_about(|alert| alert.subsystem == Subsystem::Hsm && !alert.kind.is_of_policy_engine());
+    let chosen = view.site.hsm().find(|(_, status)| status.fsname == view.url.get("name"));
     let Some((at, status)) = chosen.or(view.site.hsm().next()) else {
-        return Some(Page::new(
-            "HSM",
-            html! { (alerts) p.card { "No HSM daemon has responded. Each file system needs a line in web.conf: " code { "hsm: HOST" } } },
-        ));
+        return Some(Page::new("HSM", html! { (alerts) (no_daemon_note()) }));
     };
+
     let name = &status.fsname;
     let daemon = &view.site.daemons[at];
-    let hsm = Hsm { view, at, status, requests: Address::of("/requests", name) };
+    let hsm = Hsm { view, at, status, requests: Url::of("/requests", name) };
     let content = html! {
         (alerts)
-        div.row {
-            (choice(view.address, "name", name, view.site.hsm().map(|(_, status)| (&*status.fsname, &*status.fsname))))
-            (get_form(&hsm.requests, html! {
-                input name="fid" aria-label="FID" placeholder="FID, from lfs path2fid"; button { "Explain file status" }
-            }))
-            div.end { (view.action_buttons(at, Scope::Daemon, name, &["lock"])) }
-        }
-        div { (stale_warning(&daemon.contact)) }
-        dl.card.numbers {
-            div { dt { "Queued" } dd { (status.queued.sum()) } }
-            div { dt { "Running" } dd { (status.running.sum()) } }
-            div {
-                dt { "Completion rate" }
-                dd {
-                    (Unit::PerSecond.show(status.top.classes.iter().fold(0.0, |sum, class| sum + class.load.rate as f32)))
-                }
-            }
-            div { dt { "Oldest request" } dd { (or_dash(oldest(status).map(span))) } }
-            div { dt { "Failed" } dd { (status.dead_letters) } }
-        }
+        (hsm.toolbar())
+        div { (stale_warning(&daemon.connection)) }
+        (totals(status))
         @if let Some(group) = &status.failover { (hsm.daemons(group)) }
         (hsm.queues()) (hsm.movers()) (hsm.failed(&daemon.failed))
         div.grid.wide { (hsm.mdts()) (hsm.users()) }
@@ -67,216 +60,269 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("HSM of {name}"), content))
 }
 
+fn no_daemon_note() -> Markup {
+    html! {
+        p.card {
+            "No HSM daemon has responded. Each file system needs a line in web.conf: " code { "hsm: HOST" }
+        }
+    }
+}
+
+fn totals(status: &Status) -> Markup {
+    let completion_rate = status.top.classes.iter().fold(0.0, |sum, class| sum + class.load.rate as f32);
+    html! {
+        dl.card.numbers {
+            (fact("Queued", status.queued.sum()))
+            (fact("Running", status.running.sum()))
+            (fact("Completion rate", Unit::PerSecond.show(completion_rate)))
+            (fact("Oldest request", or_dash(oldest(status).map(span))))
+            (fact("Failed", status.dead_letters))
+        }
+    }
+}
+
 /// Renders the queues and movers of a file system's daemon.
-pub fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
+pub(crate) fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
     html! {
         @if let Some((at, status)) = view.site.hsm().find(|(_, status)| status.fsname == name) {
-            @let hsm = Hsm { view, at, status, requests: Address::of("/requests", name) };
+            @let hsm = Hsm { view, at, status, requests: Url::of("/requests", name) };
             (hsm.queues()) (hsm.movers())
         }
     }
 }
 
-fn load(load: &Load) -> Markup {
-    html! {
-        td.number { (load.waiting) }
-        td.number { (load.running) }
-        td.number { (or_dash(load.oldest_ms.map(|age| span(age / 1000)))) }
-        td.number { (Unit::PerSecond.show(load.rate as f32)) }
-    }
+fn load_cells(load: &Load) -> [Cell; 4] {
+    [
+        Cell::count(load.waiting),
+        Cell::count(load.running),
+        Cell::duration(load.oldest_ms.map(|age| age / 1000)),
+        Cell::quantity(Unit::PerSecond, load.rate as f32),
+    ]
+}
+
+fn mdt_name(index: Option<u32>) -> String {
+    index.map_or("unknown".to_owned(), |index| format!("MDT{index:04x}"))
 }
 
 impl Hsm<'_> {
+    /// Renders the choice of the file system, the FID lookup and the daemon's actions.
+    fn toolbar(&self) -> Markup {
+        let name = &self.status.fsname;
+        let file_systems = self.view.site.hsm().map(|(_, status)| (&*status.fsname, &*status.fsname));
+        let lookup_fields = html! {
+            input name="fid" aria-label="FID" placeholder="FID, from lfs path2fid";
+            button { "Explain file status" }
+        };
+        html! {
+            div.row {
+                (choice(self.view.url, "name", name, file_systems))
+                (get_form(&self.requests, lookup_fields))
+                div.end { (self.view.action_buttons(self.at, ActionScope::Daemon, name, &["lock"])) }
+            }
+        }
+    }
+
     /// Renders the active daemon and the standbys.
     fn daemons(&self, group: &Failover) -> Markup {
-        let switchover = actions::address(self.at, Scope::Daemon, &self.status.fsname, "switchover");
-        self.view.table("Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).of(
+        self.view.table("Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).render(
             &group.daemons,
             |daemon| format!("{} {}", daemon.name, daemon_role(daemon.role)),
             |daemon| {
                 let is_standby = daemon.role == DaemonRole::Standby;
-                html! {
-                    th { (daemon.name) }
-                    td { (badge(if is_standby { "plain" } else { "ok" }, daemon_role(daemon.role))) }
-                    td { @if daemon.healthy { (badge("ok", "healthy")) } @else { (badge("warning", "unhealthy")) } }
-                    td { (daemon.version) }
-                    td.text { (daemon_note(group, daemon)) }
-                    td.actions {
-                        @if is_standby && daemon.healthy && self.view.role >= Role::Operator {
-                            a.button href=(switchover.with("value", &daemon.name))
-                                aria-label={ "Switch over to " (daemon.name) } { "Switch over…" }
-                        }
-                    }
-                }
+                let health =
+                    if daemon.healthy { badge("ok", "healthy") } else { badge("warning", "unhealthy") };
+                let can_take_over = is_standby && daemon.healthy;
+                vec![
+                    Cell::header(&daemon.name),
+                    Cell::plain(badge(if is_standby { "plain" } else { "ok" }, daemon_role(daemon.role))),
+                    Cell::plain(health),
+                    Cell::plain(&daemon.version),
+                    Cell::text(daemon_note(group, daemon)),
+                    Cell::actions(html! { @if can_take_over { (self.switchover_button(&daemon.name)) } }),
+                ]
             },
         )
     }
 
+    fn switchover_button(&self, standby: &str) -> Markup {
+        let url = actions::url(self.at, ActionScope::Daemon, &self.status.fsname, "switchover")
+            .with("value", standby);
+        html! {
+            @if self.view.role >= Role::Operator {
+                a.button href=(url) aria-label={ "Switch over to " (standby) } { "Switch over…" }
+            }
+        }
+    }
+
     fn queues(&self) -> Markup {
-        let table = self.view.table(
-            "Queues",
-            &[
-                "Action",
-                "#Archive id",
-                "#Queued",
-                "#Running",
-                "#Oldest",
-                "#Completion rate",
-                "Reason for waiting",
-                "",
-            ],
-        );
-        table.of(&self.status.top.classes, |class| format!("{} {}", class.action, class.archive_id), |class| html! {
-            th {
-                a href=(self.requests.with("action", &class.action).with("archive_id", class.archive_id)) {
-                    (class.action.to_lowercase())
-                }
-            }
-            td.number { (class.archive_id) }
-            (load(&class.load))
-            td.text { (self.waiting_reason(class)) }
-            td.actions {
-                @if class.paused.is_some() {
-                    (self.view.action_buttons(self.at, Scope::Archive, &class.archive_id.to_string(), &["resume"]))
-                }
-            }
-        })
+        self.view.table("Queues", &QUEUE_COLUMNS).render(
+            &self.status.top.classes,
+            |class| format!("{} {}", class.action, class.archive_id),
+            |class| self.queue_cells(class),
+        )
+    }
+
+    fn queue_cells(&self, class: &ClassLoad) -> Vec<Cell> {
+        let requests = self.requests.with("action", &class.action).with("archive_id", class.archive_id);
+        let verbs: &[&str] = if class.paused.is_some() { &["resume"] } else { &[] };
+        let buttons =
+            self.view.action_buttons(self.at, ActionScope::Archive, &class.archive_id.to_string(), verbs);
+
+        let mut cells = vec![
+            Cell::header(html! { a href=(requests) { (class.action.to_lowercase()) } }),
+            Cell::count(class.archive_id),
+        ];
+        cells.extend(load_cells(&class.load));
+        cells.extend([Cell::text(self.waiting_reason(class)), Cell::actions(buttons)]);
+        cells
     }
 
     /// Renders the reason why a whole queue is waiting. The page of a single request shows the reasons
     /// specific to it.
     fn waiting_reason(&self, class: &ClassLoad) -> Markup {
-        let movers = self.status.movers.iter().filter(|mover| mover.is_mover && mover.connected);
-        let mut able = movers
-            .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&class.archive_id))
-            .peekable();
-        let stranded = self
-            .status
-            .stranded
-            .iter()
-            .filter(|one| (&one.action, one.archive_id) == (&class.action, class.archive_id));
-        match (class.paused, stranded.map(|one| one.requests).sum::<u64>()) {
-            _ if class.load.waiting == 0 => html! { "–" },
-            _ if self.status.lock != Lock::Unlocked => badge("warning", "the daemon is locked"),
-            (Some(error), _) => html! { (badge("critical", "paused")) (errno(error)) },
-            _ if able.peek().is_none() => badge("critical", "no mover serves this archive"),
-            _ if able.all(|mover| mover.drained || mover.quarantined.is_some()) => {
-                badge("warning", "all eligible movers are drained or quarantined")
-            }
-            (_, count @ 1..) => badge("critical", format!("requests with no eligible mover: {count}")),
-            _ => html! { "waiting for a free mover" },
+        if class.load.waiting == 0 {
+            return html! { (DASH) };
         }
+        if self.status.lock != Lock::Unlocked {
+            return badge("warning", "the daemon is locked");
+        }
+        if let Some(error) = class.paused {
+            return html! { (badge("critical", "paused")) (errno(error)) };
+        }
+
+        let connected = self.status.movers.iter().filter(|mover| mover.is_mover && mover.connected);
+        let eligible: Vec<_> = connected
+            .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&class.archive_id))
+            .collect();
+        if eligible.is_empty() {
+            return badge("critical", "no mover serves this archive");
+        }
+        if eligible.iter().all(|mover| mover.drained || mover.quarantined.is_some()) {
+            return badge("warning", "all eligible movers are drained or quarantined");
+        }
+
+        let stranded = self.status.stranded.iter();
+        let stranded_requests: u64 = stranded
+            .filter(|stranded| stranded.action == class.action && stranded.archive_id == class.archive_id)
+            .map(|stranded| stranded.requests)
+            .sum();
+        if stranded_requests > 0 {
+            return badge("critical", format!("requests with no eligible mover: {stranded_requests}"));
+        }
+        html! { "waiting for a free mover" }
     }
 
+    /// Renders the movers. Quarantined and disconnected ones come first.
     fn movers(&self) -> Markup {
-        let table = self.view.table(
-            "Movers",
-            &[
-                "Mover",
-                "State",
-                "Archive ids",
-                "#Running",
-                "#Queued for this mover",
-                "#Limit",
-                "#Completed",
-                "#Failed",
-                "#Throughput",
-                "#Checksum failures",
-                "",
-            ],
-        );
         let mut movers: Vec<_> = self.status.movers.iter().filter(|mover| mover.is_mover).collect();
         movers.sort_by_cached_key(|mover| {
             (mover.quarantined.is_none(), mover.connected, NaturalKey::of(&mover.id))
         });
-        table.of(
+        self.view.table("Movers", &MOVER_COLUMNS).render(
             movers,
             |mover| format!("{} {}", mover.id, mover.state()),
-            |mover| {
-                let (tone, action) = match mover.state() {
-                    "quarantined" => ("critical", "release"),
-                    _ if mover.drained => ("warning", "undrain"),
-                    "away" | "probation" => ("warning", "drain"),
-                    _ => ("ok", "drain"),
-                };
-let report = mover.report.as_ref();
-let throughput = report.map(|report| format!("{}/s", bytes(report.bytes_per_second as f64)));
-                html! {
-                    th { a href=(self.requests.with("mover", &mover.id)) { (mover.id) } }
-                    td { (badge(tone, mover.state())) }
-                    td { @if mover.archive_ids.is_empty() { "all" } @else { (list(&mover.archive_ids)) } }
-                    td.number { (mover.running.sum()) }
-                    td.number { (mover.own_queue) }
-                    td.number { (or_dash(mover.limit)) }
-                    td.number { (mover.done.sum()) }
-                    td.number { (mover.failed) }
-                    td.number { (or_dash(throughput)) }
-                    td.number { (or_dash(report.map(|report| report.checksum_failures))) }
-                    td.actions { (self.view.action_buttons(self.at, Scope::Mover, &mover.id, &[action, "limit"])) }
-                }
-            },
+            |mover| self.mover_cells(mover),
         )
     }
 
-    fn failed(&self, all: &[DeadLetter]) -> Markup {
-        let text = |one: &&DeadLetter| {
-            format!("{} {} {} {} {}", one.fid, one.action, one.mover, errno(one.errno), one.data.text)
+    fn mover_cells(&self, mover: &Mover) -> Vec<Cell> {
+        let (tone, verb) = match mover.state() {
+            "quarantined" => ("critical", "release"),
+            _ if mover.drained => ("warning", "undrain"),
+            "away" | "probation" => ("warning", "drain"),
+            _ => ("ok", "drain"),
         };
-        let table = self
-            .view
-            .table("Failed requests", &["File", "Action", "Error", "Mover", "Hint", "Time", ""])
-            .short();
-        let retry_all = self.view.action_buttons(self.at, Scope::Failed, "all", &["retry", "forget"]);
+        let report = mover.report.as_ref();
+        let throughput = report.map(|report| report.bytes_per_second as f64);
+
+        vec![
+            Cell::header(html! { a href=(self.requests.with("mover", &mover.id)) { (mover.id) } }),
+            Cell::plain(badge(tone, mover.state())),
+            Cell::plain(
+                html! { @if mover.archive_ids.is_empty() { "all" } @else { (list(&mover.archive_ids)) } },
+            ),
+            Cell::count(mover.running.sum()),
+            Cell::count(mover.own_queue),
+            Cell::optional_count(mover.limit),
+            Cell::count(mover.done.sum()),
+            Cell::count(mover.failed),
+            Cell::number(throughput, or_dash(throughput.map(|rate| format!("{}/s", bytes(rate))))),
+            Cell::optional_count(report.map(|report| report.checksum_failures)),
+            Cell::actions(self.view.action_buttons(self.at, ActionScope::Mover, &mover.id, &[verb, "limit"])),
+        ]
+    }
+
+    /// Renders the failed requests, newest first.
+    fn failed(&self, all: &[DeadLetter]) -> Markup {
+        let columns = ["File", "Action", "Error", "Mover", "Hint", "Time", ""];
+        let table = self.view.table("Failed requests", &columns).short().render(
+            all.iter().rev(),
+            |DeadLetter { fid, action, mover, errno: error, data, .. }| {
+                format!("{fid} {action} {mover} {} {}", errno(*error), data.text)
+            },
+            |failed| self.failed_request_cells(failed),
+        );
+
+        // There are no buttons if the user's role permits neither verb.
+        let buttons_for_all =
+            self.view.action_buttons(self.at, ActionScope::Failed, "all", &["retry", "forget"]);
         html! {
-            (table.of(all.iter().rev(), text, |failed| html! {
-                th { a href=(self.requests.with("fid", failed.fid)) { (failed.fid) } }
-                td { (failed.action.to_lowercase()) }
-                td.text {
-                    (errno(failed.errno))
-                    @if let Some(path) = &failed.missing { div.critical { "The archived copy of " (path) " is missing." } }
-                    @if let Some(at) = failed.retry { div.note { "Automatic retry at " (format_time(seconds(at))) } }
-                }
-                td.name { (failed.mover) }
-                td { (failed.data.text) }
-                td.name { (format_time(seconds(failed.failed))) }
-                td.actions { (self.view.action_buttons(self.at, Scope::Failed, &failed.fid.to_string(), &["retry"])) }
-            }))
+            (table)
             p.row {
-                @if all.len() > 1 && !retry_all.0.is_empty() {
-                    span.note.end { "All " (all.len()) " failed requests: " } (retry_all)
+                @if all.len() > 1 && !buttons_for_all.0.is_empty() {
+                    span.note.end { "All " (all.len()) " failed requests: " } (buttons_for_all)
                 }
             }
         }
     }
 
+    fn failed_request_cells(&self, failed: &DeadLetter) -> Vec<Cell> {
+        let error = html! {
+            (errno(failed.errno))
+            @if let Some(path) = &failed.missing {
+                div.critical { "The archived copy of " (path) " is missing." }
+            }
+            @if let Some(at) = failed.retry { div.note { "Automatic retry at " (format_time(seconds(at))) } }
+        };
+        vec![
+            Cell::header(html! { a href=(self.requests.with("fid", failed.fid)) { (failed.fid) } }),
+            Cell::plain(failed.action.to_lowercase()),
+            Cell::text(error),
+            Cell::name(&failed.mover),
+            Cell::plain(&failed.data.text),
+            Cell::time(seconds(failed.failed)),
+            Cell::actions(self.view.action_buttons(
+                self.at,
+                ActionScope::Failed,
+                &failed.fid.to_string(),
+                &["retry"],
+            )),
+        ]
+    }
+
     fn mdts(&self) -> Markup {
-        let name = |mdt: Option<u32>| mdt.map_or("unknown".to_owned(), |index| format!("MDT{index:04x}"));
-        self.view.table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"]).short().of(
+        self.view.table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"]).short().render(
             &self.status.top.mdts,
-            |one| name(one.mdt),
-            |one| {
-                html! {
-                    th { (name(one.mdt)) }
-                    td { (one.action.to_lowercase()) }
-                    td.name { (list(one.states.iter().map(|(state, count)| format!("{count} {state}")))) }
-                    td.number { (one.at_mdt) }
-                }
+            |load| mdt_name(load.mdt),
+            |load| {
+                vec![
+                    Cell::header(mdt_name(load.mdt)),
+                    Cell::plain(load.action.to_lowercase()),
+                    Cell::name(list(load.states.iter().map(|(state, count)| format!("{count} {state}")))),
+                    Cell::count(load.at_mdt),
+                ]
             },
         )
     }
 
     fn users(&self) -> Markup {
-        let table = self
-            .view
-            .table("Top users", &["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"])
-            .short();
-        table.of(
+        let columns = ["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"];
+        self.view.table("Top users", &columns).short().render(
             &self.status.top.owners,
             |owner| owner.name.clone(),
             |owner| {
-                html! {
-                    th { (owner.kind) @if owner.name != owner.kind { " " (owner.name) } } (load(&owner.load))
-                }
+                let name = html! { (owner.kind) @if owner.name != owner.kind { " " (owner.name) } };
+                std::iter::once(Cell::header(name)).chain(load_cells(&owner.load)).collect()
             },
         )
     }

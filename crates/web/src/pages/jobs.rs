@@ -4,29 +4,35 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 
-use super::parts::{choice, link, or_dash};
+use super::cell::Cell;
+use super::parts::{choice, link};
 use super::rankings::{Measure, OPERATIONS, THROUGHPUT, Timing, chart};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::activity::ranking::{Ranking, Selection};
-use crate::activity::scope::{Past, Scope};
-use crate::time::format_time;
+use crate::activity::scope::{ActivityScope, PastRankings};
+use crate::alerts::Fault;
+use crate::site::target::EVICTED_EVENT;
 
 const MAX_CHART_JOBS: usize = 9;
 const ORDERS: [(&str, &str); 3] =
     [("", "Rank by largest share"), ("operations", "By operations"), ("bytes", "By throughput")];
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let only = view.address.get("only");
-    let scope = Scope::new(view.site, only);
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let only = view.url.get("only");
+    let scope = ActivityScope::new(view.site, only);
     let timing = view.timing(Timing::Current);
     let past = view.past(&scope, ActorKind::Job, Selection::WithoutDetails);
+    let storms = view.alerts_about(|alert| {
+        alert.kind == Fault::JobStorm && scope.targets.iter().any(|target| target.name() == alert.subject)
+    });
+
     let content = html! {
-        (view.alerts_about(|alert| alert.page.starts_with("/job?") && scope.targets.iter().any(|target| target.name() == alert.subject)))
+        (storms)
         div.row { (view.file_system_choice()) (view.range_choice()) }
         div.grid.wide { @for measure in [OPERATIONS, THROUGHPUT] { (chart_by_job(view, &past, &measure)) } }
         div.row {
-            (choice(view.address, "sort", view.address.get("sort"), ORDERS))
+            (choice(view.url, "sort", view.url.get("sort"), ORDERS))
             (view.timing_choice(&scope, timing))
         }
         div.grid.wide {
@@ -34,17 +40,18 @@ pub fn page(view: &View<'_>) -> Option<Page> {
             (evictions(view, &scope))
         }
         p.note {
-            "Current rates are averages over each server's last reported minute. Lustre collects job statistics only if "
-            code { "jobid_var" } " is set. Users can be identified only if job ids contain " code { "%u" }
-            ", as they do with " code { "procname_uid" } "."
+            "Current rates are averages over each server's last reported minute. Lustre collects job \
+             statistics only if " code { "jobid_var" } " is set. Users can be identified only if job ids \
+             contain " code { "%u" } ", as they do with " code { "procname_uid" } "."
         }
     };
+
     let title =
         if only.is_empty() { "Users and jobs".to_owned() } else { format!("Users and jobs on {only}") };
     Some(Page::new(title, content))
 }
 
-fn chart_by_job(view: &View<'_>, past: &Past, measure: &Measure) -> Markup {
+fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Markup {
     let grid = view.activity_grid();
     // Both charts show the same jobs, so that a job has one color.
     let mut jobs = past.ids_by_peak();
@@ -64,25 +71,26 @@ fn chart_by_job(view: &View<'_>, past: &Past, measure: &Measure) -> Markup {
     chart(view, &format!("{} by job", measure.title), &series, measure.unit, &grid)
 }
 
-fn evictions(view: &View<'_>, scope: &Scope<'_>) -> Markup {
+fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
     let last: HashMap<_, _> = view
         .events
         .iter()
-        .filter(|event| event.what == "evicted")
+        .filter(|event| event.what == EVICTED_EVENT)
         .map(|event| (&*event.subject, event.at))
         .collect();
     let mut rows: Vec<_> = scope.targets.iter().filter(|target| target.facts.evictions > Some(0)).collect();
     rows.sort_by_key(|target| std::cmp::Reverse((last.get(target.name()), target.facts.evictions)));
-    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"]).short().of(
+
+    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"]).short().render(
         rows,
         |target| target.name().to_owned(),
         |target| {
-            html! {
-                th { (link("/target", target.name())) }
-                td { (link("/server", &target.server)) }
-                td.number { (or_dash(target.facts.evictions)) }
-                td.name { (or_dash(last.get(target.name()).copied().map(format_time))) }
-            }
+            vec![
+                Cell::header(link("/target", target.name())),
+                Cell::plain(link("/server", &target.server)),
+                Cell::optional_count(target.facts.evictions),
+                Cell::time(last.get(target.name()).copied()),
+            ]
         },
     )
 }

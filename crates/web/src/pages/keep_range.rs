@@ -6,12 +6,12 @@ use maud::{Markup, PreEscaped, html};
 
 use super::markup::{Tag, tags};
 use super::parts::hidden_fields;
-use crate::address::Address;
 use crate::time::RANGE_PARAMETERS;
+use crate::url::Url;
 
-/// Adds the parameters of `range` to all local links and forms, except those that have a range of their own or
-/// the attribute `data-range`.
-pub fn in_page(page: Markup, range: &Address) -> Markup {
+/// Adds the parameters of `range` to all local links and forms, except those that have a range of their own
+/// or the attribute `data-range`.
+pub(crate) fn in_page(page: Markup, range: &Url) -> Markup {
     if range.parameters().is_empty() {
         return page;
     }
@@ -33,16 +33,18 @@ pub fn in_page(page: Markup, range: &Address) -> Markup {
 }
 
 /// Returns `url` with the parameters of `range`, or `None` if it is not local or has a range of its own.
-pub fn in_url(url: &str, range: &Address) -> Option<String> {
+pub(crate) fn in_url(url: &str, range: &Url) -> Option<String> {
     let (page, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
-    let address = Address::new(page);
+    let url = Url::new(page);
     let is_local = page.starts_with('/') && !page.starts_with("//");
-    let has_range = RANGE_PARAMETERS.iter().any(|name| !address.get(name).is_empty());
-    (is_local && !has_range)
-        .then(|| format!("{}{fragment}", address.with_parameters_from(RANGE_PARAMETERS, range)))
+    let has_range = RANGE_PARAMETERS.iter().any(|name| !url.get(name).is_empty());
+    if !is_local || has_range {
+        return None;
+    }
+    Some(format!("{}{fragment}", url.with_parameters_from(RANGE_PARAMETERS, range)))
 }
 
-fn in_attribute(tag: Tag<'_>, name: &str, range: &Address) -> Option<String> {
+fn in_attribute(tag: Tag<'_>, name: &str, range: &Url) -> Option<String> {
     let old = tag.attribute(name)?;
     let new = html! { (in_url(&old.replace("&amp;", "&"), range)?) }.0;
     Some(tag.source.replacen(&format!(" {name}=\"{old}\""), &format!(" {name}=\"{new}\""), 1))
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
 
     fn keep(page: &str) -> String {
-        in_page(PreEscaped(page.to_owned()), &Address::new("?span=1d")).0
+        in_page(PreEscaped(page.to_owned()), &Url::new("?span=1d")).0
     }
 
     #[test]

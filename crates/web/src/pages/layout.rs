@@ -4,35 +4,38 @@ use maud::{DOCTYPE, Markup, html};
 
 use super::parts::post;
 use super::{Page, View, keep_range, navigation, search};
-use crate::address::Address;
 use crate::auth::User;
 use crate::time;
+use crate::url::Url;
 
 /// Renders a complete page for one user. If `revision` is given, the page receives live updates.
-pub fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
+pub(crate) fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Option<u64>) -> String {
     let body = html! {
         a.skip href="#main" { "Skip to content" }
         p #offline role="alert" {}
         (shared(view, page, revision))
         footer {
-            (post(user, &Address::new("/logout"), html! {
+            (post(user, &Url::new("/logout"), html! {
                 (user.name) ", " (user.role) " "
                 @if user.has_password { a.button href="/password" { "Change password" } " " }
                 button { "Log out" }
             }))
-            p { "coordinatool " (coordinatool_base::VERSION) ". Times are in " (time::show(time::now(), "%Z")) "." }
+            p {
+                "coordinatool " (coordinatool_base::VERSION) ". Times are in " (time::show(time::now(), "%Z"))
+                "."
+            }
         }
     };
     document(&page.title, keep_range::in_page(body, &chosen_range(view)))
 }
 
 /// Renders the HTML that replaces the content of a live page.
-pub fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
+pub(crate) fn update(view: &View<'_>, page: &Page, revision: u64) -> String {
     printable(keep_range::in_page(shared(view, page, Some(revision)), &chosen_range(view)).0)
 }
 
-fn chosen_range(view: &View<'_>) -> Address {
-    time::chosen_range(view.address, time::now())
+fn chosen_range(view: &View<'_>) -> Url {
+    time::chosen_range(view.url, time::now())
 }
 
 fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
@@ -47,26 +50,33 @@ fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
     }
 }
 
-/// A range with an end follows the user from page to page. This note keeps old charts from being read as live.
+/// A range with an end follows the user from page to page. This note keeps old charts from being read as
+/// live.
 fn past_range_note(view: &View<'_>) -> Markup {
     html! {
         @if let Some(end) = chosen_range(view).number("to").filter(|end| *end < time::now()) {
             p.note {
                 span.warning { "Charts and history end at " (time::format_time(end)) ". " }
-                a.button href=(view.address.without(time::RANGE_PARAMETERS)) data-range="own" { "Back to now" }
+                a.button href=(view.url.without(time::RANGE_PARAMETERS)) data-range="own" { "Back to now" }
             }
         }
     }
 }
 
-pub fn login(address: &Address, problem: Option<&str>) -> String {
+pub(crate) fn login(url: &Url, problem: Option<&str>) -> String {
     let body = html! {
         main.alone {
             h1 { "coordinatool" }
-            form.card.stack method="post" action=(address) {
+            form.card.stack method="post" action=(url) {
                 @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
-                label { "User name " input name="name" autocomplete="username" autocapitalize="none" required autofocus; }
-                label { "Password " input name="password" type="password" autocomplete="current-password" required; }
+                label {
+                    "User name "
+                    input name="name" autocomplete="username" autocapitalize="none" required autofocus;
+                }
+                label {
+                    "Password "
+                    input name="password" type="password" autocomplete="current-password" required;
+                }
                 button.primary { "Log in" }
             }
         }
@@ -74,11 +84,13 @@ pub fn login(address: &Address, problem: Option<&str>) -> String {
     document("Log in", body)
 }
 
-pub fn problem(text: &str) -> String {
+pub(crate) fn problem(text: &str) -> String {
     document(
         "Error",
         html! {
-            main.alone { h1 { "Error" } div.card { p { (text) } p { a href="/" { "Back to the dashboard" } } } }
+            main.alone {
+                h1 { "Error" } div.card { p { (text) } p { a href="/" { "Back to the dashboard" } } }
+            }
         },
     )
 }
@@ -104,16 +116,21 @@ fn document(title: &str, body: Markup) -> String {
 /// Replaces control characters and bidirectional overrides with visible symbols, so that untrusted text
 /// cannot control a terminal or reverse the text direction. The web UI's own markup contains no such
 /// characters.
-pub fn printable(text: String) -> String {
-    let is_hidden =
-        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+pub(crate) fn printable(text: String) -> String {
     if !text.contains(is_hidden) {
         return text;
     }
-    let picture = |c: char| {
-        char::from_u32(u32::from('␀') + u32::from(c))
-            .filter(|_| c < ' ')
-            .unwrap_or(char::REPLACEMENT_CHARACTER)
-    };
-    text.chars().map(|c| if is_hidden(c) { picture(c) } else { c }).collect()
+    text.chars().map(|c| if is_hidden(c) { visible_symbol(c) } else { c }).collect()
+}
+
+fn is_hidden(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Unicode has a picture for each control character below the space, in the same order.
+fn visible_symbol(hidden: char) -> char {
+    if hidden >= ' ' {
+        return char::REPLACEMENT_CHARACTER;
+    }
+    char::from_u32(u32::from('␀') + u32::from(hidden)).unwrap_or(char::REPLACEMENT_CHARACTER)
 }

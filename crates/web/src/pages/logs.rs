@@ -9,12 +9,12 @@ use maud::{Markup, html};
 use super::parts::{badge, choice, get_form, link, list};
 use super::{Page, View};
 use crate::activity::ActorKind;
-use crate::address::Address;
 use crate::auth::Role;
 use crate::logs::search::{Filter, Row, search};
 use crate::logs::store::Store;
-use crate::logs::{MICROS_PER_SECOND, Severity, explain};
+use crate::logs::{Line, MICROS_PER_SECOND, Severity, explain};
 use crate::time::{self, format_time};
+use crate::url::Url;
 
 /// The daemons' logs can contain file names, commands and failed logins.
 const DAEMON_LOGS_ROLE: Role = Role::Operator;
@@ -24,119 +24,151 @@ const CONTEXT_SECONDS: u64 = 60;
 const MAX_NAMED_SERVERS: usize = 8;
 const EXCERPT_ROWS: usize = 6;
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let address = view.address;
-    let filter = filter(view, address);
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let url = view.url;
+    let filter = filter(view, url);
     let store = view.logs.read();
     let found = search(&store, &filter);
+
     let content = html! {
         (controls(view))
         (problems(&store, &filter))
         section.card #lines {
-            header {
-                h2 {
-                    "Messages"
-                    @if filter.time_us.start > 0 { " from " (format_time(filter.time_us.start / MICROS_PER_SECOND)) }
-                    @if filter.time_us.end < u64::MAX {
-                        " until " (format_time(filter.time_us.end.saturating_sub(1) / MICROS_PER_SECOND))
-                    }
-                    ", newest first"
-                }
-                @if filter.time_us.end < u64::MAX {
-                    a.button data-range="" href=(address.with("before", "").with("to", "")) { "Follow live" }
-                } @else if let Some(newest) = found.rows.first() {
-                    p { (badge("ok", "live")) a.button href=(address.with("before", newest.latest.time_us + 1)) { "Pause" } }
-                }
-            }
-            @if !filter.target.is_empty() && !filter.target_server.is_empty() {
-                p.note { "Includes the kernel warnings and errors of " (filter.target_server) " that name no target." }
-            }
-            @if !filter.include_daemons {
-                p.note { "Kernel messages only. The daemons' logs require the role " (DAEMON_LOGS_ROLE) "." }
-            }
+            header { (heading(&filter.time_us)) (live_switch(url, &filter, found.rows.first())) }
+            (filter_notes(&filter))
             @if found.rows.is_empty() {
                 p.empty { "No messages match. " a.button data-range="" href="/logs" { "Clear the filters" } }
             } @else {
-                ol.log { @for one in &found.rows { (row(view, address, one)) } }
+                ol.log { @for one in &found.rows { (row(view, url, one)) } }
             }
             @if let Some(end) = found.older_than_us {
-                p { a.button href=(address.with("before", end)) { "Older messages" } }
+                p { a.button href=(url.with("before", end)) { "Older messages" } }
             }
         }
     };
     Some(Page::new("Logs", content))
 }
 
-/// Renders the most severe messages of a server in the time range of `view`, for use on another page.
-pub fn excerpt(view: &View<'_>, server: &str) -> Markup {
-    let address = Address::new("/logs")
-        .with("server", server)
-        .with_parameters_from(time::RANGE_PARAMETERS, view.address);
-    let filter = Filter { min_severity: Severity::Warning, ..filter(view, &address) };
-    let store = view.logs.read();
-    let mut rows = search(&store, &filter).rows;
-    rows.sort_by_key(|row| Reverse(row.latest.severity));
+fn heading(time_us: &Range<u64>) -> Markup {
     html! {
-        section.card #log {
-            header { h2 { "Errors and warnings in the log of " (server) } a.button href=(address) { "All messages" } }
-            (problems(&store, &filter))
-            @if rows.is_empty() {
-                p.note { "None in this time range." }
-            } @else {
-                ol.log { @for one in rows.iter().take(EXCERPT_ROWS) { (row(view, &address, one)) } }
+        h2 {
+            "Messages"
+            @if time_us.start > 0 { " from " (format_time(time_us.start / MICROS_PER_SECOND)) }
+            @if time_us.end < u64::MAX {
+                " until " (format_time(time_us.end.saturating_sub(1) / MICROS_PER_SECOND))
+            }
+            ", newest first"
+        }
+    }
+}
+
+/// Renders the button that pauses or resumes the page. Pausing ends the time range after the `newest` row.
+fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Markup {
+    html! {
+        @if filter.time_us.end < u64::MAX {
+            a.button data-range="" href=(url.without(&["before", "to"])) { "Follow live" }
+        } @else if let Some(newest) = newest {
+            p {
+                (badge("ok", "live"))
+                a.button href=(url.with("before", newest.latest.time_us + 1)) { "Pause" }
             }
         }
     }
 }
 
-fn filter<'a>(view: &View<'a>, address: &'a Address) -> Filter<'a> {
-    let server = address.get("server").trim();
-    let target = address.get("target").trim();
+/// Explains the parts of the filter that the user has not chosen.
+fn filter_notes(filter: &Filter<'_>) -> Markup {
+    html! {
+        @if !filter.target.is_empty() && !filter.target_server.is_empty() {
+            p.note {
+                "Includes the kernel warnings and errors of " (filter.target_server) " that name no target."
+            }
+        }
+        @if !filter.include_daemons {
+            p.note { "Kernel messages only. The daemons' logs require the role " (DAEMON_LOGS_ROLE) "." }
+        }
+    }
+}
+
+/// Renders the most severe messages of a server in the time range of `view`, for use on another page.
+pub(crate) fn excerpt(view: &View<'_>, server: &str) -> Markup {
+    let url = Url::new("/logs").with("server", server).with_parameters_from(time::RANGE_PARAMETERS, view.url);
+    let filter = Filter { min_severity: Severity::Warning, ..filter(view, &url) };
+    let store = view.logs.read();
+    let mut rows = search(&store, &filter).rows;
+    rows.sort_by_key(|row| Reverse(row.latest.severity));
+    html! {
+        section.card #log {
+            header {
+                h2 { "Errors and warnings in the log of " (server) } a.button href=(url) { "All messages" }
+            }
+            (problems(&store, &filter))
+            @if rows.is_empty() {
+                p.note { "None in this time range." }
+            } @else {
+                ol.log { @for one in rows.iter().take(EXCERPT_ROWS) { (row(view, &url, one)) } }
+            }
+        }
+    }
+}
+
+fn filter<'a>(view: &View<'a>, url: &'a Url) -> Filter<'a> {
+    let server = url.get("server").trim();
+    let target = url.get("target").trim();
     let current_server = view.site.targets.get(target).map_or("", |target| &target.server);
     Filter {
         server,
         target,
         target_server: if server.is_empty() { current_server } else { server },
-        min_severity: match address.get("severity") {
+        min_severity: match url.get("severity") {
             "error" => Severity::Error,
             "warning" => Severity::Warning,
             _ => Severity::Info,
         },
-        words: address.get("text").to_lowercase(),
-        time_us: time_range_us(address, time::now()),
+        words: url.get("text").to_lowercase(),
+        time_us: time_range_us(url, time::now()),
         include_daemons: view.role >= DAEMON_LOGS_ROLE,
-        collapse_repeats: address.get("repeats") != "all",
+        collapse_repeats: url.get("repeats") != "all",
     }
 }
 
 /// Unlike the range of a chart, this one is open at each end that the URL does not set.
-fn time_range_us(address: &Address, now: u64) -> Range<u64> {
-    let has = |name| !address.get(name).is_empty();
-    let range = time::range(address, now);
+fn time_range_us(url: &Url, now: u64) -> Range<u64> {
+    let has = |name| !url.get(name).is_empty();
+    let range = time::range(url, now);
     let start = if has("from") || has("span") { range.start * MICROS_PER_SECOND } else { 0 };
     let end = if range.end < now { (range.end + 1) * MICROS_PER_SECOND } else { u64::MAX };
-    start..end.min(address.number("before").unwrap_or(u64::MAX))
+    start..end.min(url.number("before").unwrap_or(u64::MAX))
 }
 
 fn controls(view: &View<'_>) -> Markup {
     const FIELDS: [(&str, &str); 3] = [("server", "Server"), ("target", "Target"), ("text", "Text")];
-    let address = view.address;
-    let without_fields =
-        FIELDS.iter().fold(address.with("before", ""), |rest, (name, _)| rest.with(name, ""));
-    let any_time = address.with("from", "").with("to", "").with("before", "");
-    let span = if any_time == *address { address.get("span") } else { "custom" };
-    html! {
-        (get_form(&without_fields, html! {
-            @for (name, title) in FIELDS {
-                label { (title) " " input type="search" name=(name) value=(address.get(name)) autocapitalize="none"; }
+    const SEVERITIES: [(&str, &str); 3] =
+        [("", "All severities"), ("warning", "Warnings and errors"), ("error", "Errors")];
+    const SPANS: [(&str, &str); 4] =
+        [("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")];
+    const REPEATS: [(&str, &str); 2] = [("", "Collapse repeats"), ("all", "Every line")];
+
+    let url = view.url;
+    let fields = html! {
+        @for (name, title) in FIELDS {
+            label {
+                (title) " " input type="search" name=(name) value=(url.get(name)) autocapitalize="none";
             }
-            button { "Filter" }
-        }))
+        }
+        button { "Filter" }
+    };
+    // While the URL has a start or an end, none of the spans is marked.
+    let any_time = url.without(&["from", "to", "before"]);
+    let span = if any_time == *url { url.get("span") } else { "custom" };
+
+    html! {
+        (get_form(&url.without(&["before", "server", "target", "text"]), fields))
         div.row {
-            (choice(address, "severity", address.get("severity"), [("", "All severities"), ("warning", "Warnings and errors"), ("error", "Errors")]))
-            (choice(&any_time, "span", span, [("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")]))
+            (choice(url, "severity", url.get("severity"), SEVERITIES))
+            (choice(&any_time, "span", span, SPANS))
             (view.range_form())
-            (choice(address, "repeats", address.get("repeats"), [("", "Collapse repeats"), ("all", "Every line")]))
+            (choice(url, "repeats", url.get("repeats"), REPEATS))
         }
     }
 }
@@ -160,42 +192,59 @@ fn problems(store: &Store, filter: &Filter<'_>) -> Markup {
     }
 }
 
-fn row(view: &View<'_>, address: &Address, row: &Row<'_>) -> Markup {
+fn row(view: &View<'_>, url: &Url, row: &Row<'_>) -> Markup {
     let line = row.latest;
     let at = line.seconds();
-    let context = Address::new("/logs")
-        .with("from", at.saturating_sub(CONTEXT_SECONDS))
-        .with("to", at + CONTEXT_SECONDS);
-    let repeats = address
-        .with("server", row.server)
-        .with("from", row.first.seconds())
-        .with("to", at)
-        .with("repeats", "all");
-    let meaning = explain::message(&line.text).filter(|_| line.is_from_kernel());
-    let meaning = meaning.map(|text| match explain::first_nid(&line.text) {
-        Some(nid) => text.replace(nid, &view.site.names.label(&ActorKind::Client.actor(nid))),
-        None => text,
-    });
-    let explanations: Vec<_> = meaning.into_iter().chain(explain::errno(&line.text)).collect();
+    let context =
+        Url::new("/logs").with("from", at.saturating_sub(CONTEXT_SECONDS)).with("to", at + CONTEXT_SECONDS);
+    let explanations = explanations(view, line);
+
     html! {
         li {
             div.row {
                 a.name href=(context) title="Show all messages around this time" { (format_time(at)) } " "
                 (link("/server", row.server)) " "
-                @match line.severity {
-                    Severity::Error => (badge("critical", "error")),
-                    Severity::Warning => (badge("warning", "warning")),
-                    Severity::Info => (badge("plain", "info")),
-                }
+                (severity_badge(line.severity))
                 small { (line.source) }
             }
             div {
                 samp { (line.text) }
                 @if !explanations.is_empty() { p.explanation { (explanations.join(" ")) } }
-                @if row.count > 1 {
-                    p.note { a href=(repeats) { (row.count) " times since " (format_time(row.first.seconds())) } }
-                }
+                @if row.count > 1 { (repeats_link(url, row)) }
             }
         }
     }
+}
+
+fn severity_badge(severity: Severity) -> Markup {
+    match severity {
+        Severity::Error => badge("critical", "error"),
+        Severity::Warning => badge("warning", "warning"),
+        Severity::Info => badge("plain", "info"),
+    }
+}
+
+/// Explains a known kernel message, with the host name of its peer, and the error number of any line.
+fn explanations(view: &View<'_>, line: &Line) -> Vec<String> {
+    let mut explanations = Vec::new();
+    if line.is_from_kernel()
+        && let Some(meaning) = explain::message(&line.text)
+    {
+        explanations.push(match explain::first_nid(&line.text) {
+            Some(nid) => meaning.replace(nid, &view.site.names.label(&ActorKind::Client.actor(nid))),
+            None => meaning,
+        });
+    }
+    explanations.extend(explain::errno(&line.text));
+    explanations
+}
+
+/// Renders a link to the single lines that a row stands for.
+fn repeats_link(url: &Url, row: &Row<'_>) -> Markup {
+    let url = url
+        .with("server", row.server)
+        .with("from", row.first.seconds())
+        .with("to", row.latest.seconds())
+        .with("repeats", "all");
+    html! { p.note { a href=(url) { (row.count) " times since " (format_time(row.first.seconds())) } } }
 }

@@ -1,11 +1,11 @@
-//! Reads HTML that maud has rendered, for features that apply to every page: sorting and the time range.
+//! Reads HTML that maud has rendered, to add the time range to its links and to find its visible text.
 //!
 //! This is not a general HTML parser. It relies on maud escaping `&`, `<`, `>` and `"` in all text and
 //! attribute values, so that untrusted text can never look like a tag or an attribute.
 
 /// A start or end tag, and the text between it and the next tag. Both are still escaped.
 #[derive(Debug, Clone, Copy)]
-pub struct Tag<'a> {
+pub(crate) struct Tag<'a> {
     /// The source between `<` and `>`.
     pub source: &'a str,
     pub text: &'a str,
@@ -13,12 +13,12 @@ pub struct Tag<'a> {
 
 impl<'a> Tag<'a> {
     /// Returns the element name, which starts with `/` in an end tag.
-    pub fn name(self) -> &'a str {
+    pub(crate) fn name(self) -> &'a str {
         self.source.split_once(' ').map_or(self.source, |(name, _)| name)
     }
 
     /// Returns the escaped value of an attribute.
-    pub fn attribute(self, name: &str) -> Option<&'a str> {
+    pub(crate) fn attribute(self, name: &str) -> Option<&'a str> {
         let mut parts = self.source.split('"');
         loop {
             let before = parts.next()?;
@@ -31,7 +31,7 @@ impl<'a> Tag<'a> {
 }
 
 /// Splits HTML that starts with a tag.
-pub fn tags(html: &str) -> impl Iterator<Item = Tag<'_>> + Clone {
+pub(crate) fn tags(html: &str) -> impl Iterator<Item = Tag<'_>> + Clone {
     html.split('<').filter_map(|part| part.split_once('>')).map(|(source, text)| Tag { source, text })
 }
 

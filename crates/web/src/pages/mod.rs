@@ -1,61 +1,62 @@
 //! Renders the pages as HTML that is usable without JavaScript.
 
-pub mod accounts;
-pub mod action;
-pub mod actor;
-pub mod alerts;
-pub mod commands;
-pub mod configure;
-pub mod dashboard;
-pub mod data;
-pub mod events;
+pub(crate) mod accounts;
+pub(crate) mod action;
+pub(crate) mod actor;
+pub(crate) mod alerts;
+mod cell;
+pub(crate) mod commands;
+pub(crate) mod configure;
+pub(crate) mod dashboard;
+pub(crate) mod data;
+pub(crate) mod events;
 mod failovers;
-pub mod file_system;
-pub mod ha;
-pub mod heat;
-pub mod hsm;
-pub mod incidents;
-pub mod jobs;
-pub mod keep_range;
-pub mod layout;
-pub mod logs;
+pub(crate) mod file_system;
+pub(crate) mod ha;
+pub(crate) mod heat;
+pub(crate) mod hsm;
+pub(crate) mod incidents;
+pub(crate) mod jobs;
+pub(crate) mod keep_range;
+pub(crate) mod layout;
+pub(crate) mod logs;
 mod markup;
 mod navigation;
 mod parts;
-pub mod quotas;
+pub(crate) mod quotas;
 mod rankings;
-pub mod requests;
-pub mod search;
-pub mod servers;
+pub(crate) mod requests;
+pub(crate) mod search;
+pub(crate) mod servers;
 mod sort_key;
-pub mod storage;
+pub(crate) mod storage;
 mod table;
-pub mod target;
+pub(crate) mod target;
 mod target_health;
-pub mod widget;
+pub(crate) mod widget;
 
 use maud::Markup;
 use serde::de::DeserializeOwned;
 
-use crate::address::Address;
 use crate::alerts::Alert;
 use crate::auth::Role;
 use crate::cache::Cache;
-use crate::collect::{Query, Reply};
+use crate::collect::{Query, QueryError, QueryReply};
 use crate::dashboards::Dashboards;
 use crate::events::Events;
 use crate::history::{Grid, History};
 use crate::incidents::Incidents;
 use crate::logs::Logs;
 use crate::site::Site;
+use crate::url::Url;
 use crate::widget::Widget;
 
 /// Cache of rendered charts, by widget, grid, link target and version of the history.
-pub type Charts = Cache<(Widget, Grid, Address, u64), Markup>;
+pub(crate) type Charts = Cache<(Widget, Grid, Url, u64), Markup>;
 
 /// The data that a page is rendered from. It includes the user's role but not the user's identity, because
 /// rendered content is shared between users.
-pub struct View<'a> {
+pub(crate) struct View<'a> {
     pub site: &'a Site,
     pub alerts: &'a [Alert],
     pub incidents: &'a Incidents,
@@ -64,24 +65,24 @@ pub struct View<'a> {
     pub history: &'a History,
     pub charts: &'a Charts,
     pub dashboards: &'a Dashboards,
-    pub address: &'a Address,
+    pub url: &'a Url,
     pub role: Role,
     /// The manager's replies to the queries of this page.
-    pub replies: &'a [Reply],
+    pub replies: &'a [QueryReply],
 }
 
 impl View<'_> {
-    fn reply(&self, query: &Query) -> Option<&Reply> {
+    fn reply(&self, query: &Query) -> Option<&QueryReply> {
         self.replies.iter().find(|reply| reply.query == *query)
     }
 
-    /// Returns the manager's parsed reply to a query, or an error message.
-    fn parsed_reply<T: DeserializeOwned>(&self, query: &Query) -> Result<T, String> {
-        self.reply(query).ok_or("the HA manager is not responding")?.read()
+    /// Returns the manager's parsed reply to a query.
+    fn parsed_reply<T: DeserializeOwned>(&self, query: &Query) -> Result<T, QueryError> {
+        self.reply(query).ok_or(QueryError::NoReply)?.read()
     }
 }
 
-pub struct Page {
+pub(crate) struct Page {
     title: String,
     content: Markup,
 }

@@ -21,10 +21,10 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
     ("Setup", &[("/configure", "Configure"), ("/accounts", "Accounts")]),
 ];
 
-pub fn menu(view: &View<'_>) -> Markup {
+pub(crate) fn menu(view: &View<'_>) -> Markup {
     let new = view.incidents.open.iter().filter(|incident| incident.alerts.is_new());
     let worst = new.clone().map(|incident| incident.alerts.severity()).min();
-    let current = menu_entry(view.address.path());
+    let current = menu_entry(view.url.path());
     let is_allowed = |path: &str| path != "/accounts" || view.role == Role::Administrator;
     html! {
         nav aria-label="Pages" {

@@ -4,14 +4,15 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, or_dash, usage_bar};
+use super::cell::Cell;
+use super::parts::{DASH, badge, choice};
 use super::{Page, View};
 use crate::activity::ActorKind;
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 use crate::site::quotas::{Account, Quota, QuotaState, Summary, summarize};
 use crate::site::target::split_name;
 use crate::time::{now, span};
-use crate::units::{Unit, bytes};
+use crate::units::Unit;
 
 const KINDS: [(&str, &str); 3] = [("user", "Users"), ("group", "Groups"), ("project", "Projects")];
 const COLUMNS: [&str; 9] = [
@@ -26,63 +27,90 @@ const COLUMNS: [&str; 9] = [
     "#Hard file limit",
 ];
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let file_systems = view.site.file_systems();
-    let (file_system, targets) = match (view.address.get("only"), file_systems.first_key_value()) {
-        (_, None) => {
-            return Some(Page::new("Quotas", html! { p.card { "No targets have been found yet." } }));
-        }
-        ("", Some(first)) => first,
-        (name, _) => file_systems.get_key_value(name)?,
+    let Some((first, _)) = file_systems.first_key_value() else {
+        return Some(Page::new("Quotas", html! { p.card { "No targets have been found yet." } }));
     };
-    let (kind, title) = match view.address.get("type") {
-        "" => KINDS[0],
-        wanted => KINDS.into_iter().find(|(kind, _)| *kind == wanted)?,
-    };
-    let now = now();
-    let mut summary = summarize(view.site, file_system, kind);
-    summary.accounts.sort_by_key(|account| {
-        Reverse((worst_state(account, now).0 > QuotaState::WithinLimits, account.space.used))
-    });
-    let has_mdt = summary.targets.iter().any(|name| matches!(split_name(name), Some((Kind::Mdt, _))));
-    let owner = |account: &&Account| {
-        let id = account.id.0.to_string();
-        if kind == "user" { view.site.names.label(&ActorKind::User.actor(&id)) } else { id }
-    };
+    let file_system = view.url.get_or("only", first);
+    let targets = file_systems.get(file_system)?;
+    let (kind, title) = KINDS.into_iter().find(|(kind, _)| *kind == view.url.get_or("type", "user"))?;
+
+    let summary = summarize(view.site, file_system, kind);
     let content = html! {
         div.row {
-            (choice(view.address, "only", file_system, file_systems.keys().map(|name| (*name, *name))))
-            (choice(view.address, "type", kind, KINDS))
+            (choice(view.url, "only", file_system, file_systems.keys().map(|name| (*name, *name))))
+            (choice(view.url, "type", kind, KINDS))
         }
         (gaps(&summary, targets.len()))
-        (view.table(title, &COLUMNS).of(&summary.accounts, owner, |account| html! {
-            th { (owner(account)) }
-            td { @if summary.are_limits_known { (state(account, now)) } @else { "–" } }
-            td { (usage_bar(account.space.share().into_iter().chain(account.files.share()).reduce(f64::max))) }
-            (cells(account.space, |kilobytes| Some(bytes(kilobytes as f64 * 1024.0))))
-            (cells(account.files, |files| has_mdt.then(|| Unit::Count.show(files as f32))))
-        }))
-        p.note { "Usage is read once a minute. To change a limit, run " code { "lfs setquota" } " on a Lustre client." }
+        (table(view, &summary, kind, title))
+        p.note {
+            "Usage is read once a minute. To change a limit, run " code { "lfs setquota" }
+            " on a Lustre client."
+        }
     };
     Some(Page::new("Quotas", content))
+}
+
+/// Renders the owners that are over a limit, followed by the others. Both are sorted by their used space.
+fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup {
+    let now = now();
+    let mut accounts: Vec<_> = summary.accounts.iter().collect();
+    accounts.sort_by_key(|account| {
+        let (state, _) = worst_state(account, now);
+        Reverse((state > QuotaState::WithinLimits, account.space.used))
+    });
+
+    // Only the MDTs count files. Without any, a count of 0 would be wrong.
+    let has_mdt = summary.targets.iter().any(|name| matches!(split_name(name), Some((ObjectKind::Mdt, _))));
+
+    view.table(title, &COLUMNS).render(
+        accounts,
+        |account| owner(view, kind, account),
+        |account| {
+            let mut cells = vec![
+                Cell::header(owner(view, kind, account)),
+                if summary.are_limits_known { Cell::plain(state(account, now)) } else { Cell::plain(DASH) },
+                Cell::usage(account.space.share().into_iter().chain(account.files.share()).reduce(f64::max)),
+            ];
+            cells.extend(usage_and_limits(account.space).map(|kib| Cell::size(kib.map(|kib| kib * 1024.0))));
+            let files = if has_mdt { usage_and_limits(account.files) } else { [None; 3] };
+            cells.extend(files.map(|files| Cell::optional_quantity(Unit::Count, files)));
+            cells
+        },
+    )
+}
+
+fn owner(view: &View<'_>, kind: &str, account: &Account) -> String {
+    let id = account.id.0.to_string();
+    if kind == "user" { view.site.names.label(&ActorKind::User.actor(&id)) } else { id }
 }
 
 fn gaps(summary: &Summary, target_count: usize) -> Markup {
     html! {
         @if summary.targets.len() < target_count {
-            p { (badge("warning", "partial")) "Only " (summary.targets.len()) " of " (target_count) " targets report their usage." }
+            p {
+                (badge("warning", "partial")) "Only " (summary.targets.len()) " of " (target_count)
+                " targets report their usage."
+            }
         }
         @if summary.is_truncated {
-            p { (badge("warning", "partial")) "A server has too many ids and omits those that use the least space." }
+            p {
+                (badge("warning", "partial"))
+                "A server has too many ids and omits those that use the least space."
+            }
         }
         @if !summary.are_limits_known {
-            p { (badge("warning", "limits unknown")) "There is no current data from the quota master on MDT0000." }
+            p {
+                (badge("warning", "limits unknown"))
+                "There is no current data from the quota master on MDT0000."
+            }
         }
     }
 }
 
-fn cells(quota: Quota, show: impl Fn(u64) -> Option<String>) -> Markup {
-    html! { @for value in [Some(quota.used), quota.soft, quota.hard] { td.number { (or_dash(value.and_then(&show))) } } }
+fn usage_and_limits(quota: Quota) -> [Option<f64>; 3] {
+    [Some(quota.used), quota.soft, quota.hard].map(|value| value.map(|value| value as f64))
 }
 
 fn worst_state(account: &Account, now: u64) -> (QuotaState, &'static str) {

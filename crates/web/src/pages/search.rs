@@ -3,48 +3,66 @@
 use coordinatool_hsm_core::ops::FidText;
 use maud::{Markup, html};
 
+use super::cell::Cell;
 use super::parts::list;
 use super::{Page, View};
-use crate::address::Address;
-use crate::search::Hit;
+use crate::search::{Hit, LookupError};
+use crate::url::Url;
 
 const HINT: &str = "Target, server, job, user, client, FID or path";
 
-pub fn form(view: &View<'_>) -> Markup {
-    let query = (view.address.path() == "/search").then(|| view.address.get("find"));
+pub(crate) fn form(view: &View<'_>) -> Markup {
+    let query = if view.url.path() == "/search" { Some(view.url.get("find")) } else { None };
     html! {
         form.find role="search" action="/search" {
-            input type="search" name="find" value=[query] aria-label=(HINT) placeholder=(HINT) autocapitalize="none" required;
+            input type="search" name="find" value=[query] aria-label=(HINT) placeholder=(HINT)
+                autocapitalize="none" required;
             " " button { "Find" }
         }
     }
 }
 
 /// Renders the results. If the query names a file, `file` is its FID or the reason why the FID is unknown.
-pub fn page(view: &View<'_>, query: &str, hits: &[Hit], file: Option<&Result<FidText, String>>) -> Page {
-    let text = match file {
+pub(crate) fn page(
+    view: &View<'_>,
+    query: &str,
+    hits: &[Hit],
+    file: Option<&Result<FidText, LookupError>>,
+) -> Page {
+    // Without its brackets, a FID matches however a message has printed it.
+    let search_text = match file {
         Some(Ok(fid)) => fid.to_string().trim_matches(['[', ']']).to_owned(),
         _ => query.to_owned(),
     };
-    let table = view.table("Results", &["Name", "Type", "Other names"]);
+
     let content = html! {
         @match file {
-            Some(Ok(fid)) => { p.card { "FID " code { (fid) } } }
-            Some(Err(why)) => {
-                p.card { "Cannot look up the file: " (why) ". Run " code { "lfs path2fid" } " on a Lustre client and search for the FID." }
-            }
-            None if hits.is_empty() => { p.card { "No file system, target, server, job, user or client matches." } }
+            Some(Ok(fid)) => p.card { "FID " code { (fid) } },
+            Some(Err(why)) => p.card {
+                "Cannot look up the file: " (why) ". Run " code { "lfs path2fid" }
+                " on a Lustre client and search for the FID."
+            },
+            None if hits.is_empty() => p.card {
+                "No file system, target, server, job, user or client matches."
+            },
             None => {}
         }
-        @if !hits.is_empty() {
-            (table.of(hits, |hit| format!("{} {}", hit.kind, hit.name), |hit| html! {
-                th { a href=(hit.page) { (hit.name) } } td.name { (hit.kind) } td { (list(&hit.aliases)) }
-            }))
-        }
+        @if !hits.is_empty() { (results(view, hits)) }
         p.row {
-            a.button href=(Address::new("/logs").with("text", &text)) { "Search the logs" } " "
-            a.button href=(Address::new("/events").with("events", &text)) { "Search the events" }
+            a.button href=(Url::new("/logs").with("text", &search_text)) { "Search the logs" } " "
+            a.button href=(Url::new("/events").with("events", &search_text)) { "Search the events" }
         }
     };
     Page::new("Search", content)
+}
+
+fn results(view: &View<'_>, hits: &[Hit]) -> Markup {
+    view.table("Results", &["Name", "Type", "Other names"]).render(
+        hits,
+        |hit| format!("{} {}", hit.kind, hit.name),
+        |hit| {
+            let name = html! { a href=(hit.page) { (hit.name) } };
+            vec![Cell::header(name), Cell::name(hit.kind), Cell::plain(list(&hit.aliases))]
+        },
+    )
 }

@@ -2,88 +2,116 @@
 
 use maud::{Markup, html};
 
-use super::parts::{badge, link, list, or_dash, stale_warning, usage_bar};
+use super::cell::Cell;
+use super::parts::{badge, fact, link, list, or_dash, stale_warning};
 use super::{Page, View, target};
-use crate::address::Address;
 use crate::natural_order::NaturalKey;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
+use crate::site::report::Interface;
 use crate::site::{ConnectionState, Server};
 use crate::time::{now, span};
+use crate::url::Url;
 
-pub fn all(view: &View<'_>) -> Option<Page> {
+pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (table(view, |_| true)) (view.widgets("", &["cpu&by=server", "memory&by=server", "load&by=server"]))
     };
     Some(Page::new("Servers", content))
 }
 
-pub fn one(view: &View<'_>) -> Option<Page> {
-    let (name, server) = view.site.server(view.address.get("name"))?;
+/// Renders the page of one server.
+pub(crate) fn one(view: &View<'_>) -> Option<Page> {
+    let (name, server) = view.site.server(view.url.get("name"))?;
     let targets: Vec<_> =
         view.site.targets.values().filter(|target| target.server == name).map(|target| &**target).collect();
+
     let content = html! {
         (view.alerts_about(|alert| alert.subject == name))
-        (stale_warning(&server.contact))
+        (stale_warning(&server.connection))
         dl.card {
-            div { dt { "State" } dd { (state(server)) } }
-            div { dt { "Lustre" } dd { (or_dash(server.host.version.as_ref())) } }
-            div { dt { "LNet" } dd { (interfaces(server)) } }
-            div { dt { "See also" } dd { a href=(Address::new("/logs").with("server", name)) { "logs" } } }
+            (fact("State", state(server)))
+            (fact("Lustre", or_dash(server.host.version.as_ref())))
+            (fact("LNet", interfaces(server)))
+            (fact("See also", html! { a href=(Url::new("/logs").with("server", name)) { "logs" } }))
         }
         (view.widgets(name, &["cpu", "memory", "load"]))
         (target::table(view, &targets))
         (target::volumes(view, &targets))
         (lnet_table(view, name, server))
-        (view.table("Observer readings", &["Source", "#Age", "Problems"]).of(&server.sources, |(name, _)| (*name).clone(), |(name, source)| html! {
-            th { (name) }
-            td.number { (or_dash(server.age(source, now()).map(span))) }
-            td.text { (list(source.stuck.iter().chain(&source.problems))) }
-        }))
+        (readings_table(view, server))
     };
     Some(Page::new(name, content))
 }
 
-/// Renders the servers that match the filter. Unresponsive servers come first.
-pub fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
-    let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_selected(name)).collect();
-    servers.sort_by_cached_key(|(name, server)| {
-        (server.contact == ConnectionState::Responding, NaturalKey::of(name))
-    });
-    view.table("Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"]).of(
-        servers,
-        |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
-        |(name, server)| {
-            html! {
-                th { (link("/server", name)) }
-                td { (state(server)) }
-                td { (or_dash(server.host.version.as_ref())) }
-                td { (interfaces(server)) }
-                td { (usage_bar(server.metric("cpu"))) }
-                td { (usage_bar(server.metric("memory"))) }
-                td.number { (or_dash(server.is_fresh("targets").then_some(server.targets.len()))) }
-            }
+fn readings_table(view: &View<'_>, server: &Server) -> Markup {
+    view.table("Observer readings", &["Source", "#Age", "Problems"]).render(
+        &server.sources,
+        |(name, _)| (*name).clone(),
+        |(name, source)| {
+            vec![
+                Cell::header(name),
+                Cell::duration(server.age(source, now())),
+                Cell::text(list(source.stuck.iter().chain(&source.problems))),
+            ]
         },
     )
+}
+
+/// Renders the servers that match the filter. Unresponsive servers come first.
+pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Markup {
+    let mut servers: Vec<_> = view.site.servers.iter().filter(|(name, _)| is_selected(name)).collect();
+    servers.sort_by_cached_key(|(name, server)| {
+        (server.connection == ConnectionState::Responding, NaturalKey::of(name))
+    });
+    view.table("Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"]).render(
+        servers,
+        |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
+        |(name, server)| server_cells(name, server),
+    )
+}
+
+fn server_cells(name: &str, server: &Server) -> Vec<Cell> {
+    let target_count = if server.is_fresh("targets") { Some(server.targets.len()) } else { None };
+    vec![
+        Cell::header(link("/server", name)),
+        Cell::plain(state(server)),
+        Cell::plain(or_dash(server.host.version.as_ref())),
+        Cell::plain(interfaces(server)),
+        Cell::usage(server.metric("cpu")),
+        Cell::usage(server.metric("memory")),
+        Cell::optional_count(target_count),
+    ]
 }
 
 fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Markup {
     let recent_title = format!("#Errors in the last {}", span(WINDOW_SECONDS));
     let columns = ["NID", "State", "#Health (of 1000)", "#Failed sends", "#Dropped messages", &recent_title];
-    view.table("LNet interfaces", &columns).of(&server.network.interfaces, |interface| interface.nid.clone(), |interface| {
-        let recent = view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone()));
-        let recent = recent.filter(|_| server.is_fresh("network") && interface.errors().is_some());
-        html! {
-            th { (interface.nid) }
-            td { (interface.status) }
-            @for value in [interface.health, interface.error_count, interface.drop_count, recent.map(Burst::count)] {
-                td.number { (or_dash(value)) }
-            }
-        }
-    })
+    view.table("LNet interfaces", &columns).render(
+        &server.network.interfaces,
+        |interface| interface.nid.clone(),
+        |interface| {
+            vec![
+                Cell::header(&interface.nid),
+                Cell::plain(&interface.status),
+                Cell::optional_count(interface.health),
+                Cell::optional_count(interface.error_count),
+                Cell::optional_count(interface.drop_count),
+                Cell::optional_count(recent_errors(view, name, server, interface)),
+            ]
+        },
+    )
+}
+
+/// Returns `None` without current error counters, because 0 would suggest a healthy interface.
+fn recent_errors(view: &View<'_>, name: &str, server: &Server, interface: &Interface) -> Option<u64> {
+    if !server.is_fresh("network") || interface.errors().is_none() {
+        return None;
+    }
+    view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone())).map(Burst::count)
 }
 
 fn state(server: &Server) -> Markup {
-    match (&server.contact, &server.host.health) {
+    match (&server.connection, &server.host.health) {
         (ConnectionState::NotPolled, _) => badge("plain", "connecting"),
         (ConnectionState::Lost(why), _) => html! { (badge("critical", "not responding")) (why) },
         _ if !server.is_fresh("host") => badge("warning", "no recent data"),

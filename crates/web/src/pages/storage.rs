@@ -4,9 +4,10 @@ use coordinatool_base::host_name::is_same_host;
 use maud::{Markup, html};
 use serde_json::Value;
 
+use super::cell::Cell;
 use super::parts::{badge, link, list};
 use super::{Page, View};
-use crate::actions::{self, Scope};
+use crate::actions::{self, ActionScope};
 use crate::natural_order::NaturalKey;
 use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
@@ -17,20 +18,22 @@ const COLUMNS: [&str; 7] = ["Component", "Type", "State", "Server", "Dependent t
 /// Maximum number of targets that one row lists by name.
 const MAX_NAMES_LISTED: usize = 6;
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let nodes = worst_first(view.site.components().collect());
     let content = html! {
-        (view.alerts_about(|alert| alert.page.starts_with("/storage")))
-        (view.table("Components", &COLUMNS).of(worst_first(view.site.components().collect()), text, |node| row(view, *node)))
+        (view.alerts_about(|alert| alert.page.path() == "/storage"))
+        (view.table("Components", &COLUMNS).render(nodes, text, |node| row(view, *node)))
     };
     Some(Page::new("Storage", content))
 }
 
 /// Renders the components that a target depends on. The result is empty if its server reports none.
-pub fn of_target(view: &View<'_>, target: &Target) -> Markup {
+pub(crate) fn of_target(view: &View<'_>, target: &Target) -> Markup {
     let nodes = worst_first(view.site.components_of(target));
-    html! {
-        @if !nodes.is_empty() { (view.table("Storage components", &COLUMNS).short().of(nodes, text, |node| row(view, *node))) }
+    if nodes.is_empty() {
+        return Markup::default();
     }
+    view.table("Storage components", &COLUMNS).short().render(nodes, text, |node| row(view, *node))
 }
 
 fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {
@@ -52,38 +55,46 @@ fn text(node: &Node<'_>) -> String {
         .join(" ")
 }
 
-fn row(view: &View<'_>, node: Node<'_>) -> Markup {
-    let one = node.component();
+fn row(view: &View<'_>, node: Node<'_>) -> Vec<Cell> {
+    let component = node.component();
     let targets = view.site.dependent_targets(node);
-    html! {
-        th { (one.title()) }
-        td { (one.kind) }
-        td { @if let Some((tone, word)) = state(one) { (badge(tone, word)) } @else { "– " } (one.problem.as_deref().unwrap_or("")) }
-        td { (link("/server", node.server)) @if let Some(plugin) = node.plugin() { ", plugin " (plugin) } }
-        td {
+    vec![
+        Cell::header(component.title()),
+        Cell::plain(&component.kind),
+        Cell::plain(html! {
+            @if let Some((tone, label)) = state(component) { (badge(tone, label)) } @else { "– " }
+            (component.problem.as_deref().unwrap_or(""))
+        }),
+        Cell::plain(html! {
+            (link("/server", node.server)) @if let Some(plugin) = node.plugin() { ", plugin " (plugin) }
+        }),
+        Cell::plain(html! {
             (list(targets.iter().take(MAX_NAMES_LISTED).map(|name| link("/target", name))))
             @if targets.len() > MAX_NAMES_LISTED { " and " (targets.len() - MAX_NAMES_LISTED) " more" }
-        }
-        td.text { (list(details(one))) }
-        td.actions { (actions(view, node).unwrap_or_default()) }
-    }
+        }),
+        Cell::text(list(details(component))),
+        Cell::actions(actions(view, node).unwrap_or_default()),
+    ]
 }
 
 /// Renders buttons for the plugin's actions on a component. Actions run through a manager, so the server must
 /// belong to an HA cluster.
 fn actions(view: &View<'_>, node: Node<'_>) -> Option<Markup> {
     let one = node.component();
-    let verb = actions::verbs(Scope::Component, view.role).next()?;
+    let verb = actions::verbs(ActionScope::Component, view.role).next()?;
     let part = format!("{}/{}", node.plugin()?, one.id);
     let mut hosts = view
         .site
         .clusters()
         .flat_map(|(at, status)| status.hosts.iter().map(move |host| (at, host.id.as_str())));
     let (at, host) = hosts.find(|(_, host)| is_same_host(host, node.server))?;
-    let url = actions::address(at, Scope::Component, host, verb.name).with("part", part);
+    let url = actions::url(at, ActionScope::Component, host, verb.name).with("part", part);
     Some(html! {
         @for action in &one.actions {
-            a.button href=(url.with("value", action)) aria-label={ (action) " " (one.title()) } { (action) "…" } " "
+            a.button href=(url.with("value", action)) aria-label={ (action) " " (one.title()) } {
+                (action) "…"
+            }
+            " "
         }
     })
 }

@@ -4,12 +4,12 @@ use maud::{Markup, html};
 
 use super::parts::{choice, get_form};
 use super::{Page, View};
-use crate::address::Address;
 use crate::auth::Role;
 use crate::charts;
 use crate::history::{Grid, SLOT_SECONDS};
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 use crate::time::{self, RANGE_PARAMETERS};
+use crate::url::Url;
 use crate::widget::{CHARTS, Chart, GROUPINGS, MetricSet, PARAMETERS, Widget};
 
 const SPANS: [(&str, &str); 7] = [
@@ -23,40 +23,47 @@ const SPANS: [(&str, &str); 7] = [
 ];
 
 impl View<'_> {
-    pub fn grid(&self, widget: &Widget) -> Grid {
+    pub(crate) fn grid(&self, widget: &Widget) -> Grid {
         let points = if widget.chart == Chart::Heat { 180 } else { 360 };
-        Grid::new(&time::range(self.address, self.site.recorded), points, self.site.recorded)
+        Grid::new(&time::range(self.url, self.site.recorded), points, self.site.recorded)
     }
 
     /// Renders the widget that `address` describes, for the time range of the current page.
-    pub(super) fn widget(&self, address: &Address) -> Markup {
-        let widget = match Widget::of(address) {
+    pub(super) fn widget(&self, url: &Url) -> Markup {
+        let widget = match Widget::from_url(url) {
             Ok(widget) => widget,
             Err(why) => return html! { p.card.critical { (why) } },
         };
         let grid = self.grid(&widget);
-        let page = Address::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.address);
-        // Charts with longer steps stay cached for longer, because they change slowly. Until all servers have
-        // been polled, charts may be incomplete and expire with the next history update.
-        let state = self.site.recorded
-            / if self.site.is_complete() { (grid.step / 10).clamp(SLOT_SECONDS, 600) } else { 1 };
-        let chart = self.charts.get((widget.clone(), grid, page.clone(), state), || {
-            let chart = charts::draw(&widget, &widget.groups(self.site, self.history, &grid), &grid, &page);
-            let size = chart.0.len();
-            (chart, size)
-        });
+        let builder_page = Url::new("/widget")
+            .with_parameters_from(PARAMETERS, url)
+            .with_parameters_from(RANGE_PARAMETERS, self.url);
+
         html! {
             section.card.widget {
                 h2 {
-                    a href=(Address::new("/widget").with_parameters_from(PARAMETERS, address).with_parameters_from(RANGE_PARAMETERS, self.address)) {
-                        (widget.title())
-                    }
-                    @if widget.only != self.address.get("name") { " " small { (widget.only) } }
+                    a href=(builder_page) { (widget.title()) }
+                    @if widget.only != self.url.get("name") { " " small { (widget.only) } }
                 }
                 (charts::marks::draw(self.incidents, &widget, &grid))
-                (chart)
+                (self.cached_chart(&widget, grid))
             }
         }
+    }
+
+    fn cached_chart(&self, widget: &Widget, grid: Grid) -> Markup {
+        // Charts with longer steps stay cached for longer, because they change slowly. Until all servers have
+        // been polled, charts may be incomplete and expire with the next history update.
+        let lifetime_seconds =
+            if self.site.is_complete() { (grid.step / 10).clamp(SLOT_SECONDS, 600) } else { 1 };
+        let version = self.site.recorded / lifetime_seconds;
+
+        let link = Url::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.url);
+        self.charts.get((widget.clone(), grid, link.clone(), version), || {
+            let chart = charts::draw(widget, &widget.groups(self.site, self.history, &grid), &grid, &link);
+            let bytes = chart.0.len();
+            (chart, bytes)
+        })
     }
 
     /// Renders the widgets of one file system, server or target. Each entry is a metric name, optionally
@@ -67,7 +74,7 @@ impl View<'_> {
             (self.load_in_range(only))
             div.grid.wide[metrics.len() == 4] {
                 @for metric in metrics {
-                    (self.widget(&Address::new(&format!("?figure={metric}&by=site")).with("only", only)))
+                    (self.widget(&Url::new(&format!("?figure={metric}&by=site")).with("only", only)))
                 }
             }
         }
@@ -76,11 +83,11 @@ impl View<'_> {
     /// Renders the time range selector. Its links are a keyboard-accessible alternative to dragging in a
     /// chart.
     pub(super) fn range_choice(&self) -> Markup {
-        let range = time::range(self.address, self.site.recorded);
-        let plain = self.address.without(RANGE_PARAMETERS);
+        let range = time::range(self.url, self.site.recorded);
+        let plain = self.url.without(RANGE_PARAMETERS);
         let half = (range.end - range.start) / 2;
-        let is_fixed = time::is_fixed(self.address);
-        let span = match self.address.get("span") {
+        let is_fixed = time::is_fixed(self.url);
+        let span = match self.url.get("span") {
             _ if is_fixed => "fixed",
             "1h" => "",
             span => span,
@@ -102,71 +109,83 @@ impl View<'_> {
 
     /// Renders the fields in which the start and end of the time range can be typed.
     pub(super) fn range_form(&self) -> Markup {
-        let problem = time::range_problem(self.address, time::now());
-        let value = |name| match self.address.number(name) {
+        let problem = time::range_problem(self.url, time::now());
+        let value = |name| match self.url.number(name) {
             Some(at) if problem.is_none() => time::show(at, "%Y-%m-%d %H:%M:%S"),
-            _ => self.address.get(name).to_owned(),
+            _ => self.url.get(name).to_owned(),
         };
         html! {
-            (get_form(&self.address.without(RANGE_PARAMETERS), html! {
-                input.time name="from" value=(value("from")) aria-label="Start time" placeholder="YYYY-MM-DD hh:mm";
+            (get_form(&self.url.without(RANGE_PARAMETERS), html! {
+                input.time name="from" value=(value("from")) aria-label="Start time"
+                    placeholder="YYYY-MM-DD hh:mm";
                 " to " input.time name="to" value=(value("to")) aria-label="End time" placeholder="now";
                 " " button aria-label="Set range" { "Set" }
             }))
             @if let Some(problem) = &problem {
-                @let range = time::range(self.address, self.site.recorded);
+                @let range = time::range(self.url, self.site.recorded);
                 p.critical role="alert" {
-                    (problem) " Showing the " (time::span(range.end - range.start)) " before " (time::format_time(range.end)) "."
+                    (problem) " Showing the " (time::span(range.end - range.start))
+                    " before " (time::format_time(range.end)) "."
                 }
             }
         }
     }
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let option = |parameter, value: &str, title: &str| {
-        html! {
-            option value=(value) selected[view.address.get(parameter) == value] { (title) }
-        }
-    };
-    let own = Address::new("/widget").with_parameters_from(PARAMETERS, view.address);
-    let fields = html! {
-        label {
-            "Metric "
-            select name="figure" {
-                @for kind in Kind::ALL {
-                    optgroup label=(kind.name()) {
-                        @for one in MetricSet::all().filter(|one| one.kind == kind) {
-                            (option("figure", one.name, one.title))
-                        }
-                    }
-                }
-            }
-        }
-        label {
-            "Chart type " select name="chart" { @for (value, title, _) in CHARTS { (option("chart", value, title)) } }
-        }
-        label { "Group by " select name="by" { @for (value, title, _) in GROUPINGS { (option("by", value, title)) } } }
-        label {
-            "Filter " input name="only" size="26" list="names" value=(view.address.get("only")) placeholder="file system, server or target";
-        }
-        datalist #names { @for name in view.site.file_systems().keys() { option value=(name) {} } }
-        button.primary { "Show" }
-    };
+/// Renders the widget builder.
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let widget = Url::new("/widget").with_parameters_from(PARAMETERS, view.url);
+    let form_action = Url::new("/widget").with_parameters_from(RANGE_PARAMETERS, view.url);
+
     let content = html! {
-        div.card { (get_form(&Address::new("/widget").with_parameters_from(RANGE_PARAMETERS, view.address), fields)) }
+        div.card { (get_form(&form_action, builder_fields(view))) }
         div.row { (view.range_choice()) }
-        (view.widget(&own))
-        (view.load_in_range(view.address.get("only")))
+        (view.widget(&widget))
+        (view.load_in_range(view.url.get("only")))
         p.row {
             @if view.role >= Role::Operator {
-                a.button href=(Address::new("/dashboard").with("do", "add").with("widget", &own)) {
+                a.button href=(Url::new("/dashboard").with("do", "add").with("widget", &widget)) {
                     "Add to a dashboard…"
                 } " "
             }
-            a.button href=(view.address.at("/widget.csv")) { "Export as CSV" } " "
-            span.note { "To share this widget, copy " a href=(view.address) { "this link" } "." }
+            a.button href=(view.url.at("/widget.csv")) { "Export as CSV" } " "
+            span.note { "To share this widget, copy " a href=(view.url) { "this link" } "." }
         }
     };
     Some(Page::new("Widget", content))
+}
+
+fn builder_fields(view: &View<'_>) -> Markup {
+    let url = view.url;
+    let charts = html! { @for (value, title, _) in CHARTS { (option(url, "chart", value, title)) } };
+    let groupings = html! { @for (value, title, _) in GROUPINGS { (option(url, "by", value, title)) } };
+    html! {
+        label { "Metric " select name="figure" { (metric_options(url)) } }
+        label { "Chart type " select name="chart" { (charts) } }
+        label { "Group by " select name="by" { (groupings) } }
+        label {
+            "Filter "
+            input name="only" size="26" list="names" value=(url.get("only"))
+                placeholder="file system, server or target";
+        }
+        datalist #names { @for name in view.site.file_systems().keys() { option value=(name) {} } }
+        button.primary { "Show" }
+    }
+}
+
+fn metric_options(url: &Url) -> Markup {
+    html! {
+        @for kind in ObjectKind::ALL {
+            optgroup label=(kind.name()) {
+                @for set in MetricSet::all().filter(|set| set.kind == kind) {
+                    (option(url, "figure", set.name, set.title))
+                }
+            }
+        }
+    }
+}
+
+/// Renders an option, which is selected if the URL has its value.
+fn option(url: &Url, parameter: &str, value: &str, title: &str) -> Markup {
+    html! { option value=(value) selected[url.get(parameter) == value] { (title) } }
 }

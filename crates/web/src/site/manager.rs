@@ -13,8 +13,8 @@ use super::ConnectionState;
 use super::target::{Target, split_name};
 
 #[derive(Debug, Clone, Default)]
-pub struct Manager {
-    pub contact: ConnectionState,
+pub(crate) struct Manager {
+    pub connection: ConnectionState,
     /// The latest status received.
     pub status: Option<Arc<Status>>,
     /// The manager's events, oldest first.
@@ -23,7 +23,7 @@ pub struct Manager {
 
 /// A failover or move of a resource group from one host to another.
 #[derive(Debug)]
-pub struct Failover<'a> {
+pub(crate) struct Failover<'a> {
     pub group: &'a str,
     pub from: &'a HostId,
     pub to: &'a HostId,
@@ -31,59 +31,94 @@ pub struct Failover<'a> {
     pub steps: Vec<&'a Event>,
 }
 
-impl Manager {
-    /// Returns the failovers and moves, newest first. A start on another host after a deliberate stop is not
-    /// included.
-    pub fn failovers(&self) -> impl Iterator<Item = Failover<'_>> {
-        let mut ran = HashMap::new();
-        let mut changes = Vec::new();
-        for (end, event) in self.events.iter().enumerate().filter(|(_, event)| event.event == "running") {
-            let Some(to) = &event.host else { continue };
-            if let Some((begin, from)) = ran.insert(&event.object, (end, to)).filter(|(_, from)| *from != to)
-                && !was_stopped_deliberately(&self.events[begin + 1..end], &event.object, from)
-            {
-                changes.push((&self.events[begin + 1..=end], event.object.as_str(), from, to));
-            }
-        }
-        changes.into_iter().rev().map(|(events, group, from, to)| {
-            let mut steps = Vec::new();
-            for event in events.iter().rev() {
-                let (is_step, is_cause) = match event.event.as_str() {
-                    "running" | "start" | "stop" | "move" => (event.object == group, event.by != "manager"),
-                    "fence" => (event.object == from.as_str(), event.by != "manager"),
-                    "fencing" => (event.object == from.as_str(), false),
-                    "lost" | "leaving" | "deactivate" => (event.object == from.as_str(), true),
-                    "failback" => (event.object == to.as_str(), true),
-                    "failed" => (event.object == group && event.host.as_ref() == Some(from), true),
-                    _ => (false, false),
-                };
-                steps.extend(is_step.then_some(event));
-                if is_step && is_cause {
+/// The part that an event plays in a failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum EventRole {
+    Cause,
+    Step,
+    Unrelated,
+}
+
+impl<'a> Failover<'a> {
+    /// Selects the steps by going back from the last of `events` to the cause.
+    fn with_steps_from(mut self, events: &'a [Event]) -> Self {
+        for event in events.iter().rev() {
+            match self.role_of(event) {
+                EventRole::Unrelated => {}
+                EventRole::Step => self.steps.push(event),
+                EventRole::Cause => {
+                    self.steps.push(event);
                     break;
                 }
             }
-            steps.reverse();
-            Failover { group, from, to, steps }
-        })
+        }
+        self.steps.reverse();
+        self
+    }
+
+    fn role_of(&self, event: &Event) -> EventRole {
+        let is_about_group = event.object == self.group;
+        let is_about_old_host = event.object == self.from.as_str();
+        // The manager acts only because of an earlier event, but an operator needs no such reason.
+        let action = if event.by == "manager" { EventRole::Step } else { EventRole::Cause };
+
+        match event.event.as_str() {
+            "running" | "start" | "stop" | "move" if is_about_group => action,
+            "fence" if is_about_old_host => action,
+            "fencing" if is_about_old_host => EventRole::Step,
+            "lost" | "leaving" | "deactivate" if is_about_old_host => EventRole::Cause,
+            "failback" if event.object == self.to.as_str() => EventRole::Cause,
+            "failed" if is_about_group && event.host.as_ref() == Some(self.from) => EventRole::Cause,
+            _ => EventRole::Unrelated,
+        }
+    }
+}
+
+impl Manager {
+    /// Returns the failovers and moves, newest first. A start on another host after a deliberate stop is not
+    /// included.
+    pub(crate) fn failovers(&self) -> impl Iterator<Item = Failover<'_>> {
+        // For each group, the index of its latest `running` event so far, and the host of that event.
+        let mut last_runs = HashMap::new();
+        let mut moves = Vec::new();
+        for (index, event) in self.events.iter().enumerate().filter(|(_, event)| event.event == "running") {
+            let Some(to) = &event.host else { continue };
+            let group = event.object.as_str();
+            let Some((previous_index, from)) = last_runs.insert(group, (index, to)) else { continue };
+
+            let since_previous_run = &self.events[previous_index + 1..=index];
+            if from != to && !was_stopped_deliberately(since_previous_run, group, from) {
+                moves.push((Failover { group, from, to, steps: Vec::new() }, since_previous_run));
+            }
+        }
+
+        // The steps are found only for the failovers that the caller takes.
+        moves.into_iter().rev().map(|(failover, events)| failover.with_steps_from(events))
     }
 
     /// Returns whether an operator has stopped the target, or whether it is starting again after such a stop.
-    pub fn is_down_deliberately(&self, target: &Target) -> bool {
+    pub(crate) fn is_down_deliberately(&self, target: &Target) -> bool {
         let mut groups = self.status.iter().flat_map(|status| &status.groups);
         let Some(group) = groups.find(|group| mounts(group, target)) else { return false };
-        let mut chain = std::iter::successors(mounting_resource(group, target), |child| {
+
+        // Stopping a resource also stops those that depend on it.
+        let mut resource_and_parents = std::iter::successors(mounting_resource(group, target), |child| {
             group.resources.iter().find(|resource| Some(&resource.id) == child.parent.as_ref())
         });
-        if group.stopped_by_operator || chain.any(|resource| resource.stopped_by_operator) {
+        if group.stopped_by_operator || resource_and_parents.any(|resource| resource.stopped_by_operator) {
             return true;
         }
-        let id = group.id.as_str();
-        let last_run = self.events.iter().rposition(|event| event.event == "running" && event.object == id);
+
         matches!(group.phase, Phase::Planned | Phase::Starting)
-            && last_run.is_some_and(|index| {
-                let host = self.events[index].host.as_ref();
-                host.is_some_and(|host| was_stopped_deliberately(&self.events[index + 1..], id, host))
-            })
+            && self.was_last_stop_deliberate(group.id.as_str())
+    }
+
+    fn was_last_stop_deliberate(&self, group: &str) -> bool {
+        let last_run =
+            self.events.iter().rposition(|event| event.event == "running" && event.object == group);
+        let Some(index) = last_run else { return false };
+        let Some(host) = &self.events[index].host else { return false };
+        was_stopped_deliberately(&self.events[index + 1..], group, host)
     }
 }
 
@@ -110,8 +145,9 @@ fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> boo
 }
 
 /// Returns when the cause of an event occurred, in nanoseconds. A host is declared lost only after the
-/// detection time. Stored events have that time only in their comment (`Liveness::DetectionExpired` in ha-core).
-pub fn cause_time(event: &Event) -> i64 {
+/// detection time. Stored events have that time only in their comment (`Liveness::DetectionExpired` in
+/// ha-core).
+pub(crate) fn cause_time(event: &Event) -> i64 {
     let comment = event.comment.as_deref().filter(|_| event.event == "lost");
     let silence = comment
         .and_then(|text| text.strip_prefix("no response for ")?.strip_suffix(" s")?.parse::<f64>().ok());
@@ -119,7 +155,7 @@ pub fn cause_time(event: &Event) -> i64 {
 }
 
 /// Returns whether the command with this id is still running.
-pub fn runs(status: &Status, id: u64) -> bool {
+pub(crate) fn runs(status: &Status, id: u64) -> bool {
     status
         .commands
         .iter()
@@ -127,26 +163,30 @@ pub fn runs(status: &Status, id: u64) -> bool {
 }
 
 /// Returns the hosts that may run a group, with the home host first.
-pub fn hosts(group: &GroupStatus) -> impl Iterator<Item = &str> {
+pub(crate) fn hosts(group: &GroupStatus) -> impl Iterator<Item = &str> {
     std::iter::once(&group.home).chain(&group.failover).map(HostId::as_str)
 }
 
 /// Returns whether a group mounts a target. That is the case if one of its resources has the target's name,
 /// or if the group can run on the target's server and a resource refers to the target's device or mount
 /// point.
-pub fn mounts(group: &GroupStatus, target: &Target) -> bool {
+pub(crate) fn mounts(group: &GroupStatus, target: &Target) -> bool {
     mounting_resource(group, target).is_some()
 }
 
 /// Returns the resource of a group that mounts a target. See [`mounts`].
-pub fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<&'a ResourceStatus> {
-    let is_its = |value| {
-        [&target.facts.device, &target.facts.mounted_on].iter().any(|known| known.as_ref() == Some(value))
-    };
-    let is_there = hosts(group).any(|host| is_same_host(host, &target.server));
+pub(crate) fn mounting_resource<'a>(group: &'a GroupStatus, target: &Target) -> Option<&'a ResourceStatus> {
+    // Other servers can use the same paths for other targets.
+    let can_run_on_server = hosts(group).any(|host| is_same_host(host, &target.server));
     group.resources.iter().find(|resource| {
-        resource.id.as_str() == target.name() || is_there && resource.parameters.values().any(is_its)
+        resource.id.as_str() == target.name() || (can_run_on_server && has_path_of(resource, target))
     })
+}
+
+/// Returns whether a parameter of the resource is the target's device or mount point.
+fn has_path_of(resource: &ResourceStatus, target: &Target) -> bool {
+    let paths = [target.facts.device.as_ref(), target.facts.mounted_on.as_ref()];
+    resource.parameters.values().any(|value| paths.contains(&Some(value)))
 }
 
 #[cfg(test)]
@@ -171,8 +211,9 @@ mod tests {
 
     #[test]
     fn a_failover_begins_with_its_cause() {
-        let reported = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other b, start g b, running g b, \
-                    failed g b, running g b, move g - anna, stop g b, start g a, running g a";
+        let reported = "running g a, lost a, connected a, lost a, lost c, fencing a, fence a, start other \
+            b, start g b, running g b, failed g b, running g b, move g - anna, stop g b, start g a, running \
+            g a";
         assert_eq!(failovers(reported), ["move stop start running", "lost fencing fence start running"]);
     }
 

@@ -30,10 +30,10 @@ pub use server::Server;
 use self::daemon::Daemon;
 use self::manager::Manager;
 use self::report::Pacemaker;
-use self::target::{State, Target};
+use self::target::{MountState, Target};
 use crate::activity::names::Names;
-use crate::address::Address;
 use crate::events::{Event, Subsystem};
+use crate::url::Url;
 
 /// The connection state of an observer, manager or daemon.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,63 +70,69 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Stores a server's new state and updates its targets. Returns events for target moves, recoveries and client
-    /// evictions.
-    pub fn update_server(&mut self, name: &str, server: Arc<Server>, now: u64) -> Vec<Event> {
-        let is_fresh = server.is_fresh("targets");
-        for target in self.targets.values_mut().filter(|target| target.server == name) {
-            if !is_fresh || !server.targets.contains_key(target.name()) {
-                let target = Arc::make_mut(target);
-                target.state = if is_fresh { State::Unmounted } else { State::Unknown };
-                // Clear the target's rates but keep its space usage.
-                target.measure(None, None);
-            }
-        }
+    /// Stores a server's new state and updates its targets. Returns events for target moves, recoveries and
+    /// client evictions.
+    pub(crate) fn update_server(&mut self, name: &str, server: Arc<Server>, now: u64) -> Vec<Event> {
+        self.mark_unreported_targets(name, &server);
+
         let mut events = Vec::new();
-        for (id, target) in server.targets.iter().filter(|_| is_fresh) {
-            let mut add_event = |what, text| events.push(Event::new(now, Subsystem::Lustre, id, what, text));
-            match self.targets.get(id) {
-                Some(known) if known.server == name => {
-                    let counts = target.facts.evictions.zip(known.facts.evictions);
-                    if let Some((count, before)) = counts.filter(|(count, before)| count > before) {
-                        add_event(
-                            "evicted",
-                            format!(
-                                "clients evicted: {}; see the kernel log on {name} for their NIDs",
-                                count - before
-                            ),
-                        );
-                    }
-                }
-                // For a few seconds after a move, both servers report the target. Keep the newer mount.
-                Some(known) if known.state == State::Mounted && known.since >= target.since => continue,
-                Some(known) if !known.server.is_empty() => {
-                    add_event("moved", format!("from {} to {name}", known.server))
-                }
-                _ => {}
+        if server.is_fresh("targets") {
+            for target in server.targets.values() {
+                self.update_target(name, target, now, &mut events);
             }
-            let before = self.targets.insert(id.clone(), target.clone());
-            events.extend(before.and_then(|before| target.recovery_event(&before)));
         }
+
         self.storms.update(name, &server);
         self.servers.insert(name.to_owned(), server);
         events
     }
 
+    /// Updates the targets that were last on the server `name`, and of which it has no current reading.
+    fn mark_unreported_targets(&mut self, name: &str, server: &Server) {
+        let is_fresh = server.is_fresh("targets");
+        for target in self.targets.values_mut().filter(|target| target.server == name) {
+            if is_fresh && server.targets.contains_key(target.name()) {
+                continue;
+            }
+            let target = Arc::make_mut(target);
+            target.state = if is_fresh { MountState::Unmounted } else { MountState::Unknown };
+            // Clear the target's rates but keep its space usage.
+            target.measure(None, None);
+        }
+    }
+
+    /// Stores a target that `server` reports as mounted, and adds the events since its last reading.
+    fn update_target(&mut self, server: &str, target: &Arc<Target>, now: u64, events: &mut Vec<Event>) {
+        let name = target.name();
+        if let Some(known) = self.targets.get(name) {
+            if known.server == server {
+                events.extend(target.eviction_event(known, now));
+            } else if known.state == MountState::Mounted && known.since >= target.since {
+                // For a few seconds after a move, both servers report the target. Keep the newer mount.
+                return;
+            } else if !known.server.is_empty() {
+                let text = format!("from {} to {server}", known.server);
+                events.push(Event::new(now, Subsystem::Lustre, name, "moved", text));
+            }
+            events.extend(target.recovery_event(known));
+        }
+        self.targets.insert(name.to_owned(), target.clone());
+    }
+
     /// Returns whether every observer, manager and daemon has been polled at least once. Until then, a
     /// missing object may simply not have been reported yet.
-    pub fn is_complete(&self) -> bool {
-        let servers = self.servers.values().map(|server| &server.contact);
-        let managers = self.managers.values().map(|manager| &manager.contact);
+    pub(crate) fn is_complete(&self) -> bool {
+        let servers = self.servers.values().map(|server| &server.connection);
+        let managers = self.managers.values().map(|manager| &manager.connection);
         servers
             .chain(managers)
-            .chain(self.daemons.values().map(|daemon| &daemon.contact))
-            .chain(self.engines.values().map(|engine| &engine.contact))
-            .all(|contact| *contact != ConnectionState::NotPolled)
+            .chain(self.daemons.values().map(|daemon| &daemon.connection))
+            .chain(self.engines.values().map(|engine| &engine.connection))
+            .all(|connection| *connection != ConnectionState::NotPolled)
     }
 
     /// Returns the file systems that have targets, an HSM daemon or a policy engine, each with its targets.
-    pub fn file_systems(&self) -> BTreeMap<&str, Vec<&Target>> {
+    pub(crate) fn file_systems(&self) -> BTreeMap<&str, Vec<&Target>> {
         let mut all: BTreeMap<_, Vec<&Target>> =
             self.hsm().map(|(_, status)| (&*status.fsname, Vec::new())).collect();
         all.extend(self.engines.values().filter_map(|engine| Some((engine.fsname()?, Vec::new()))));
@@ -137,25 +143,31 @@ impl Site {
     }
 
     /// Looks up a server by its full or short host name. Also returns the name under which it is stored.
-    pub fn server(&self, name: &str) -> Option<(&str, &Server)> {
+    pub(crate) fn server(&self, name: &str) -> Option<(&str, &Server)> {
         let alike = || self.servers.iter().find(|(known, _)| is_same_host(known, name));
         self.servers.get_key_value(name).or_else(alike).map(|(name, server)| (name.as_str(), &**server))
     }
 
+    /// Returns the file system of each target that these servers last reported.
+    pub(crate) fn file_systems_on<'a>(&self, servers: impl IntoIterator<Item = &'a str>) -> Vec<&str> {
+        let servers = servers.into_iter().filter_map(|name| self.server(name));
+        servers.flat_map(|(_, server)| server.file_systems()).collect()
+    }
+
     /// Returns the address and latest status of each HSM daemon.
-    pub fn hsm(&self) -> impl Iterator<Item = (&str, &ops::Status)> {
+    pub(crate) fn hsm(&self) -> impl Iterator<Item = (&str, &ops::Status)> {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
     }
 
     /// Returns the address and latest status of each HA manager.
-    pub fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
         self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))
     }
 
     /// Returns the manager named by the URL parameter `at`, with its address. Without that parameter, returns
     /// the first manager.
-    pub fn manager(&self, address: &Address) -> Option<(&str, &Manager)> {
-        let found = match address.get("at") {
+    pub(crate) fn manager(&self, url: &Url) -> Option<(&str, &Manager)> {
+        let found = match url.get("at") {
             "" => self.managers.first_key_value(),
             at => self.managers.get_key_value(at),
         };
@@ -163,49 +175,44 @@ impl Site {
     }
 
     /// Returns the resource group that mounts a target.
-    pub fn group_of(&self, target: &Target) -> Option<&GroupStatus> {
+    pub(crate) fn group_of(&self, target: &Target) -> Option<&GroupStatus> {
         self.clusters().flat_map(|(_, status)| &status.groups).find(|group| manager::mounts(group, target))
     }
 
     /// Returns whether a target is unmounted because an operator stopped it through a manager.
-    pub fn is_stopped_deliberately(&self, target: &Target) -> bool {
-        target.state != State::Mounted
+    pub(crate) fn is_stopped_deliberately(&self, target: &Target) -> bool {
+        target.state != MountState::Mounted
             && self.managers.values().any(|manager| manager.is_down_deliberately(target))
     }
 
     /// Returns a target's failover servers: the other hosts of its resource group or, without a group, the
     /// other servers that see its disk.
-    pub fn standby(&self, target: &Target) -> Vec<&str> {
-        let by_disk = || {
-            let wwid = self
-                .servers
-                .get(&target.server)?
-                .storage
-                .device(target.facts.device.as_ref()?)?
-                .wwid
-                .as_ref()?;
-            let sees = |server: &Server| {
-                server.storage.devices.iter().any(|device| device.wwid.as_ref() == Some(wwid))
-            };
-            Some(
-                self.servers
-                    .iter()
-                    .filter(|(_, server)| sees(server))
-                    .map(|(name, _)| name.as_str())
-                    .collect(),
-            )
+    pub(crate) fn standby(&self, target: &Target) -> Vec<&str> {
+        let mut hosts = match self.group_of(target) {
+            Some(group) => manager::hosts(group).collect(),
+            None => self.wwid_of(target).map(|wwid| self.servers_with_disk(wwid)).unwrap_or_default(),
         };
-        let mut hosts: Vec<_> = self
-            .group_of(target)
-            .map(|group| manager::hosts(group).collect())
-            .or_else(by_disk)
-            .unwrap_or_default();
         hosts.retain(|host| !is_same_host(host, &target.server));
         hosts
     }
 
+    fn wwid_of(&self, target: &Target) -> Option<&str> {
+        let server = self.servers.get(&target.server)?;
+        server.storage.device(target.facts.device.as_ref()?)?.wwid.as_deref()
+    }
+
+    fn servers_with_disk(&self, wwid: &str) -> Vec<&str> {
+        let mut names = Vec::new();
+        for (name, server) in &self.servers {
+            if server.storage.devices.iter().any(|device| device.wwid.as_deref() == Some(wwid)) {
+                names.push(name.as_str());
+            }
+        }
+        names
+    }
+
     /// Returns each Pacemaker cluster once, although every node reports it.
-    pub fn pacemakers(&self) -> Vec<&Pacemaker> {
+    pub(crate) fn pacemakers(&self) -> Vec<&Pacemaker> {
         let views = self
             .servers
             .values()
@@ -218,8 +225,8 @@ impl Site {
 
     /// Predicts the number of days until the given OSTs together are full, from last week's growth. Returns
     /// `None` if they are not growing or if it takes three years or more.
-    pub fn days_until_full(&self, targets: &[&Target]) -> Option<u64> {
-        let osts = targets.iter().filter(|target| target.kind == crate::metrics::Kind::Ost);
+    pub(crate) fn days_until_full(&self, targets: &[&Target]) -> Option<u64> {
+        let osts = targets.iter().filter(|target| target.kind == crate::metrics::ObjectKind::Ost);
         let growth: f64 = osts.clone().filter_map(|target| self.growth.get(target.name())).sum();
         let available = osts
             .filter_map(|target| target.facts.available_kilobytes)

@@ -3,30 +3,38 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, Status};
 
 use super::manager::{self, mounts};
 use super::report::{PacemakerHost, Recovery};
-use super::target::{State, Target};
+use super::target::{MountState, Target};
 use super::{ConnectionState, Server, Site};
 use crate::time::seconds;
 
 /// A server that is down.
 #[derive(Debug)]
-pub struct Outage<'a> {
+pub(crate) struct Outage<'a> {
     pub server: &'a str,
-    pub witness: Witness<'a>,
+    pub evidence: OutageEvidence<'a>,
     /// When the server last responded. `None` if it was already down when the web UI started.
     pub since: Option<u64>,
     pub fencing: Fencing,
-    /// The targets that ran on the server. A resource group without a known target is listed under its own name.
+    /// The targets that ran on the server. A resource group without a known target is listed under its own
+    /// name.
     pub targets: Vec<(&'a str, Placement<'a>)>,
+}
+
+impl Outage<'_> {
+    pub(crate) fn has_unavailable_targets(&self) -> bool {
+        self.targets.iter().any(|(_, placement)| matches!(placement, Placement::Unavailable))
+    }
 }
 
 /// The evidence that a server is down. An observer that does not respond is not enough.
 #[derive(Debug, Clone, Copy)]
-pub enum Witness<'a> {
+pub(crate) enum OutageEvidence<'a> {
     Manager {
         at: &'a str,
         status: &'a Status,
@@ -37,7 +45,7 @@ pub enum Witness<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fencing {
+pub(crate) enum Fencing {
     Unknown,
     Pending,
     Failed,
@@ -48,7 +56,7 @@ pub enum Fencing {
 
 /// Where a target of a failed server is now.
 #[derive(Debug, Clone, Copy)]
-pub enum Placement<'a> {
+pub(crate) enum Placement<'a> {
     Unavailable,
     /// Started on another server, whose observer has not reported it yet.
     Started(&'a str),
@@ -59,9 +67,12 @@ pub enum Placement<'a> {
 impl<'a> Placement<'a> {
     /// Returns the placement according to the observers, if one of them reports the target on another server.
     fn observed(target: &'a Target, failed_server: &str) -> Option<Self> {
-        let has_moved = target.state == State::Mounted && !is_same_host(&target.server, failed_server);
-        has_moved.then(|| {
-            target.recovery().map_or(Self::Serving(target), |recovery| Self::Recovering(target, recovery))
+        if target.state != MountState::Mounted || is_same_host(&target.server, failed_server) {
+            return None;
+        }
+        Some(match target.recovery() {
+            Some(recovery) => Self::Recovering(target, recovery),
+            None => Self::Serving(target),
         })
     }
 
@@ -77,27 +88,24 @@ impl<'a> Placement<'a> {
 
 impl Site {
     /// Returns the servers that are down.
-    pub fn outages(&self) -> Vec<Outage<'_>> {
-        let is_silent = |server: &Server| matches!(server.contact, ConnectionState::Lost(_));
+    pub(crate) fn outages(&self) -> Vec<Outage<'_>> {
         let mut outages = Vec::new();
         for (at, status) in self.clusters() {
             // The last status of a manager that is down holds until the server's observer contradicts it.
-            let is_current = |outage: &Outage<'_>| {
-                self.managers[at].contact == ConnectionState::Responding
-                    || self.server(outage.server).is_some_and(|(_, server)| is_silent(server))
-            };
-            outages.extend(
-                status
-                    .hosts
-                    .iter()
-                    .filter_map(|host| self.managed_outage(at, status, host))
-                    .filter(is_current),
-            );
+            let is_status_current = self.managers[at].connection == ConnectionState::Responding;
+            for host in status.hosts.iter().filter(|host| is_down(host)) {
+                if is_status_current
+                    || self.server(host.id.as_str()).is_some_and(|(_, server)| server.is_silent())
+                {
+                    outages.push(self.managed_outage(at, status, host));
+                }
+            }
         }
-        for (name, server) in self.servers.iter().filter(|(_, server)| is_silent(server)) {
-            if self.managed_host(name).is_none()
-                && !outages.iter().any(|outage| is_same_host(outage.server, name))
-            {
+
+        // Where no manager can tell, a silent observer needs further evidence.
+        for (name, server) in self.servers.iter().filter(|(_, server)| server.is_silent()) {
+            let is_listed = outages.iter().any(|outage| is_same_host(outage.server, name));
+            if !is_listed && self.managed_host(name).is_none() {
                 outages.extend(self.unmanaged_outage(name, server));
             }
         }
@@ -105,65 +113,64 @@ impl Site {
     }
 
     /// Returns a server's status in the HA manager, if that manager is responding.
-    pub fn managed_host(&self, name: &str) -> Option<&HostStatus> {
+    pub(crate) fn managed_host(&self, name: &str) -> Option<&HostStatus> {
         let responding =
-            self.clusters().filter(|(at, _)| self.managers[*at].contact == ConnectionState::Responding);
+            self.clusters().filter(|(at, _)| self.managers[*at].connection == ConnectionState::Responding);
         let mut hosts = responding.flat_map(|(_, status)| &status.hosts);
         hosts.find(|host| is_same_host(host.id.as_str(), name))
     }
 
     /// Returns a server's status in Pacemaker, as a responding node of its cluster last reported it.
-    pub fn pacemaker_host(&self, name: &str) -> Option<&PacemakerHost> {
+    pub(crate) fn pacemaker_host(&self, name: &str) -> Option<&PacemakerHost> {
         self.pacemakers()
             .into_iter()
             .flat_map(|cluster| &cluster.hosts)
             .find(|host| is_same_host(&host.name, name))
     }
 
-    fn managed_outage<'a>(
-        &'a self,
-        at: &'a str,
-        status: &'a Status,
-        host: &'a HostStatus,
-    ) -> Option<Outage<'a>> {
+    /// Describes the outage of a host that the manager at the address `at` reports as down.
+    fn managed_outage<'a>(&'a self, at: &'a str, status: &'a Status, host: &'a HostStatus) -> Outage<'a> {
         let name = host.id.as_str();
-        let is_booting = host.state == HostState::Unseen && host.fenced;
-        if !is_booting && !matches!(host.state, HostState::Lost | HostState::Fencing | HostState::Off) {
-            return None;
-        }
         let events = &self.managers[at].events;
-        let (began, fencing) = host_history(events, name);
+        let (began, mut fencing) = host_history(events, name);
         let began = began.unwrap_or(host.since);
-        let mut last_hosts = HashMap::new();
-        for event in events.iter().take_while(|event| event.at <= began) {
-            match (event.event.as_str(), &event.host) {
-                ("running", Some(on)) => last_hosts.insert(event.object.as_str(), Some(on)),
-                ("stop", Some(_)) => last_hosts.insert(event.object.as_str(), None),
-                _ => None,
-            };
+        // The host is off, although the events show no successful fencing.
+        if host.state == HostState::Off && matches!(fencing, Fencing::Pending | Fencing::Failed) {
+            fencing = Fencing::Unknown;
         }
-        // The manager keeps a limited number of events. A group without any has not moved for a long time.
-        let ran_there = |group: &&GroupStatus| {
-            last_hosts.get(group.id.as_str()).copied().unwrap_or(Some(&group.home)) == Some(&host.id)
-        };
+
+        let locations = locations_at(events, began);
         let mut targets = Vec::new();
-        for group in status.groups.iter().filter(ran_there).filter(|group| !group.stopped_by_operator) {
-            let placement = Placement::of_group(group, name);
-            let mut mounted = self.targets.values().filter(|target| mounts(group, target)).peekable();
-            // A group that is tied to one host, such as the instance of a clone, does not fail over.
-            if mounted.peek().is_none() && !group.failover.is_empty() {
-                targets.push((group.id.as_str(), placement));
+        for group in status.groups.iter().filter(|group| !group.stopped_by_operator) {
+            // The manager keeps a limited number of events. A group without any has not moved for a long
+            // time.
+            let location = locations.get(group.id.as_str()).copied().unwrap_or(Some(&group.home));
+            if location == Some(&host.id) {
+                targets.extend(self.placements(group, name));
             }
-            targets.extend(
-                mounted.map(|target| (target.name(), Placement::observed(target, name).unwrap_or(placement))),
-            );
         }
-        let fencing = match fencing {
-            Fencing::Pending | Fencing::Failed if host.state == HostState::Off => Fencing::Unknown,
-            fencing => fencing,
-        };
-        let witness = Witness::Manager { at, status };
-        Some(Outage { server: name, witness, since: Some(seconds(began)), fencing, targets })
+
+        let evidence = OutageEvidence::Manager { at, status };
+        Outage { server: name, evidence, since: Some(seconds(began)), fencing, targets }
+    }
+
+    /// Returns where the targets of a group that ran on `failed_server` are now.
+    fn placements<'a>(
+        &'a self,
+        group: &'a GroupStatus,
+        failed_server: &str,
+    ) -> Vec<(&'a str, Placement<'a>)> {
+        let of_group = Placement::of_group(group, failed_server);
+        let mut placements = Vec::new();
+        for target in self.targets.values().filter(|target| mounts(group, target)) {
+            placements.push((target.name(), Placement::observed(target, failed_server).unwrap_or(of_group)));
+        }
+
+        // A group that is tied to one host, such as the instance of a clone, does not fail over.
+        if placements.is_empty() && !group.failover.is_empty() {
+            placements.push((group.id.as_str(), of_group));
+        }
+        placements
     }
 
     fn unmanaged_outage<'a>(&'a self, name: &'a str, server: &'a Server) -> Option<Outage<'a>> {
@@ -175,19 +182,40 @@ impl Site {
             .collect();
         let have_all_moved = !targets.is_empty()
             && targets.iter().all(|(_, placement)| !matches!(placement, Placement::Unavailable));
-        let (witness, fencing) = match self.pacemaker_host(name) {
-            Some(host) if host.unclean => (Witness::Pacemaker, Fencing::Pending),
-            Some(host) if !host.online => (Witness::Pacemaker, Fencing::Unknown),
-            _ if have_all_moved => (Witness::MovedTargets, Fencing::Unknown),
+        let (evidence, fencing) = match self.pacemaker_host(name) {
+            Some(host) if host.unclean => (OutageEvidence::Pacemaker, Fencing::Pending),
+            Some(host) if !host.online => (OutageEvidence::Pacemaker, Fencing::Unknown),
+            _ if have_all_moved => (OutageEvidence::MovedTargets, Fencing::Unknown),
             _ => return None,
         };
         let since = Some(server.targets_read_at).filter(|at| *at > 0);
-        Some(Outage { server: name, witness, since, fencing, targets })
+        Some(Outage { server: name, evidence, since, fencing, targets })
     }
 }
 
-/// Returns when a host went down (in nanoseconds) and how far fencing has got, from the manager's events since
-/// the host last connected.
+fn is_down(host: &HostStatus) -> bool {
+    let is_booting = host.state == HostState::Unseen && host.fenced;
+    is_booting || matches!(host.state, HostState::Lost | HostState::Fencing | HostState::Off)
+}
+
+/// Returns the host of each group at the time `at` (in nanoseconds), or `None` for a group that was stopped.
+/// Groups without events are missing.
+fn locations_at(events: &[Event], at: i64) -> HashMap<&str, Option<&HostId>> {
+    let mut locations = HashMap::new();
+    for event in events.iter().take_while(|event| event.at <= at) {
+        // An event without a host is only an operator's request.
+        let Some(host) = &event.host else { continue };
+        match event.event.as_str() {
+            "running" => locations.insert(event.object.as_str(), Some(host)),
+            "stop" => locations.insert(event.object.as_str(), None),
+            _ => continue,
+        };
+    }
+    locations
+}
+
+/// Returns when a host went down (in nanoseconds) and how far fencing has got, from the manager's events
+/// since the host last connected.
 fn host_history(events: &[Event], host: &str) -> (Option<i64>, Fencing) {
     let mut began = None;
     let mut fencing = Fencing::Pending;

@@ -9,28 +9,29 @@ use coordinatool_policy_core::survey::Usage;
 use super::{ConnectionState, Site};
 
 #[derive(Debug, Clone, Default)]
-pub struct Engine {
+pub(crate) struct Engine {
     pub address: String,
     /// The first of the addresses that web.conf joins with this one.
     pub group: String,
-    pub contact: ConnectionState,
+    pub connection: ConnectionState,
     /// The last response. It is kept while the engine does not respond.
     pub status: Option<Arc<Status>>,
     pub usage: Option<Arc<Usage>>,
 }
 
 impl Engine {
-    pub fn is_active(&self) -> bool {
-        self.contact == ConnectionState::Responding && self.has_index()
+    pub(crate) fn is_active(&self) -> bool {
+        self.connection == ConnectionState::Responding && self.has_index()
     }
 
-    pub fn fsname(&self) -> Option<&str> {
+    pub(crate) fn fsname(&self) -> Option<&str> {
         Some(&self.status.as_ref()?.engine.fsname)
     }
 
     /// Is highest for the active engine, or else for the one that was active last.
-    pub fn rank(&self) -> impl Ord + use<> {
-        let last_active = self.status.as_ref().filter(|_| self.has_index()).map(|status| status.time);
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        let last_active =
+            self.status.as_ref().filter(|status| status.index.is_some()).map(|status| status.time);
         (self.is_active(), last_active, self.status.is_some())
     }
 
@@ -41,7 +42,7 @@ impl Engine {
 
 impl Site {
     /// Returns the engine with the best data about a file system.
-    pub fn engine_of(&self, fsname: &str) -> Option<&Engine> {
+    pub(crate) fn engine_of(&self, fsname: &str) -> Option<&Engine> {
         self.engines
             .values()
             .filter(|engine| engine.fsname() == Some(fsname))
@@ -49,7 +50,7 @@ impl Site {
     }
 
     /// Returns the engines by [`Engine::group`].
-    pub fn engine_groups(&self) -> BTreeMap<&str, Vec<&Engine>> {
+    pub(crate) fn engine_groups(&self) -> BTreeMap<&str, Vec<&Engine>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for engine in self.engines.values() {
             groups.entry(engine.group.as_str()).or_default().push(engine);

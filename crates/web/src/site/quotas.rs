@@ -13,7 +13,7 @@ const USES_DEFAULT: u64 = 1 << GRACE_BITS;
 
 /// A user, group or project id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-pub struct QuotaId(pub u64);
+pub(crate) struct QuotaId(pub u64);
 
 /// Id 0 is never limited. Its record holds the default limits.
 const ROOT: QuotaId = QuotaId(0);
@@ -21,7 +21,7 @@ const ROOT: QuotaId = QuotaId(0);
 /// The data of one server's `usage` source.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Quotas {
+pub(crate) struct Quotas {
     quotas: Vec<Table>,
 }
 
@@ -41,7 +41,7 @@ struct Table {
 
 /// The usage and limits of one id, in KiB or in files.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Quota {
+pub(crate) struct Quota {
     pub used: u64,
     pub soft: Option<u64>,
     pub hard: Option<u64>,
@@ -50,7 +50,7 @@ pub struct Quota {
 
 /// Ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum QuotaState {
+pub(crate) enum QuotaState {
     Unlimited,
     WithinLimits,
     OverSoftLimit { grace_seconds_left: Option<u64> },
@@ -72,11 +72,11 @@ impl Quota {
     }
 
     /// Returns the used fraction of the lower limit.
-    pub fn share(self) -> Option<f64> {
+    pub(crate) fn share(self) -> Option<f64> {
         Some(self.used as f64 / self.soft.or(self.hard)? as f64)
     }
 
-    pub fn state(self, now: u64) -> QuotaState {
+    pub(crate) fn state(self, now: u64) -> QuotaState {
         match (self.soft, self.hard) {
             (None, None) => QuotaState::Unlimited,
             (_, Some(hard)) if self.used >= hard => QuotaState::AtHardLimit,
@@ -90,7 +90,7 @@ impl Quota {
 }
 
 #[derive(Debug)]
-pub struct Account {
+pub(crate) struct Account {
     pub id: QuotaId,
     pub space: Quota,
     pub files: Quota,
@@ -98,7 +98,7 @@ pub struct Account {
 
 /// The quotas of one file system and quota type.
 #[derive(Debug)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// The ids that own data.
     pub accounts: Vec<Account>,
     /// The targets that the usage includes.
@@ -109,28 +109,24 @@ pub struct Summary {
 }
 
 /// `kind` is `user`, `group` or `project`.
-pub fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
-    let mut tables = Vec::new();
-    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
-        // A sum from before a failover would count the moved target twice.
-        let is_still_here =
-            |target: &String| site.targets.get(target).is_some_and(|target| target.server == *name);
-        tables.extend(server.quotas.quotas.iter().filter(|table| {
-            table.file_system == file_system && table.kind == kind && table.targets.iter().all(is_still_here)
-        }));
-    }
+pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
+    let tables = current_tables(site, file_system, kind);
+
     let mut usage = BTreeMap::<QuotaId, [u64; 2]>::new();
-    for (id, used) in tables.iter().flat_map(|table| &table.usage) {
-        for (sum, used) in usage.entry(*id).or_default().iter_mut().zip(used) {
-            *sum = sum.saturating_add(*used);
-        }
+    for (id, [kilobytes, files]) in tables.iter().flat_map(|table| &table.usage) {
+        let [total_kilobytes, total_files] = usage.entry(*id).or_default();
+        *total_kilobytes = total_kilobytes.saturating_add(*kilobytes);
+        *total_files = total_files.saturating_add(*files);
     }
+
+    // Only the server of the quota master reports limits.
     let limits = tables.iter().find_map(|table| table.space_limits.as_ref().zip(table.file_limits.as_ref()));
     let space_limits = limits.into_iter().flat_map(|(space, _)| space).copied().collect();
     let file_limits = limits.into_iter().flat_map(|(_, files)| files).copied().collect();
-    let accounts = usage.into_iter().map(|(id, [space, files])| Account {
+
+    let accounts = usage.into_iter().map(|(id, [kilobytes, files])| Account {
         id,
-        space: Quota::new(id, space, &space_limits),
+        space: Quota::new(id, kilobytes, &space_limits),
         files: Quota::new(id, files, &file_limits),
     });
     Summary {
@@ -139,6 +135,24 @@ pub fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
         is_truncated: tables.iter().any(|table| table.truncated),
         are_limits_known: limits.is_some(),
     }
+}
+
+/// Returns each server's table for a file system and quota type, unless it is outdated.
+fn current_tables<'a>(site: &'a Site, file_system: &str, kind: &str) -> Vec<&'a Table> {
+    let mut tables = Vec::new();
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
+        for table in &server.quotas.quotas {
+            if table.file_system != file_system || table.kind != kind {
+                continue;
+            }
+            // A sum from before a failover would count the moved target twice.
+            let mut targets = table.targets.iter().map(|target| site.targets.get(target));
+            if targets.all(|target| target.is_some_and(|target| target.server == *name)) {
+                tables.push(table);
+            }
+        }
+    }
+    tables
 }
 
 #[cfg(test)]

@@ -8,13 +8,13 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 #[derive(Debug, Deserialize)]
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     #[serde(borrow)]
     pub sources: BTreeMap<String, Source<'a>>,
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Source<'a> {
+pub(crate) struct Source<'a> {
     pub age_seconds: Option<f64>,
     pub uptime_ms: Option<u64>,
     pub reading_seconds: Option<f64>,
@@ -27,12 +27,12 @@ pub struct Source<'a> {
 /// The `problems` field, which the JSON of any source can contain.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Problems {
+pub(crate) struct Problems {
     pub problems: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub struct Host {
+pub(crate) struct Host {
     pub version: Option<String>,
     pub health: Option<Health>,
     pub load: Option<f64>,
@@ -42,7 +42,7 @@ pub struct Host {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct Health {
+pub(crate) struct Health {
     pub state: String,
     #[serde(default)]
     pub unhealthy_targets: Vec<String>,
@@ -50,7 +50,7 @@ pub struct Health {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Targets {
+pub(crate) struct Targets {
     pub targets: Vec<Target>,
     pub mgs_of: Vec<String>,
     pub restrictions: Vec<Restriction>,
@@ -58,18 +58,18 @@ pub struct Targets {
 }
 
 /// The OSTs of each pool, by `FSNAME.POOL`.
-pub type Pools = BTreeMap<String, Arc<[String]>>;
+pub(crate) type Pools = BTreeMap<String, Arc<[String]>>;
 
 /// A target on which an MDT creates no objects.
 #[derive(Debug, Deserialize)]
-pub struct Restriction {
+pub(crate) struct Restriction {
     pub target: String,
     pub reason: RestrictionReason,
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RestrictionReason {
+pub(crate) enum RestrictionReason {
     Deactivated,
     NoCreate,
     NoSpace,
@@ -79,7 +79,7 @@ pub enum RestrictionReason {
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
-pub struct Target {
+pub(crate) struct Target {
     pub name: String,
     pub backend: Option<String>,
     pub device: Option<String>,
@@ -105,7 +105,7 @@ pub struct Target {
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
-pub struct Flags {
+pub(crate) struct Flags {
     pub degraded: Option<bool>,
     pub no_create: Option<bool>,
     pub read_only: Option<bool>,
@@ -116,20 +116,20 @@ pub struct Flags {
 /// The data from `brw_stats`. A histogram bucket is its upper bound, its reads and its writes.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-pub struct BulkIo {
+pub(crate) struct BulkIo {
     pub request_pages: Box<[[u64; 3]]>,
     pub disk_bytes: Box<[[u64; 3]]>,
     pub write_wait_microseconds: u64,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct Changelog {
+pub(crate) struct Changelog {
     pub current_index: Option<u64>,
     pub users: Vec<ChangelogUser>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct ChangelogUser {
+pub(crate) struct ChangelogUser {
     pub id: String,
     pub index: u64,
     pub idle_seconds: Option<u64>,
@@ -137,20 +137,20 @@ pub struct ChangelogUser {
 
 impl Changelog {
     /// Returns each consumer with the number of records that it has not cleared.
-    pub fn backlogs(&self) -> impl Iterator<Item = (&ChangelogUser, Option<u64>)> {
+    pub(crate) fn backlogs(&self) -> impl Iterator<Item = (&ChangelogUser, Option<u64>)> {
         self.users.iter().map(|user| (user, self.current_index.map(|index| index.saturating_sub(user.index))))
     }
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Disks {
+pub(crate) struct Disks {
     /// By target name.
     pub disks: BTreeMap<String, Disk>,
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Disk {
+pub(crate) struct Disk {
     pub completed: u64,
     pub wait_ms: u64,
     pub in_flight: u64,
@@ -158,7 +158,7 @@ pub struct Disk {
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub struct Recovery {
+pub(crate) struct Recovery {
     pub status: String,
     pub started_at: Option<u64>,
     pub duration: Option<u64>,
@@ -170,12 +170,12 @@ pub struct Recovery {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Network {
+pub(crate) struct Network {
     pub interfaces: Vec<Interface>,
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Interface {
+pub(crate) struct Interface {
     pub nid: String,
     pub status: String,
     pub drop_count: Option<u64>,
@@ -186,7 +186,7 @@ pub struct Interface {
 
 impl Interface {
     /// Returns the number of failed and dropped messages.
-    pub fn errors(&self) -> Option<u64> {
+    pub(crate) fn errors(&self) -> Option<u64> {
         self.drop_count.into_iter().chain(self.error_count).reduce(u64::saturating_add)
     }
 }
@@ -195,13 +195,13 @@ impl Interface {
 /// older observers report no components, and components have only numeric WWIDs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Storage {
+pub(crate) struct Storage {
     pub devices: Vec<Device>,
     pub pools: Vec<Pool>,
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Device {
+pub(crate) struct Device {
     pub name: String,
     pub mapped_as: Option<String>,
     pub bytes: f64,
@@ -211,31 +211,36 @@ pub struct Device {
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Pool {
+pub(crate) struct Pool {
     pub name: String,
     pub bytes: Option<f64>,
     pub health: String,
 }
 
+impl Pool {
+    pub(crate) fn contains(&self, dataset: &str) -> bool {
+        dataset.split('/').next() == Some(&self.name)
+    }
+}
+
 impl Storage {
     /// Returns the block device for a path under `/dev`.
-    pub fn device(&self, path: &str) -> Option<&Device> {
-        let is_it = |device: &&Device| {
+    pub(crate) fn device(&self, path: &str) -> Option<&Device> {
+        self.devices.iter().find(|device| {
             device.mapped_as.as_deref() == Some(path) || path.strip_prefix("/dev/") == Some(&device.name)
-        };
-        self.devices.iter().find(is_it)
+        })
     }
 
     /// Returns the ZFS pool that contains a dataset.
-    pub fn pool(&self, dataset: &str) -> Option<&Pool> {
-        self.pools.iter().find(|pool| dataset.split('/').next() == Some(&pool.name))
+    pub(crate) fn pool(&self, dataset: &str) -> Option<&Pool> {
+        self.pools.iter().find(|pool| pool.contains(dataset))
     }
 }
 
 /// A storage component (`docs/web/storage-plugins.md`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Component {
+pub(crate) struct Component {
     pub id: String,
     pub kind: String,
     pub name: Option<String>,
@@ -252,7 +257,7 @@ pub struct Component {
 /// The health of a component, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ComponentState {
+pub(crate) enum ComponentState {
     Ok,
     Degraded,
     Failed,
@@ -260,7 +265,7 @@ pub enum ComponentState {
 
 impl Component {
     /// Returns the display name.
-    pub fn title(&self) -> &str {
+    pub(crate) fn title(&self) -> &str {
         self.name.as_ref().unwrap_or(&self.id)
     }
 }
@@ -268,13 +273,13 @@ impl Component {
 /// The Pacemaker status, from `crm_mon`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Pacemaker {
+pub(crate) struct Pacemaker {
     pub hosts: Vec<PacemakerHost>,
     pub resources: Vec<PacemakerResource>,
 }
 
 #[derive(Debug, Deserialize)]
-pub struct PacemakerHost {
+pub(crate) struct PacemakerHost {
     pub name: String,
     pub online: bool,
     pub standby: bool,
@@ -283,7 +288,7 @@ pub struct PacemakerHost {
 }
 
 #[derive(Debug, Deserialize)]
-pub struct PacemakerResource {
+pub(crate) struct PacemakerResource {
     pub id: String,
     pub agent: String,
     pub role: String,

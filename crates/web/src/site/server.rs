@@ -9,10 +9,10 @@ use super::ConnectionState;
 use super::activity::Activity;
 use super::interval::Disks;
 use super::quotas::Quotas;
-use super::report::{Host, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
+use super::report::{self, Host, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
 use super::storage::{self, Components};
-use super::target::{State, Target};
-use crate::metrics::Kind;
+use super::target::{MountState, Target};
+use crate::metrics::ObjectKind;
 use crate::time::span;
 
 /// Age at which the reading of a source with a 10 s period counts as stale.
@@ -21,7 +21,7 @@ const STALE_AFTER_SECONDS: u64 = 35;
 /// The state of a server. Data that changes rarely is shared with earlier states through `Arc`.
 #[derive(Debug, Clone, Default)]
 pub struct Server {
-    pub(crate) contact: ConnectionState,
+    pub(crate) connection: ConnectionState,
     /// The Unix time of the observer's last response.
     pub(crate) responded_at: u64,
     /// The status of each source, by source name.
@@ -65,9 +65,44 @@ pub(crate) struct Source {
 impl Source {
     /// Returns a problem if at least two consecutive readings had one. A single failure is normal while a
     /// target or LNet stops.
-    pub fn lasting_problem(&self) -> Option<&String> {
-        self.problems.first().filter(|_| self.failed_readings > 1)
+    pub(crate) fn lasting_problem(&self) -> Option<&String> {
+        if self.failed_readings > 1 { self.problems.first() } else { None }
     }
+
+    /// Returns the status after a response. `problems` stays as it is until there is a new reading.
+    fn next(&self, reported: &report::Source<'_>) -> Self {
+        let stuck = match reported.reading_seconds.map(|seconds| seconds as u64) {
+            Some(seconds) if seconds > STALE_AFTER_SECONDS => {
+                Some(format!("the read has been blocked for {}", span(seconds)))
+            }
+            _ => reported.problem.clone(),
+        };
+        Self {
+            uptime_ms: reported.uptime_ms,
+            age: reported.age_seconds.map(|age| age as u64),
+            stuck,
+            ..self.clone()
+        }
+    }
+
+    /// Stores the problems of a new reading.
+    fn set_problems(&mut self, problems: Vec<String>) {
+        self.failed_readings = if problems.is_empty() { 0 } else { self.failed_readings.saturating_add(1) };
+        self.problems = problems;
+    }
+
+    /// Returns the time between two readings, or `None` after a reboot. It uses the observer's clock, because
+    /// the time of our poll says little about when a reading was taken.
+    fn seconds_since(&self, before: &Self) -> Option<f64> {
+        Some(self.uptime_ms?.checked_sub(before.uptime_ms?)? as f64 / 1000.0)
+    }
+}
+
+/// Returns the busy fraction of the CPU ticks between two readings.
+fn cpu_usage(before: &Host, now: &Host) -> Option<f64> {
+    let [busy_before, total_before] = before.cpu_ticks?;
+    let [busy, total] = now.cpu_ticks?;
+    Some(busy.checked_sub(busy_before)? as f64 / total.checked_sub(total_before)? as f64)
 }
 
 impl Server {
@@ -75,67 +110,68 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the response is not valid observer JSON.
-    pub fn next(&self, name: &str, answer: &[u8], now: u64) -> serde_json::Result<Self> {
-        let mut next =
-            Self { contact: ConnectionState::Responding, sources: BTreeMap::new(), ..self.clone() };
-        next.responded_at = now;
-        for (part, reported) in serde_json::from_slice::<Report<'_>>(answer)?.sources {
-            let before = self.sources.get(&part).cloned().unwrap_or_default();
-            let waiting = reported
-                .reading_seconds
-                .map(|seconds| seconds as u64)
-                .filter(|seconds| *seconds > STALE_AFTER_SECONDS);
-            let mut source = Source {
-                uptime_ms: reported.uptime_ms,
-                age: reported.age_seconds.map(|age| age as u64),
-                stuck: waiting
-                    .map(|seconds| format!("the read has been blocked for {}", span(seconds)))
-                    .or(reported.problem),
-                problems: before.problems,
-                failed_readings: before.failed_readings,
-            };
-            if let Some(facts) = reported.facts.filter(|_| reported.uptime_ms != before.uptime_ms) {
-                // Use the observer's clock for rates, because the time of our poll says little about when the
-                // reading was taken.
-                let elapsed = reported
-                    .uptime_ms
-                    .zip(before.uptime_ms)
-                    .and_then(|(now, before)| now.checked_sub(before));
-                let seconds = elapsed.filter(|_| self.is_fresh(&part)).map(|elapsed| elapsed as f64 / 1000.0);
-                source.problems = from_str::<Problems>(facts.get())?.problems;
-                source.failed_readings =
-                    if source.problems.is_empty() { 0 } else { before.failed_readings.saturating_add(1) };
+    pub fn next(&self, name: &str, response: &[u8], now: u64) -> serde_json::Result<Self> {
+        let report: Report<'_> = serde_json::from_slice(response)?;
+        let mut next = Self {
+            connection: ConnectionState::Responding,
+            responded_at: now,
+            sources: BTreeMap::new(),
+            ..self.clone()
+        };
+
+        for (source_name, reported) in report.sources {
+            let before = self.sources.get(&source_name).cloned().unwrap_or_default();
+            let mut source = before.next(&reported);
+
+            // The observer repeats a reading until it has a new one.
+            if let Some(facts) = reported.facts
+                && source.uptime_ms != before.uptime_ms
+            {
+                source.set_problems(from_str::<Problems>(facts.get())?.problems);
                 let read_at = now.saturating_sub(source.age.unwrap_or(0));
-                match part.as_str() {
-                    "host" => next.take_host(from_str(facts.get())?),
-                    "targets" => next.take_targets(from_str(facts.get())?, name, read_at, seconds),
-                    "disks" => {
-                        next.disks =
-                            self.disks.next(from_str(facts.get())?, read_at, seconds.is_some()).into()
-                    }
-                    "usage" => next.quotas = from_str(facts.get())?,
-                    "jobs" | "clients" => {
-                        let activity = if part == "jobs" { &mut next.jobs } else { &mut next.clients };
-                        *activity = activity.next(&part, from_str(facts.get())?, read_at, seconds).into();
-                    }
-                    "network" => next.network = from_str(facts.get())?,
-                    "storage" => next.storage = from_str(facts.get())?,
-                    "cluster" => next.pacemaker = from_str(facts.get())?,
-                    _ => {}
-                }
-                if part == storage::LINUX_SOURCE || part.starts_with(storage::PLUGIN_PREFIX) {
-                    next.components.insert(part.clone(), from_str(facts.get())?);
-                }
+                // Rates are not computed across a gap in the readings.
+                let seconds = if self.is_fresh(&source_name) { source.seconds_since(&before) } else { None };
+                next.take_reading(name, &source_name, facts.get(), read_at, seconds)?;
             }
-            next.sources.insert(part, source);
+            next.sources.insert(source_name, source);
         }
+
+        // A plugin may have been removed.
         next.components.retain(|source, _| next.sources.contains_key(source));
         Ok(next)
     }
 
+    /// Stores a new reading of `source`. `seconds` is the time since the previous one, if rates can be
+    /// computed.
+    fn take_reading(
+        &mut self,
+        server: &str,
+        source: &str,
+        json: &str,
+        read_at: u64,
+        seconds: Option<f64>,
+    ) -> serde_json::Result<()> {
+        match source {
+            "host" => self.take_host(from_str(json)?),
+            "targets" => self.take_targets(from_str(json)?, server, read_at, seconds),
+            "disks" => self.disks = self.disks.next(from_str(json)?, read_at, seconds.is_some()).into(),
+            "usage" => self.quotas = from_str(json)?,
+            "jobs" => self.jobs = self.jobs.next(source, from_str(json)?, read_at, seconds).into(),
+            "clients" => self.clients = self.clients.next(source, from_str(json)?, read_at, seconds).into(),
+            "network" => self.network = from_str(json)?,
+            "storage" => self.storage = from_str(json)?,
+            "cluster" => self.pacemaker = from_str(json)?,
+            _ => {}
+        }
+
+        if source == storage::LINUX_SOURCE || source.starts_with(storage::PLUGIN_PREFIX) {
+            self.components.insert(source.to_owned(), from_str(json)?);
+        }
+        Ok(())
+    }
+
     fn take_host(&mut self, host: Host) {
-        let ticks = |part: usize| Some(host.cpu_ticks?[part].checked_sub(self.host.cpu_ticks?[part])? as f64);
-        self.cpu = ticks(0).zip(ticks(1)).map(|(busy, all)| busy / all);
+        self.cpu = cpu_usage(&self.host, &host);
         self.host = host;
     }
 
@@ -146,7 +182,7 @@ impl Server {
             let before = before.get(&name).map(Arc::as_ref).zip(seconds);
             let since = before.map_or(read_at, |(before, _)| before.since);
             let mut target =
-                Target { server: server.to_owned(), since, read_at, state: State::Mounted, ..target };
+                Target { server: server.to_owned(), since, read_at, state: MountState::Mounted, ..target };
             target.measure(before, self.clients.connected(&name));
             self.targets.insert(name, target.into());
         }
@@ -154,6 +190,16 @@ impl Server {
         self.mgs_of = reported.mgs_of;
         self.restrictions = reported.restrictions.into();
         self.pools = reported.pools;
+    }
+
+    /// Returns the file system of each target that the server last reported.
+    pub(crate) fn file_systems(&self) -> impl Iterator<Item = &str> {
+        self.targets.values().map(|target| target.file_system.as_str())
+    }
+
+    /// Returns whether the last poll of the observer has failed.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self.connection, ConnectionState::Lost(_))
     }
 
     /// Returns the age of a source's reading in seconds. It keeps growing while the observer is silent.
@@ -169,11 +215,11 @@ impl Server {
         } else {
             6 * STALE_AFTER_SECONDS
         };
-        self.contact == ConnectionState::Responding
+        self.connection == ConnectionState::Responding
             && self.sources.get(source).and_then(|source| source.age).is_some_and(|age| age <= oldest)
     }
 
-    /// Returns the current value of a metric of [`Kind::Server`].
+    /// Returns the current value of a metric of [`ObjectKind::Server`].
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         match name {
             _ if !self.is_fresh("host") => None,
@@ -184,6 +230,6 @@ impl Server {
     }
 
     pub(crate) fn values(&self) -> Vec<f32> {
-        Kind::Server.values(|name| self.metric(name))
+        ObjectKind::Server.values(|name| self.metric(name))
     }
 }

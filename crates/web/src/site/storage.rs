@@ -11,14 +11,14 @@ use super::target::Target;
 
 /// The name of the built-in source with the components that Linux reports. All other storage sources are
 /// plugins.
-pub const LINUX_SOURCE: &str = "storage";
+pub(crate) const LINUX_SOURCE: &str = "storage";
 /// The prefix of a plugin's source name.
-pub const PLUGIN_PREFIX: &str = "plugin:";
+pub(crate) const PLUGIN_PREFIX: &str = "plugin:";
 
 /// The components that one source on one server reports.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "Listed")]
-pub struct Components {
+pub(crate) struct Components {
     all: Vec<Component>,
     /// For each index in `all`, the indexes of its dependencies (`below`) and of its dependents (`above`).
     below: Vec<Vec<usize>>,
@@ -36,29 +36,36 @@ struct Listed {
 
 impl From<Listed> for Components {
     fn from(Listed { components: all }: Listed) -> Self {
-        let places: HashMap<&str, usize> = (0..).zip(&all).map(|(place, one)| (&*one.id, place)).collect();
-        let needs =
-            |one: &Component| one.depends_on.iter().filter_map(|id| places.get(&**id).copied()).collect();
-        let below: Vec<Vec<usize>> = all.iter().map(needs).collect();
+        let index_of_id: HashMap<&str, usize> =
+            all.iter().enumerate().map(|(index, component)| (&*component.id, index)).collect();
+
+        let mut below = vec![Vec::new(); all.len()];
         let mut above = vec![Vec::new(); all.len()];
         let mut by_wwid: HashMap<_, Vec<_>> = HashMap::new();
-        for (place, one) in all.iter().enumerate() {
-            below[place].iter().for_each(|other| above[*other].push(place));
-            one.wwid.iter().for_each(|wwid| by_wwid.entry(wwid.clone()).or_default().push(place));
+        for (index, component) in all.iter().enumerate() {
+            for &dependency in component.depends_on.iter().filter_map(|id| index_of_id.get(&**id)) {
+                below[index].push(dependency);
+                above[dependency].push(index);
+            }
+            if let Some(wwid) = &component.wwid {
+                by_wwid.entry(wwid.clone()).or_default().push(index);
+            }
         }
-        let mut causes = Vec::new();
-        for state in [ComponentState::Failed, ComponentState::Degraded] {
-            let as_bad = (0..all.len()).filter(|place| all[*place].state >= Some(state));
-            let has_cause_below =
-                reachable(as_bad.flat_map(|place| above[place].clone()), |place| above[place].clone());
-            let has_cause_below: HashSet<usize> = has_cause_below.into_iter().collect();
-            causes.extend(
-                (0..all.len())
-                    .filter(|place| all[*place].state == Some(state) && !has_cause_below.contains(place)),
-            );
-        }
+
+        let mut causes = root_causes(&all, &above, ComponentState::Failed);
+        causes.extend(root_causes(&all, &above, ComponentState::Degraded));
         Self { all, below, above, by_wwid, causes }
     }
+}
+
+/// Returns the indexes of the components in `state` that depend on none in an equally bad or worse state.
+fn root_causes(all: &[Component], above: &[Vec<usize>], state: ComponentState) -> Vec<usize> {
+    let at_least_as_bad = (0..all.len()).filter(|index| all[*index].state >= Some(state));
+    let direct_dependents = at_least_as_bad.flat_map(|index| above[index].clone());
+    let explained: HashSet<_> =
+        reachable(direct_dependents, |index| above[index].clone()).into_iter().collect();
+
+    (0..all.len()).filter(|index| all[*index].state == Some(state) && !explained.contains(index)).collect()
 }
 
 /// Returns the items in `from` and all items reachable through `next`, in breadth-first order and without
@@ -79,12 +86,12 @@ fn reachable<T: Copy + Eq + std::hash::Hash>(
 
 /// A component in the site's graph.
 #[derive(Debug, Clone, Copy)]
-pub struct Node<'a> {
+pub(crate) struct Node<'a> {
     /// The server that reports the component.
     pub server: &'a str,
     pub source: &'a str,
     of: &'a Components,
-    place: usize,
+    index: usize,
 }
 
 impl PartialEq for Node<'_> {
@@ -102,23 +109,23 @@ impl std::hash::Hash for Node<'_> {
 }
 
 impl<'a> Node<'a> {
-    pub fn component(&self) -> &'a Component {
-        &self.of.all[self.place]
+    pub(crate) fn component(&self) -> &'a Component {
+        &self.of.all[self.index]
     }
 
     /// Returns the name of the plugin that reports the component, or `None` for the built-in source.
-    pub fn plugin(&self) -> Option<&'a str> {
+    pub(crate) fn plugin(&self) -> Option<&'a str> {
         self.source.strip_prefix(PLUGIN_PREFIX)
     }
 
     /// Returns all components of the same source.
     fn all(self) -> impl Iterator<Item = Self> + use<'a> {
-        (0..self.of.all.len()).map(move |place| Self { place, ..self })
+        (0..self.of.all.len()).map(move |index| Self { index, ..self })
     }
 
     /// Returns the components of the same source at the given indexes.
-    fn at(self, places: &'a [usize]) -> impl Iterator<Item = Self> + use<'a> {
-        places.iter().map(move |&place| Self { place, ..self })
+    fn at(self, indexes: &'a [usize]) -> impl Iterator<Item = Self> + use<'a> {
+        indexes.iter().map(move |&index| Self { index, ..self })
     }
 
     /// Returns whether this component is the device or pool of `target`, which must be on the same server.
@@ -138,18 +145,18 @@ impl Site {
     /// source may have no components.
     fn storage_sources(&self) -> impl Iterator<Item = Node<'_>> {
         self.servers.iter().flat_map(|(server, reported)| {
-            reported.components.iter().map(move |(source, of)| Node { server, source, of, place: 0 })
+            reported.components.iter().map(move |(source, of)| Node { server, source, of, index: 0 })
         })
     }
 
     /// Returns the components of all servers.
-    pub fn components(&self) -> impl Iterator<Item = Node<'_>> {
+    pub(crate) fn components(&self) -> impl Iterator<Item = Node<'_>> {
         self.storage_sources().flat_map(Node::all)
     }
 
     /// Returns the root causes of storage faults, grouped by source, with failed components before degraded
     /// ones.
-    pub fn storage_faults(&self) -> impl Iterator<Item = Node<'_>> {
+    pub(crate) fn storage_faults(&self) -> impl Iterator<Item = Node<'_>> {
         self.storage_sources().flat_map(|source| source.at(&source.of.causes))
     }
 
@@ -168,8 +175,13 @@ impl Site {
     /// `passes` is false.
     fn with_dependents<'a>(&'a self, from: Node<'a>, passes: impl Fn(&Node<'a>) -> bool) -> Vec<Node<'a>> {
         reachable([from], |node| {
-            let devices = node.plugin().into_iter().flat_map(|_| self.with_same_wwid(node));
-            node.at(&node.of.above[node.place]).chain(devices).filter(&passes).collect()
+            let mut dependents: Vec<_> = node.at(&node.of.above[node.index]).collect();
+            // A block device depends on the plugin's component with the same WWID.
+            if node.plugin().is_some() {
+                dependents.extend(self.with_same_wwid(node));
+            }
+            dependents.retain(&passes);
+            dependents
         })
     }
 
@@ -182,7 +194,7 @@ impl Site {
     }
 
     /// Returns the mounted targets that depend on a component.
-    pub fn dependent_targets<'a>(&'a self, node: Node<'a>) -> BTreeSet<&'a str> {
+    pub(crate) fn dependent_targets<'a>(&'a self, node: Node<'a>) -> BTreeSet<&'a str> {
         self.targets_on(&self.with_dependents(node, |_| true))
     }
 
@@ -191,7 +203,7 @@ impl Site {
     /// A dependent component absorbs the failure if it is only degraded, or if the same source reports it as
     /// ok. An ok from another source does not count, because Linux cannot see the disks behind an array
     /// volume.
-    pub fn fails_a_target<'a>(&'a self, node: Node<'a>) -> bool {
+    pub(crate) fn fails_a_target<'a>(&'a self, node: Node<'a>) -> bool {
         let passes = |other: &Node<'_>| match other.component().state {
             Some(ComponentState::Degraded) => false,
             Some(ComponentState::Ok) => other.source != node.source,
@@ -202,12 +214,14 @@ impl Site {
     }
 
     /// Returns all components that a target depends on, nearest first.
-    pub fn components_of<'a>(&'a self, target: &Target) -> Vec<Node<'a>> {
+    pub(crate) fn components_of<'a>(&'a self, target: &Target) -> Vec<Node<'a>> {
         let own = self.storage_sources().filter(|source| source.server == target.server).flat_map(Node::all);
         reachable(own.filter(|node| node.is_device_of(target)), |node| {
-            let behind =
-                (node.source == LINUX_SOURCE).then(|| self.with_same_wwid(node)).into_iter().flatten();
-            node.at(&node.of.below[node.place]).chain(behind).collect()
+            let mut dependencies: Vec<_> = node.at(&node.of.below[node.index]).collect();
+            if node.source == LINUX_SOURCE {
+                dependencies.extend(self.with_same_wwid(node));
+            }
+            dependencies
         })
     }
 }

@@ -10,7 +10,7 @@ use super::activity::{KEPT_SECONDS, Window};
 use super::target::Target;
 use crate::activity::ActorKind;
 use crate::activity::ranking::Row;
-use crate::metrics::{Aggregation, Kind};
+use crate::metrics::{Aggregation, ObjectKind};
 
 /// Operations per second. A single process waits for each reply, so it would need round trips below 50 µs to
 /// reach this rate.
@@ -26,7 +26,7 @@ const MIN_OBSERVED_SECONDS: u64 = 20;
 const CLEAR_FACTOR: f32 = 0.5;
 
 #[derive(Debug, Clone)]
-pub struct Storm {
+pub(crate) struct Storm {
     pub job: Arc<str>,
     pub user: Option<u32>,
     /// Operations per second.
@@ -37,7 +37,7 @@ pub struct Storm {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Storms {
+pub(crate) struct Storms {
     /// `storm_rate` in `web.conf`.
     pub min_rate: Option<NonZeroU32>,
     /// By server name, and then by MDT name.
@@ -53,10 +53,10 @@ struct Mdt {
 }
 
 impl Storms {
-    pub fn update(&mut self, name: &str, server: &Server) {
+    pub(crate) fn update(&mut self, name: &str, server: &Server) {
         let min_rate = self.min_rate.map_or(DEFAULT_MIN_RATE, NonZeroU32::get) as f32;
         let mut before = self.mdts.remove(name).unwrap_or_default();
-        for target in server.targets.values().filter(|target| target.kind == Kind::Mdt) {
+        for target in server.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
             let mut mdt = before.remove(target.name()).unwrap_or_default();
             mdt.rates.insert(target.read_at, target.metric("operations"));
             mdt.rates.retain(|at, rate| at + KEPT_SECONDS > target.read_at && !rate.is_nan());
@@ -66,7 +66,7 @@ impl Storms {
     }
 
     /// Returns the current storms, each with the name of its MDT.
-    pub fn all(&self) -> impl Iterator<Item = (&str, &Storm)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &Storm)> {
         self.mdts.values().flatten().filter_map(|(name, mdt)| Some((name.as_str(), mdt.storm.as_ref()?)))
     }
 }
@@ -101,24 +101,31 @@ impl Mdt {
         rate_of_all_jobs: f32,
         window: &Window,
     ) -> Option<Storm> {
-        let average = job.rates.operations;
         // The MDT's own rates are NaN if they are unknown. The comparison and `max` then ignore them.
-        if Aggregation::Max.of(self.rates_in(window.time.start..u64::MAX)) < average / 2.0 {
+        let job_average = job.rates.operations;
+        let mdt_peak = Aggregation::Max.of(self.rates_in(window.time.start..u64::MAX));
+        if mdt_peak < job_average / 2.0 {
             return None;
         }
-        let total = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
-        let onset = self
-            .storm_of(job)
-            .map(|storm| storm.onset)
-            .or_else(|| self.rise(window, average))
-            .unwrap_or(window.time.start);
-        let since_onset = previous_rate.and_then(|previous| {
+        let mdt_average = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
+
+        let onset = match self.storm_of(job) {
+            Some(ongoing) => ongoing.onset,
+            None => self.rise(window, job_average).unwrap_or(window.time.start),
+        };
+
+        // The average understates a job that started within the window, so prefer its rate since the onset.
+        let mut rate = job_average;
+        if let Some(previous_rate) = previous_rate
+            && let Some(rise) = self.explained_rise(onset, &window.time, job_average - previous_rate)
+        {
             // After an earlier onset, the previous rate already contains a part of the rise.
-            let base = if onset < window.time.start { 0.0 } else { previous };
-            Some(base + self.explained_rise(onset, &window.time, average - previous)?)
-        });
-        let rate = since_onset.map_or(average, |rate| rate.max(average));
-        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (total - average + rate), onset })
+            let rate_before_onset = if onset < window.time.start { 0.0 } else { previous_rate };
+            rate = (rate_before_onset + rise).max(job_average);
+        }
+
+        let rate_of_others = mdt_average - job_average;
+        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (rate_of_others + rate), onset })
     }
 
     /// The average over a window understates a job that started within it, and the next window comes a

@@ -3,30 +3,32 @@
 use super::interval::{Increase, Period, TargetInterval, is_operation, is_transfer};
 use super::report::{self, Recovery};
 use crate::events::{Event, Subsystem};
-use crate::metrics::{Aggregation, Kind};
+use crate::metrics::{Aggregation, ObjectKind};
 
 /// The type of the event for a completed recovery.
-pub const RECOVERED_EVENT: &str = "recovered";
+pub(crate) const RECOVERED_EVENT: &str = "recovered";
+/// The type of the event for evicted clients.
+pub(crate) const EVICTED_EVENT: &str = "evicted";
 
 /// A target, as last reported by a server.
 #[derive(Debug, Clone)]
-pub struct Target {
-    pub kind: Kind,
+pub(crate) struct Target {
+    pub kind: ObjectKind,
     pub file_system: String,
     /// Empty if no server has reported the target since the web UI started.
     pub server: String,
     /// The time of the first reading of this mount on `server`. `read_at` is the time of the latest one.
     pub since: u64,
     pub read_at: u64,
-    pub state: State,
+    pub state: MountState,
     pub facts: report::Target,
-    /// The current metric values, in the order of [`Kind::values`].
+    /// The current metric values, in the order of [`ObjectKind::values`].
     pub values: Vec<f32>,
     pub interval: Option<TargetInterval>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum MountState {
     Mounted,
     /// The target's last server is responding and no longer reports it.
     Unmounted,
@@ -36,16 +38,20 @@ pub enum State {
 
 /// Returns the kind and file system for a name such as `testfs0-OST0001`. Lustre allows letters, digits, `_`
 /// and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
-pub fn split_name(name: &str) -> Option<(Kind, &str)> {
+pub(crate) fn split_name(name: &str) -> Option<(ObjectKind, &str)> {
     let is_plain =
         name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
-    let (file_system, last) = name.rsplit_once('-').filter(|_| is_plain)?;
-    Some(([Kind::Ost, Kind::Mdt].into_iter().find(|kind| last.starts_with(kind.name()))?, file_system))
+    if !is_plain {
+        return None;
+    }
+    let (file_system, suffix) = name.rsplit_once('-')?;
+    let kind = [ObjectKind::Ost, ObjectKind::Mdt].into_iter().find(|kind| suffix.starts_with(kind.name()))?;
+    Some((kind, file_system))
 }
 
 impl Target {
     /// Creates a target without a server or metric values. Returns `None` unless it is an MDT or OST.
-    pub fn new(facts: report::Target) -> Option<Self> {
+    pub(crate) fn new(facts: report::Target) -> Option<Self> {
         let (kind, file_system) = split_name(&facts.name)?;
         let file_system = file_system.to_owned();
         let values = kind.values(|_| None);
@@ -55,7 +61,7 @@ impl Target {
             server: String::new(),
             since: 0,
             read_at: 0,
-            state: State::Unknown,
+            state: MountState::Unknown,
             facts,
             values,
             interval: None,
@@ -64,7 +70,7 @@ impl Target {
 
     /// Computes the metric values. `before` is the previous reading from the same server and the seconds
     /// since then.
-    pub fn measure(&mut self, before: Option<(&Self, f64)>, clients: Option<f64>) {
+    pub(crate) fn measure(&mut self, before: Option<(&Self, f64)>, clients: Option<f64>) {
         let increase = before.and_then(|(before, _)| Increase::between(&before.facts, &self.facts));
         let increase = increase.as_ref();
         self.interval = before.zip(increase).map(|((before, _), increase)| {
@@ -88,26 +94,26 @@ impl Target {
         });
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.facts.name
     }
 
     /// Returns the current value of a metric, or NaN if it is unknown.
-    pub fn metric(&self, name: &str) -> f32 {
+    pub(crate) fn metric(&self, name: &str) -> f32 {
         self.kind.column(name).map_or(f32::NAN, |column| self.values[column])
     }
 
-    pub fn known_metric(&self, name: &str) -> Option<f64> {
+    pub(crate) fn known_metric(&self, name: &str) -> Option<f64> {
         Some(f64::from(self.metric(name))).filter(|value| !value.is_nan())
     }
 
     /// Returns the I/O requests of an OST, or the operations of an MDT, per second.
-    pub fn request_rate(&self) -> Option<f64> {
-        self.known_metric(if self.kind == Kind::Ost { "requests" } else { "operations" })
+    pub(crate) fn request_rate(&self) -> Option<f64> {
+        self.known_metric(if self.kind == ObjectKind::Ost { "requests" } else { "operations" })
     }
 
-    pub fn latency_metric(&self) -> &'static str {
-        if self.kind == Kind::Ost { "latency" } else { "mdt_latency" }
+    pub(crate) fn latency_metric(&self) -> &'static str {
+        if self.kind == ObjectKind::Ost { "latency" } else { "mdt_latency" }
     }
 
     /// Returns the space that clients see as available, which excludes data that is on its way to the disk
@@ -125,12 +131,12 @@ impl Target {
     }
 
     /// Returns the `Use%` of `lfs df`, from 0 to 1.
-    pub fn space_used(&self) -> Option<f64> {
+    pub(crate) fn space_used(&self) -> Option<f64> {
         space_used([self]).map(round_like_df)
     }
 
     /// Returns the `IUse%` of `lfs df -i`, from 0 to 1.
-    pub fn inodes_used(&self) -> Option<f64> {
+    pub(crate) fn inodes_used(&self) -> Option<f64> {
         self.exact_inodes_used().map(round_like_df)
     }
 
@@ -139,7 +145,7 @@ impl Target {
     }
 
     /// Returns when the recovery of the current mount completed.
-    pub fn recovered_at(&self) -> Option<u64> {
+    pub(crate) fn recovered_at(&self) -> Option<u64> {
         let recovery = self.facts.recovery.as_ref().filter(|recovery| recovery.status == "COMPLETE")?;
         let reported =
             recovery.started_at.zip(recovery.duration).and_then(|(start, length)| start.checked_add(length));
@@ -148,27 +154,52 @@ impl Target {
     }
 
     /// Returns an event if a recovery has completed since the reading `before`.
-    pub fn recovery_event(&self, before: &Self) -> Option<Event> {
-        let at = self.recovered_at().filter(|_| !before.server.is_empty())?;
-        let start = |target: &Self| target.facts.recovery.as_ref()?.started_at;
+    pub(crate) fn recovery_event(&self, before: &Self) -> Option<Event> {
+        // Without an earlier reading, the recovery may have completed long ago.
+        if before.server.is_empty() {
+            return None;
+        }
+        let at = self.recovered_at()?;
+
         // Lustre derives the start from two clocks at each read, so it can differ by a second.
-        let is_other_recovery =
-            start(self).zip(start(before)).is_some_and(|(new, old)| new.abs_diff(old) > 1);
-        (before.recovered_at().is_none() || before.server != self.server || is_other_recovery).then(|| {
-            Event::new(at, Subsystem::Lustre, self.name(), RECOVERED_EVENT, format!("on {}", self.server))
-        })
+        let starts = self.recovery_start().zip(before.recovery_start());
+        let has_other_start = starts.is_some_and(|(new, old)| new.abs_diff(old) > 1);
+        if before.recovered_at().is_some() && before.server == self.server && !has_other_start {
+            return None;
+        }
+        Some(Event::new(at, Subsystem::Lustre, self.name(), RECOVERED_EVENT, format!("on {}", self.server)))
+    }
+
+    fn recovery_start(&self) -> Option<u64> {
+        self.facts.recovery.as_ref()?.started_at
+    }
+
+    /// Returns an event if the target has evicted clients since the reading `before` of the same server.
+    pub(crate) fn eviction_event(&self, before: &Self, now: u64) -> Option<Event> {
+        let evicted = self.facts.evictions?.saturating_sub(before.facts.evictions?);
+        if evicted == 0 {
+            return None;
+        }
+        let text =
+            format!("clients evicted: {evicted}; see the kernel log on {} for their NIDs", self.server);
+        Some(Event::new(now, Subsystem::Lustre, self.name(), EVICTED_EVENT, text))
     }
 
     /// Returns the recovery status while a recovery is in progress.
-    pub fn recovery(&self) -> Option<&Recovery> {
-        let recovery = self.facts.recovery.as_ref().filter(|_| self.state == State::Mounted);
-        recovery.filter(|recovery| !["COMPLETE", "INACTIVE", ""].contains(&&*recovery.status))
+    pub(crate) fn recovery(&self) -> Option<&Recovery> {
+        if self.state != MountState::Mounted {
+            return None;
+        }
+        self.facts
+            .recovery
+            .as_ref()
+            .filter(|recovery| !["COMPLETE", "INACTIVE", ""].contains(&&*recovery.status))
     }
 }
 
 /// Returns the used fraction of the targets' space, from 0 to 1. As in `lfs df`, it is used / (used +
 /// available), so reserved space counts as neither (`obd_statfs_ratio` in lustre/utils/lfs.c).
-pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f64> {
+pub(crate) fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f64> {
     let mut used = 0.0;
     let mut usable = 0.0;
     for target in targets {
@@ -181,24 +212,24 @@ pub fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Option<f
 }
 
 /// Returns the sum of a metric over several targets.
-pub fn total(targets: &[&Target], metric: &str) -> f32 {
+pub(crate) fn total(targets: &[&Target], metric: &str) -> f32 {
     Aggregation::Sum.of(targets.iter().map(|target| target.metric(metric)))
 }
 
 /// Returns the used and the total inodes of a file system. As in the summary of `lfs df -i`, the free objects
 /// of the OSTs limit the free inodes (`mntdf`, lustre/utils/lfs.c).
-pub fn inodes(targets: &[&Target]) -> Option<(f64, f64)> {
+pub(crate) fn inodes(targets: &[&Target]) -> Option<(f64, f64)> {
     let free = |kind| {
         let of_kind = targets.iter().filter(|target| target.kind == kind);
         of_kind.filter_map(|target| target.facts.free_inodes).reduce(|sum, free| sum + free)
     };
     let used =
         targets.iter().filter_map(|target| target.known_metric("files")).reduce(|sum, used| sum + used)?;
-    Some((used, used + free(Kind::Mdt)?.min(free(Kind::Ost).unwrap_or(f64::INFINITY))))
+    Some((used, used + free(ObjectKind::Mdt)?.min(free(ObjectKind::Ost).unwrap_or(f64::INFINITY))))
 }
 
 /// Rounds a fraction up to a whole percentage (`obd_statfs_ratio`, lustre/utils/lfs.c).
-pub fn round_like_df(fraction: f64) -> f64 {
+pub(crate) fn round_like_df(fraction: f64) -> f64 {
     /// Keeps a floating-point error from turning exactly 7 % into 8 %.
     const TOLERANCE: f64 = 1e-12;
     (fraction * 100.0 * (1.0 - TOLERANCE)).ceil() / 100.0

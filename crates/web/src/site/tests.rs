@@ -7,17 +7,24 @@ use super::*;
 const OST: &str = "a-OST0000";
 
 /// Returns the JSON for a nearly full OST from which `read` bytes have been read.
-pub fn ost(read: u64) -> Value {
-    json!([{"name": OST, "size_kilobytes": 100, "available_kilobytes": 5, "operations": {"read_bytes": [1, read]}}])
+pub(crate) fn ost(read: u64) -> Value {
+    json!([{"name": OST, "size_kilobytes": 100, "available_kilobytes": 5, "operations": {"read_bytes": [1,
+        read]}}])
 }
 
 /// Simulates an observer response at the time `now`, with targets that were read at `read_at`.
-pub fn receive_targets(site: &mut Site, server: &str, now: u64, read_at: u64, targets: Value) -> Vec<Event> {
+pub(crate) fn receive_targets(
+    site: &mut Site,
+    server: &str,
+    now: u64,
+    read_at: u64,
+    targets: Value,
+) -> Vec<Event> {
     let source =
         json!({"age_seconds": now - read_at, "uptime_ms": read_at * 1000, "facts": {"targets": targets}});
-    let answer = json!({"sources": {"targets": source}}).to_string();
+    let response = json!({"sources": {"targets": source}}).to_string();
     let next =
-        site.servers.entry(server.to_owned()).or_default().next(server, answer.as_bytes(), now).unwrap();
+        site.servers.entry(server.to_owned()).or_default().next(server, response.as_bytes(), now).unwrap();
     site.update_server(server, next.into(), now)
 }
 
@@ -46,7 +53,8 @@ fn rates_have_gaps_and_no_spikes() {
 #[test]
 fn renames_and_transfers_of_an_mdt_count_once() {
     let mdt = |n: u64| {
-        let operations = json!({"rename": [n, 30 * n], "samedir_rename": [n, 30 * n], "read": [n, 10 * n], "read_bytes": [n, 4096 * n]});
+        let operations = json!({"rename": [n, 30 * n], "samedir_rename": [n, 30 * n], "read": [n, 10 * n],
+            "read_bytes": [n, 4096 * n]});
         json!([{"name": "a-MDT0000", "operations": operations, "evictions": n / 10}, {"name": "MGS"}])
     };
     let mut site = Site::default();
@@ -60,7 +68,10 @@ fn renames_and_transfers_of_an_mdt_count_once() {
 #[test]
 fn reserved_space_counts_as_neither_used_nor_available() {
     let mut site = Site::default();
-    let space = |name, free, available| json!({"name": name, "size_kilobytes": 1100, "free_kilobytes": free, "available_kilobytes": available});
+    let space = |name, free, available| {
+        json!({"name": name, "size_kilobytes": 1100, "free_kilobytes": free,
+        "available_kilobytes": available})
+    };
     receive_targets(&mut site, "x", 1, 1, json!([space("a-MDT0000", 1090, 990), space(OST, 100, 0)]));
     assert_eq!(site.targets["a-MDT0000"].space_used(), Some(0.01));
     assert_eq!(site.targets[OST].space_used(), Some(1.0));
@@ -84,7 +95,8 @@ fn usage_agrees_with_lfs_df() {
     assert_eq!(site.targets[OST].inodes_used(), Some(0.01));
 
     for (now, dirty_bytes, used) in [(2, 0, 0.07), (3, 1024, 0.08), (4, 1 << 20, 1.0)] {
-        let ost = json!({"name": OST, "size_kilobytes": 100, "available_kilobytes": 93, "dirty_bytes": dirty_bytes});
+        let ost = json!({"name": OST, "size_kilobytes": 100, "available_kilobytes": 93,
+            "dirty_bytes": dirty_bytes});
         receive_targets(&mut site, "x", now, now, json!([ost]));
         assert_eq!(site.targets[OST].space_used(), Some(used));
     }

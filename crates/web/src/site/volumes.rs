@@ -8,7 +8,7 @@ use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_ha_model::ids::HostId;
 
 #[derive(Debug, Default)]
-pub struct Volume<'a> {
+pub(crate) struct Volume<'a> {
     pub serial: Option<&'a str>,
     /// Each host that sees the volume, with that host's view of the device. Never empty.
     pub seen: Vec<(&'a HostId, &'a Device)>,
@@ -17,18 +17,18 @@ pub struct Volume<'a> {
 }
 
 impl Volume<'_> {
-    pub fn signature(&self) -> Option<&Signature> {
+    pub(crate) fn signature(&self) -> Option<&Signature> {
         self.seen.iter().find_map(|(_, device)| device.signature.as_ref())
     }
 
     /// Returns each host that uses the volume, with a description of the use.
-    pub fn uses(&self) -> impl Iterator<Item = (&HostId, &str)> {
+    pub(crate) fn uses(&self) -> impl Iterator<Item = (&HostId, &str)> {
         self.seen.iter().filter_map(|(host, device)| Some((*host, device.in_use.as_deref()?)))
     }
 
     /// Returns whether the volume can become a target. It needs a serial number, because otherwise it is
     /// unknown which other hosts see it.
-    pub fn is_free(&self) -> bool {
+    pub(crate) fn is_free(&self) -> bool {
         self.serial.is_some() && self.target.is_none() && why_not(&self.seen).is_none()
     }
 }
@@ -42,7 +42,7 @@ enum Identity<'a> {
 }
 
 /// Returns the volumes sorted by serial number. Those without a serial number come last.
-pub fn find<'a>(surveys: &'a Surveys, systems: &'a [FileSystemStatus]) -> Vec<Volume<'a>> {
+pub(crate) fn find<'a>(surveys: &'a Surveys, systems: &'a [FileSystemStatus]) -> Vec<Volume<'a>> {
     let mut targets = HashMap::new();
     for (system, target) in
         systems.iter().flat_map(|system| system.targets.iter().map(move |one| (system, one)))
@@ -74,18 +74,27 @@ mod tests {
 
     #[test]
     fn a_device_is_listed_once_and_is_free_only_if_free_on_every_host() {
-        let device = |serial: &str, path: &str| json!({"serial": (!serial.is_empty()).then_some(serial), "path": path, "size": 1 << 30});
+        let device = |serial: &str, path: &str| {
+            json!({"serial": (!serial.is_empty()).then_some(serial),
+            "path": path, "size": 1 << 30})
+        };
         let used = json!({"serial": "used", "path": "/b", "size": 1 << 30, "in_use": "held by md0"});
-        let written = json!({"serial": "written", "path": "/w", "size": 1 << 30, "signature": {"kind": "xfs", "label": ""}});
+        let written = json!({"serial": "written", "path": "/w", "size": 1 << 30, "signature": {"kind": "xfs",
+            "label": ""}});
         let surveys: Surveys = from_value(json!({"hosts": [
             {"host": "a", "survey": {"devices": [
-                device("free", "/a"), device("used", "/b"), device("", "/c"), device("drafted", "/d"), device("imported", "/i"),
+                device("free", "/a"), device("used", "/b"), device("", "/c"), device("drafted", "/d"),
+                    device("imported", "/i"),
             ]}},
-            {"host": "b", "survey": {"devices": [device("free", "/x"), used, device("", "/c"), written, device("other", "/i")]}},
+            {"host": "b", "survey": {"devices": [device("free", "/x"), used, device("", "/c"), written,
+                device("other", "/i")]}},
             {"host": "c", "error": "it is not connected"},
         ]}))
         .unwrap();
-        let target = |name, serial: Option<&str>, device| json!({"name": name, "role": "ost", "state": "new", "hosts": ["a"], "device": device, "serial": serial, "mountpoint": ""});
+        let target = |name, serial: Option<&str>, device| {
+            json!({"name": name, "role": "ost", "state": "new",
+            "hosts": ["a"], "device": device, "serial": serial, "mountpoint": ""})
+        };
         let targets = [target("fs-OST0000", Some("drafted"), "/a"), target("fs-OST0001", None, "/i")];
         let systems: Vec<FileSystemStatus> =
             from_value(json!([{"name": "fs", "configured": false, "targets": targets}])).unwrap();
@@ -97,8 +106,8 @@ mod tests {
         };
         assert_eq!(
             find(&surveys, &systems).iter().map(shown).collect::<Vec<_>>().join(", "),
-            "drafted a fs-OST0000, free ab free, imported a fs-OST0001, other b free, used ab taken, written b taken, \
-             - a taken, - b taken"
+            "drafted a fs-OST0000, free ab free, imported a fs-OST0001, other b free, used ab taken, \
+             written b taken, - a taken, - b taken"
         );
     }
 }

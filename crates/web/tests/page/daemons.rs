@@ -21,9 +21,11 @@ fn the_web_ui_follows_the_active_daemon() {
         let name = format!("hsm{node}");
         authority.issue(&Request { addresses: vec![address], ..Request::new(&name, Role::Server) }).unwrap();
         let tls = tls.display();
-        let settings = Settings::new().line(format!("redis_host {}", redis.host())).line("web operator").line(format!(
-            "api_listen {address}:5125\ntls_ca {tls}/ca.crt\ntls_cert {tls}/{name}.crt\ntls_key {tls}/{name}.key"
-        ));
+        let settings =
+            Settings::new().line(format!("redis_host {}", redis.host())).line("web operator").line(format!(
+                "api_listen {address}:5125\ntls_ca {tls}/ca.crt\ntls_cert {tls}/{name}.crt\n\
+             tls_key {tls}/{name}.key"
+            ));
         group.configure_daemon(node, &settings);
     }
     group.start();

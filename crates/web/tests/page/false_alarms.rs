@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinatool_web::metrics::Kind;
+use coordinatool_web::metrics::ObjectKind;
 use coordinatool_web::site::{Health, Server};
 use serde_json::json;
 
@@ -38,7 +38,7 @@ impl Simulation {
     /// Advances by `seconds`, which must not pass the next reading.
     fn advance(&mut self, seconds: u64) {
         for (target, [requests, microseconds]) in &mut self.targets {
-            let metrics = if target.kind == Kind::Ost {
+            let metrics = if target.kind == ObjectKind::Ost {
                 ["requests", "latency"]
             } else {
                 ["operations", "mdt_latency"]
@@ -58,14 +58,17 @@ impl Simulation {
         let mut disks = BTreeMap::new();
         for (target, totals) in &self.targets {
             let [requests, microseconds] = totals.map(|total| total as u64);
-            let operation = if target.kind == Kind::Ost { "read" } else { "open" };
+            let operation = if target.kind == ObjectKind::Ost { "read" } else { "open" };
             targets.push(json!({"name": target.name, "operations": {operation: [requests, microseconds]}}));
             disks.insert(
                 &target.name,
                 json!({"completed": requests, "wait_ms": microseconds / 1000, "in_flight": 2}),
             );
         }
-        let source = |facts: serde_json::Value| json!({"age_seconds": 0, "uptime_ms": self.now * 1000, "facts": facts});
+        let source = |facts: serde_json::Value| {
+            json!({"age_seconds": 0, "uptime_ms": self.now * 1000,
+            "facts": facts})
+        };
         let sources =
             json!({"targets": source(json!({"targets": targets})), "disks": source(json!({"disks": disks}))});
         let answer = json!({"sources": sources}).to_string();

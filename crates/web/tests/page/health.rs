@@ -1,4 +1,5 @@
-//! Tests the path from Lustre's files, through the observer, to verdicts, partial sums, quotas and histograms.
+//! Tests the path from Lustre's files, through the observer, to verdicts, partial sums, quotas and
+//! histograms.
 
 use coordinatool_web::time::now;
 

@@ -12,8 +12,8 @@ use crate::support::page::WebUi;
 use crate::support::{logged, program, spawn};
 use crate::{HOSTILE, assert_contains};
 
-const EVICTION: &str = "LustreError: 138-a: a-OST0001: A client on nid 10.0.0.7@tcp was evicted due to a lock \
-                        blocking callback time out: rc -110";
+const EVICTION: &str = "LustreError: 138-a: a-OST0001: A client on nid 10.0.0.7@tcp was evicted due to a \
+    lock blocking callback time out: rc -110";
 
 struct Server {
     root: PathBuf,

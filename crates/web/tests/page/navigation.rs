@@ -40,9 +40,9 @@ fn the_time_range_stays_while_searching_and_sorting() {
         for (query, wanted) in [
             ("OSS1", "location: /server?name=oss1\r"),
             ("10.1.1.1@o2ib", "location: /server?name=mds1\r"),
-("wrf.exe.1041", "location: /job?name=wrf.exe.1041\r"),
-("1041", "location: /user?name=1041\r"),
-("10.1.0.2@o2ib", "location: /client?name="),
+            ("wrf.exe.1041", "location: /job?name=wrf.exe.1041\r"),
+            ("1041", "location: /user?name=1041\r"),
+            ("10.1.0.2@o2ib", "location: /client?name="),
             ("%3Cb%3E", "value=\"&lt;b&gt;\""),
             ("[0x12", "Cannot look up the file"),
         ] {
@@ -69,13 +69,21 @@ fn the_time_range_stays_while_searching_and_sorting() {
         let color_of_oss11 = |query: &str| {
             browser.open(&format!("/widget?by=server&{query}"));
             browser.wait_for_text(".legend", "oss11");
-            let entry = "[...document.querySelectorAll('.legend li')].find(li => li.innerText.includes('oss11'))";
-            browser.eval(&format!("getComputedStyle({entry}.querySelector('path')).stroke"), "").as_str().unwrap().to_owned()
+            let entry = "[...document.querySelectorAll('.legend li')].find(li => \
+                li.innerText.includes('oss11'))";
+            browser
+                .eval(&format!("getComputedStyle({entry}.querySelector('path')).stroke"), "")
+                .as_str()
+                .unwrap()
+                .to_owned()
         };
         assert_eq!(color_of_oss11("figure=cpu"), color_of_oss11("figure=write&only=scratch"));
 
         let fid = format!("[{}]", site.failed.fids()[0].trim_matches(['[', ']']));
-        let lfs = format!("#!/bin/sh\n[ \"$1:$2\" = 'path2fid:/lustre/a b' ] && exec echo '{fid}'\necho No such file >&2\nexit 2\n");
+        let lfs = format!(
+            "#!/bin/sh\n[ \"$1:$2\" = 'path2fid:/lustre/a b' ] && exec echo '{fid}'\n\
+            echo No such file >&2\nexit 2\n"
+        );
         harness::write_program(&page.directory.subdirectory("bin").join("lfs"), &lfs);
         assert_contains(&page.get("/search?find=/lustre/a+b"), &[&format!("{fid} in testfs0")]);
         assert_contains(&page.get("/search?find=/lustre/c"), &["(No such file)"]);

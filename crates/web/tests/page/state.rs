@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use coordinatool_web::history::{Grid, History};
-use coordinatool_web::metrics::Kind;
+use coordinatool_web::metrics::ObjectKind;
 
 use crate::support::page::{PASSWORD, WebUi};
 use crate::{assert_contains, between};
@@ -47,12 +47,17 @@ fn a_state_directory_of_format_1_loads_completely() {
     assert!(Command::new("tar").args(["-xzof", sample, "-C"]).arg(page.state()).status().unwrap().success());
     // The sample's data is old, so read it relative to the time at which it was written.
     const WRITTEN: u64 = 1_798_171_053;
-    let column = Kind::Ost.metrics().iter().position(|metric| metric.name == "used").unwrap();
+    let column = ObjectKind::Ost.metrics().iter().position(|metric| metric.name == "used").unwrap();
     for days in [0, 3, 99] {
         let grid = Grid::new(&(WRITTEN - 60..WRITTEN), 6, WRITTEN + days * 86_400);
         assert!(
-            History::open(&page.state()).unwrap().read(Kind::Ost, "a-OST0000", column..column + 1, &grid)[0]
-                .contains(&972_800.0)
+            History::open(&page.state()).unwrap().read(
+                ObjectKind::Ost,
+                "a-OST0000",
+                column..column + 1,
+                &grid
+            )[0]
+            .contains(&972_800.0)
         );
     }
     page.start("observe: 127.0.0.1:0");

@@ -12,18 +12,19 @@ use harness::{Process, Programs, TestDirectory, Value, json};
 use super::page::{PASSWORD, WebUi};
 use super::{logged, spawn, wait};
 
-/// Chromium without its user interface, which needs much less CPU time. Without it, the driver starts Chromium.
+/// Chromium without its user interface, which needs much less CPU time. Without it, the driver starts
+/// Chromium.
 const HEADLESS_SHELL: &str = "/usr/bin/chromium-headless-shell";
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 const TAB: &str = "\u{e004}";
 const ENTER: &str = "\u{e007}";
 /// A JavaScript expression that finds the element for the XPath in the first argument.
 const FIND: &str = "document.evaluate(arguments[0], document, null, 9).singleNodeValue";
-/// A JavaScript function that estimates the number of tab stops from the focus to an element, or to the end of
-/// the page if the element precedes the focus.
+/// A JavaScript function that estimates the number of tab stops from the focus to an element, or to the end
+/// of the page if the element precedes the focus.
 const TAB_DISTANCE: &str = "element => { \
-    const stops = [...document.querySelectorAll('a, button:enabled, input, select')].filter(one => one.checkVisibility()); \
-    const from = stops.indexOf(document.activeElement), to = stops.indexOf(element); \
+    const stops = [...document.querySelectorAll('a, button:enabled, input, select')].filter(one => \
+    one.checkVisibility()); const from = stops.indexOf(document.activeElement), to = stops.indexOf(element); \
     return from < 0 || to < 0 ? 0 : (to > from ? to : stops.length) - from; }";
 
 /// The input device that the simulated user uses.
@@ -233,7 +234,10 @@ impl Browser {
         let area = self.eval("document.querySelector(arguments[0]).getBoundingClientRect()", selector);
         let [left, top, width, height] =
             ["left", "top", "width", "height"].map(|side| area[side].as_f64().unwrap());
-        let to = |x: f64| json!({"type": "pointerMove", "x": (left + x * width) as u32, "y": (top + y * height) as u32});
+        let to = |x: f64| {
+            json!({"type": "pointerMove", "x": (left + x * width) as u32,
+            "y": (top + y * height) as u32})
+        };
         let button = |kind| json!({"type": kind, "button": 0});
         let mut steps = vec![to(x)];
         steps.extend(release.into_iter().flat_map(|x| [button("pointerDown"), to(x), button("pointerUp")]));

@@ -34,8 +34,8 @@ impl Incident {
             Self::SlowOst => set_fault(directory, "scratch-OST0002", Some(Fault::Slow)),
             Self::StalledOst => {
                 set_fault(directory, "scratch-OST0003", Some(Fault::Stalled));
-                let line = "Lustre: ll_ost_io00_002: service thread pid 9121 was inactive for 40.312 seconds. \
-                            The thread might be hung, or it might only be slow and will resume later.";
+                let line = "Lustre: ll_ost_io00_002: service thread pid 9121 was inactive for 40.312 \
+                    seconds. The thread might be hung, or it might only be slow and will resume later.";
                 log("oss12", WARNING, line);
             }
             Self::MetadataStorm => start_storm(directory, "testfs0-MDT0000"),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_web::activity::ActorKind;
 use coordinatool_web::activity::history::{ActivityHistory, Place};
 use coordinatool_web::activity::ranking::{Details, Ranking, Rates, Row, Selection};
-use coordinatool_web::metrics::Kind;
+use coordinatool_web::metrics::ObjectKind;
 
 use super::lustre_files::{Target, noise, write};
 
@@ -111,7 +111,7 @@ pub fn write_history(history: &ActivityHistory, targets: &[Target], jobs: &[&str
 fn ranking(target: &Target, kind: ActorKind, jobs: &[&str], at: u64) -> Ranking {
     let metric = |name| target.metric(name, at) as f32;
     let mut total = Rates::default();
-    let operations: Vec<_> = if target.kind == Kind::Ost {
+    let operations: Vec<_> = if target.kind == ObjectKind::Ost {
         total.read_bytes = metric("read");
         total.write_bytes = metric("write");
         let requests_per_byte = metric("requests") / (total.read_bytes + total.write_bytes);

@@ -85,8 +85,8 @@ pub fn write_history(root: &Path, target: &str, number: usize) {
             42,
             WARNING,
             format!(
-                "Lustre: {target}: haven't heard from client {client} in 227 seconds. I think it's dead, and I am \
-             evicting it."
+                "Lustre: {target}: haven't heard from client {client} in 227 seconds. I think it's dead, \
+                 and I am evicting it."
             ),
         ),
         1 => append(

@@ -5,7 +5,7 @@ use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 
-use coordinatool_web::metrics::Kind;
+use coordinatool_web::metrics::ObjectKind;
 
 use super::job_files::{JobFiles, stats_line};
 
@@ -68,7 +68,7 @@ fn read_fault(root: &Path, target: &str) -> Option<Fault> {
 
 pub struct Target {
     pub name: String,
-    pub kind: Kind,
+    pub kind: ObjectKind,
     /// The root directory of the target's current server, and the time of the move there (0 for the first
     /// mount).
     mounted: Option<(PathBuf, u64)>,
@@ -84,7 +84,7 @@ pub struct Target {
 impl Target {
     pub fn new(name: String, now: u64) -> Self {
         Self {
-            kind: if name.contains("-OST") { Kind::Ost } else { Kind::Mdt },
+            kind: if name.contains("-OST") { ObjectKind::Ost } else { ObjectKind::Mdt },
             name,
             mounted: None,
             counted: [0.0; 4],
@@ -131,7 +131,7 @@ impl Target {
 
     /// Returns the parameter directories of the target's backing device (OSD) and of its service.
     fn directories(&self, root: &Path) -> [PathBuf; 2] {
-        ["osd-ldiskfs", if self.kind == Kind::Ost { "obdfilter" } else { "mdt" }]
+        ["osd-ldiskfs", if self.kind == ObjectKind::Ost { "obdfilter" } else { "mdt" }]
             .map(|kind| root.join("sys/fs/lustre").join(kind).join(&self.name))
     }
 
@@ -163,7 +163,7 @@ impl Target {
         super::quota_files::write_usage(&disk, &self.name);
         write(disk.join("mntdev"), format!("/dev/mapper/{}", self.name.to_lowercase()));
         write(service.join("eviction_count"), u8::from(has_moved));
-        if self.kind == Kind::Mdt {
+        if self.kind == ObjectKind::Mdt {
             (1..=CLIENTS)
                 .for_each(|client| write(service.join(format!("exports/10.1.0.{client}@o2ib/uuid")), client));
         }
@@ -175,7 +175,7 @@ impl Target {
     }
 
     fn write_space(&self, disk: &Path, now: u64) {
-        let used = self.metric(if self.kind == Kind::Ost { "space" } else { "mdt_space" }, now);
+        let used = self.metric(if self.kind == ObjectKind::Ost { "space" } else { "mdt_space" }, now);
         for (file, value) in [
             ("kbytestotal", SIZE_BYTES / 1024.0),
             ("kbytesavail", SIZE_BYTES / 1024.0 * (1.0 - used)),
@@ -188,7 +188,7 @@ impl Target {
 
     /// Writes `brw_stats` with mostly large requests and some of a single page.
     fn write_histograms(&self, disk: &Path) {
-        if self.kind != Kind::Ost {
+        if self.kind != ObjectKind::Ost {
             return;
         }
         let mut text = String::new();
@@ -224,8 +224,11 @@ impl Target {
             self.fault = fault;
             self.write_space(&disk, now);
         }
-        let [count, time] =
-            if self.kind == Kind::Ost { ["requests", "latency"] } else { ["operations", "mdt_latency"] };
+        let [count, time] = if self.kind == ObjectKind::Ost {
+            ["requests", "latency"]
+        } else {
+            ["operations", "mdt_latency"]
+        };
         let [read, written, count, time] =
             ["read", "write", count, time].map(|metric| self.metric(metric, now));
         let count = count + self.job_files.advance_storm(root, &self.name, seconds);
@@ -234,7 +237,7 @@ impl Target {
             .zip([read, written, count, count * time])
             .for_each(|(counted, rate)| *counted += rate * seconds);
         let stats = self.lines(1.0, stats_line);
-        write(service.join(if self.kind == Kind::Ost { "stats" } else { "md_stats" }), stats);
+        write(service.join(if self.kind == ObjectKind::Ost { "stats" } else { "md_stats" }), stats);
         self.write_disk_counters(root);
         if *since > 0 {
             let left = RECOVERY_SECONDS.saturating_sub(now - since);
@@ -252,7 +255,7 @@ impl Target {
     fn lines(&self, part: f64, line: impl Fn(&str, u64, &str, u64) -> String) -> String {
         let [read, written, count, time] = self.counted.map(|counted| counted * part);
         let lines = match self.kind {
-            Kind::Ost => vec![
+            ObjectKind::Ost => vec![
                 ("read_bytes", read / 4e6, "bytes", read),
                 ("write_bytes", written / 4e6, "bytes", written),
                 ("read", count, "usecs", time),

@@ -17,7 +17,8 @@ pub const RULES: &str = r#"rules:
 pub fn api_settings(address: &str, tls: &Path) -> String {
     let tls = tls.display();
     format!(
-        "api_listen: {address}\nweb: admin\ntls_ca: {tls}/ca.crt\ntls_cert: {tls}/api.crt\ntls_key: {tls}/api.key\n"
+        "api_listen: {address}\nweb: admin\ntls_ca: {tls}/ca.crt\ntls_cert: {tls}/api.crt\n\
+         tls_key: {tls}/api.key\n"
     )
 }
 

@@ -1,6 +1,6 @@
 //! A simulated site with two file systems. `testfs0` has the embedded Lustre, an HSM daemon, a policy engine,
-//! and four servers under the HA manager. `scratch` has a configurable number of OSTs on server pairs with a mock
-//! Pacemaker. All coordinatool programs are the real ones and use TLS certificates.
+//! and four servers under the HA manager. `scratch` has a configurable number of OSTs on server pairs with a
+//! mock Pacemaker. All coordinatool programs are the real ones and use TLS certificates.
 
 use std::fmt::Write;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use coordinatool_tls::pki::Role;
 use coordinatool_tls::pki::authority::{Authority, Request as Issue};
 use coordinatool_web::history::History;
-use coordinatool_web::metrics::Kind;
+use coordinatool_web::metrics::ObjectKind;
 use coordinatool_web::time::now;
 use harness::demo::{PROJECTS, Users};
 use harness::ha::{Cluster, GroupShape, Shape};
@@ -116,7 +116,8 @@ impl Plan {
         cluster.wait_placed(&GROUPS.into_iter().zip(HOSTS).collect::<Vec<_>>());
 
         let settings = format!(
-            "api_listen {daemon}\nweb operate\nfair_share uid\ncount_bytes on\ntls_ca {tls}/ca.crt\ntls_cert {tls}/api.crt\ntls_key {tls}/api.key"
+            "api_listen {daemon}\nweb operate\nfair_share uid\ncount_bytes on\ntls_ca {tls}/ca.crt\n\
+             tls_cert {tls}/api.crt\ntls_key {tls}/api.key"
         );
         let _daemon = Daemon::start(&bed, &Settings::new().line("max_archive 2").line(settings));
         let failed = fail_archives(&bed, self.text);
@@ -295,7 +296,7 @@ impl Servers {
             let busy = load("HSM", at) as f32;
             history
                 .record(
-                    Kind::Hsm,
+                    ObjectKind::Hsm,
                     "testfs0",
                     at,
                     &[(12.0 * busy).round(), 5.0, 10.0 * busy, 4e4 * busy, 3.0 * busy, 2.0],
@@ -304,7 +305,7 @@ impl Servers {
             for Server { name, .. } in &self.all {
                 history
                     .record(
-                        Kind::Server,
+                        ObjectKind::Server,
                         name,
                         at,
                         &[load(name, at) as f32, 0.4, 32.0 * load(name, at) as f32],

@@ -2,57 +2,73 @@
 //! configuration text to a manager.
 
 use coordinatool_ha_model::file_system::draft::Draft;
-use maud::html;
+use maud::{Markup, html};
 
-use super::{query_time_note, tabbed};
-use crate::address::Address;
+use super::{Cluster, query_time_note, tabbed};
 use crate::auth::Role;
 use crate::collect::Query;
 use crate::pages::parts::{badge, lines};
 use crate::pages::{Page, View};
+use crate::url::Url;
 
 /// The role that is required to generate a draft.
-pub const REQUIRED_ROLE: Role = Role::Operator;
+pub(crate) const REQUIRED_ROLE: Role = Role::Operator;
 
-fn is_import(address: &Address) -> bool {
-    address.get("from") == "mounted"
+fn is_import(url: &Url) -> bool {
+    url.get("from") == "mounted"
 }
 
-fn query(address: &Address) -> Query {
-    let from = if is_import(address) { "mounted" } else { "devices" };
-    Query::Draft { file_system: address.get("name").to_owned(), from }
+fn query(url: &Url) -> Query {
+    let from = if is_import(url) { "mounted" } else { "devices" };
+    Query::Draft { file_system: url.get("name").to_owned(), from }
 }
 
-pub fn queries(address: &Address) -> Vec<Query> {
-    vec![query(address)]
+pub(crate) fn queries(url: &Url) -> Vec<Query> {
+    vec![query(url)]
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let name = view.address.get("name");
-    let query = query(view.address);
-    let is_import = is_import(view.address);
-    tabbed(view, &format!("{} {name}", if is_import { "Import" } else { "Draft of" }), |cluster| {
-        let Draft { text, warnings, extends } = view.parsed_reply(&query)?;
-        let systems = html! { a href=(cluster.page("/configure")) { "file systems" } };
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let name = view.url.get("name");
+    let query = query(view.url);
+    let is_import = is_import(view.url);
+    let title = if is_import { format!("Import {name}") } else { format!("Draft of {name}") };
+
+    tabbed(view, &title, |cluster| {
+        let draft: Draft = view.parsed_reply(&query)?;
         Ok(html! {
             div.card.stack {
-                @if is_import {
-                    p { "On the manager's host, run " code { "ctool fs import " (name) } " to write this file." }
-                    p { "The import puts the mounted targets under HA management. It does not modify \
-                         any device." }
-                } @else {
-                    p {
-                        "On the manager's host, run "
-                        code { (format!("ctool fs discover --devices {name}")) @if extends { " --append" } }
-                        @if extends { " to append this text to the file system's file." } @else { " to write this file." }
-                    }
-                    p { "Review and edit the file on that host. The draft then appears in the list of " (systems) ", where you can start formatting its devices." }
-                    p { "With several managers, the web UI lists only the drafts on the leader's host." }
-                }
-                @for warning in &warnings { p { (badge("warning", "note")) (warning) } }
+                @if is_import { (how_to_import(name)) } @else { (how_to_install(cluster, name, &draft)) }
+                @for warning in &draft.warnings { p { (badge("warning", "note")) (warning) } }
             }
-            section.card #draft { h2 { "ha.d/" (name) ".yaml" } (lines(&text)) }
+            section.card #draft { h2 { "ha.d/" (name) ".yaml" } (lines(&draft.text)) }
             (query_time_note(view, &query))
         })
     })
+}
+
+fn how_to_import(name: &str) -> Markup {
+    html! {
+        p { "On the manager's host, run " code { "ctool fs import " (name) } " to write this file." }
+        p { "The import puts the mounted targets under HA management. It does not modify any device." }
+    }
+}
+
+fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Markup {
+    let (option, effect) = if draft.extends {
+        (" --append", "append this text to the file system's file")
+    } else {
+        ("", "write this file")
+    };
+    html! {
+        p {
+            "On the manager's host, run " code { "ctool fs discover --devices " (name) (option) }
+            " to " (effect) "."
+        }
+        p {
+            "Review and edit the file on that host. The draft then appears in the list of "
+            a href=(cluster.page("/configure")) { "file systems" }
+            ", where you can start formatting its devices."
+        }
+        p { "With several managers, the web UI lists only the drafts on the leader's host." }
+    }
 }

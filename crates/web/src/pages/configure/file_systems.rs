@@ -2,41 +2,33 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_model::file_system::status::TargetState::{New, Retiring, Running, Stopped, Unknown};
 use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
 use coordinatool_ha_model::file_system::{Role, migration};
 use coordinatool_ha_model::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, draft, incomplete_data_warnings, new_file_system, tabbed};
-use crate::actions::Scope;
-use crate::address::Address;
+use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system, tabbed};
+use crate::actions::ActionScope;
 use crate::collect::Query;
-use crate::pages::parts::{badge, link, list, or_dash};
+use crate::pages::cell::Cell;
+use crate::pages::parts::{badge, fact, link, list, or_dash};
 use crate::pages::{Page, View};
+use crate::url::Url;
 
-pub fn queries(_: &Address) -> Vec<Query> {
+pub(crate) fn queries(_: &Url) -> Vec<Query> {
     vec![Query::FileSystems]
 }
 
-pub fn all(view: &View<'_>) -> Option<Page> {
+/// Renders the list of file systems.
+pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let Listing { file_systems: systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
+        let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns = ["File system", "State", "Client mount source", "MGS", "#MDTs", "#OSTs", ""];
-        let table = view.table("File systems", &columns).of(
-            &systems,
+        let table = view.table("File systems", &columns).render(
+            &file_systems,
             |system| system.name.clone(),
-            |system| {
-                let count = |role| system.targets.iter().filter(|target| target.role == role).count();
-                html! {
-                    th { (link_to(cluster, &system.name)) }
-                    td { (state(system)) }
-                    td.name { (source(system)) }
-                    td.name { (or_dash(system.mgs.as_ref())) }
-                    td.number { (count(Role::Mdt)) }
-                    td.number { (count(Role::Ost)) }
-                    td.actions { (file_system_actions(view, cluster, system, &[])) }
-                }
-            },
+            |system| file_system_cells(view, cluster, system),
         );
         Ok(html! {
             (incomplete_data_warnings(&warnings))
@@ -46,101 +38,156 @@ pub fn all(view: &View<'_>) -> Option<Page> {
     })
 }
 
-pub fn one(view: &View<'_>) -> Option<Page> {
-    let name = view.address.get("name");
+fn file_system_cells(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) -> Vec<Cell> {
+    vec![
+        Cell::header(link_to(cluster, &system.name)),
+        Cell::plain(state(system)),
+        Cell::name(source(system)),
+        Cell::name(or_dash(system.mgs.as_ref())),
+        Cell::count(system.targets.iter().filter(|target| target.role == Role::Mdt).count()),
+        Cell::count(system.targets.iter().filter(|target| target.role == Role::Ost).count()),
+        Cell::actions(file_system_actions(view, cluster, system, &[])),
+    ]
+}
+
+/// Renders the page of one file system. Targets that are not running come first.
+pub(crate) fn one(view: &View<'_>) -> Option<Page> {
+    let name = view.url.get("name");
     tabbed(view, &format!("Configure {name}"), |cluster| {
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
-        let system =
-            listing.find(name).map_err(|why| [vec![why], listing.warnings.clone()].concat().join("; "))?;
+        let system = listing.find(name).map_err(|why| PageError::UnknownFileSystem {
+            reasons: [vec![why.to_string()], listing.warnings.clone()].concat(),
+        })?;
+
         let mut targets: Vec<_> = system.targets.iter().collect();
         targets.sort_by_key(|target| target.state == TargetState::Running);
         let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
+        let table = view.table("Targets", &columns).render(
+            targets,
+            |target| text(target),
+            |target| row(view, cluster, system, target),
+        );
+
         Ok(html! {
             (incomplete_data_warnings(&listing.warnings))
-            section.card #system {
-                header {
-                    dl {
-                        div { dt { "State" } dd { (state(system)) } }
-                        div { dt { "Client mount source" } dd { (source(system)) } }
-                        div { dt { "MGS" } dd { (or_dash(system.mgs.as_ref())) } }
-                        @if view.site.file_systems().contains_key(name) {
-                            div { dt { "Usage and performance" } dd { (link("/fs", name)) } }
-                        }
-                    }
-                    div {
-                        @if system.configured && !is_draft(system) {
-                            a.button href=(cluster.page("/configure/parameters").with("name", name)) { "Parameters" } " "
-                        }
-                        (file_system_actions(view, cluster, system, &["nids"]))
-                    }
-                }
-            }
+            (summary(view, cluster, system))
             @for target in &system.targets { (retirement(view, cluster, target)) }
-            (view.table("Targets", &columns).of(targets, |target| text(target), |target| row(view, cluster, system, target)))
+            (table)
         })
     })
 }
 
-/// Renders the remaining steps for removing a retired OST. They run on a Lustre client, because only a client
-/// can verify that no files remain on the OST.
-fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
-    let name = &target.name;
+fn summary(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) -> Markup {
+    let name = system.name.as_str();
+    let is_observed = view.site.file_systems().contains_key(name);
+    let parameters_page = cluster.page("/configure/parameters").with("name", name);
+
     html! {
-        @if target.state == TargetState::Retiring {
-            section.card.steps {
-                h2 { (name) " receives no new objects. To remove it:" }
-                ol {
-                    li {
-                        "Migrate its files. On a client that has the file system mounted at MOUNT, \
-                             run: "
-                        @let (line, old) = migration(name);
-                        code { (line) }
-                        div.note { "For Lustre versions before 2.17, end that command with " code { (old) } "." }
-                    }
-                    li {
-                        "Then remove the OST. This command fails if any file remains on it: "
-                        code { "ctool fs retire-ost " (name) " --remove --mount MOUNT" }
-                        div.note { "If that client is not the manager's host, add " code { "--server " (cluster.at) " --certificate FILE" } "." }
-                    }
+        section.card #system {
+            header {
+                dl {
+                    (fact("State", state(system)))
+                    (fact("Client mount source", source(system)))
+                    (fact("MGS", or_dash(system.mgs.as_ref())))
+                    @if is_observed { (fact("Usage and performance", link("/fs", name))) }
                 }
-            }
-        } @else if target.state == TargetState::Retired {
-            p.card {
-                (name) " is retired. Remove it from the file system's file in ha.d, then reload the \
-                     configuration. "
-                (view.action_buttons(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]))
+                div {
+                    @if system.configured && !is_draft(system) {
+                        a.button href=(parameters_page) { "Parameters" } " "
+                    }
+                    (file_system_actions(view, cluster, system, &["nids"]))
+                }
             }
         }
     }
 }
 
-/// Renders each target that hosts an MGS once, with the file systems that it serves.
-pub fn mgts(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "Configure", |cluster| {
-        let Listing { file_systems: systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
-        let mut served: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for system in &systems {
-            served.entry(system.mgs.as_ref()).or_default().push(&system.name);
+/// Renders what remains to be done for an OST that is being retired. Renders nothing for other targets.
+fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
+    match target.state {
+        TargetState::Retiring => removal_steps(cluster, &target.name),
+        TargetState::Retired => html! {
+            p.card {
+                (target.name) " is retired. Remove it from the file system's file in ha.d, then reload the \
+                     configuration. "
+                (view.action_buttons(cluster.at, ActionScope::Cluster, &cluster.status.cluster, &["reload"]))
+            }
+        },
+        _ => Markup::default(),
+    }
+}
+
+/// These steps run on a Lustre client, because only a client can verify that no files remain on the OST.
+fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Markup {
+    let (migrate_command, old_ending) = migration(ost);
+    let migrate = html! {
+        "Migrate its files. On a client that has the file system mounted at MOUNT, run: "
+        code { (migrate_command) }
+        div.note { "For Lustre versions before 2.17, end that command with " code { (old_ending) } "." }
+    };
+    let remove = html! {
+        "Then remove the OST. This command fails if any file remains on it: "
+        code { "ctool fs retire-ost " (ost) " --remove --mount MOUNT" }
+        div.note {
+            "If that client is not the manager's host, add "
+            code { "--server " (cluster.at) " --certificate FILE" } "."
         }
-        let targets =
-            systems.iter().flat_map(|system| system.targets.iter().map(move |target| (system, target)));
-        let rows = targets
-            .filter_map(|(system, target)| Some((system, target, served.remove(&Some(&target.name))?)));
+    };
+
+    html! {
+        section.card.steps {
+            h2 { (ost) " receives no new objects. To remove it:" }
+            ol { li { (migrate) } li { (remove) } }
+        }
+    }
+}
+
+/// Renders each target that hosts an MGS once, with the file systems that it serves.
+pub(crate) fn mgts(view: &View<'_>) -> Option<Page> {
+    tabbed(view, "Configure", |cluster| {
+        let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns =
             ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
-        let table = view.table("MGTs", &columns).of(
-            rows,
-            |(_, target, _)| text(target),
-            |(system, target, served)| {
-                html! {
-                    (facts(view, target))
-                    td { (list(served.iter().map(|name| link_to(cluster, name)))) }
-                    (target_actions(view, cluster, system, target))
-                }
+        let table = view.table("MGTs", &columns).render(
+            find_mgts(&file_systems),
+            |mgt| text(mgt.target),
+            |mgt| {
+                let mut cells = facts(view, mgt.target);
+                cells.push(Cell::plain(list(mgt.serves.iter().map(|name| link_to(cluster, name)))));
+                cells.push(target_actions(view, cluster, mgt.listed_in, mgt.target));
+                cells
             },
         );
         Ok(html! { (incomplete_data_warnings(&warnings)) (table) })
     })
+}
+
+/// A target that hosts an MGS.
+struct Mgt<'a> {
+    target: &'a TargetStatus,
+    /// The first file system that lists the target.
+    listed_in: &'a FileSystemStatus,
+    /// The names of all file systems that use this MGS.
+    serves: Vec<&'a str>,
+}
+
+fn find_mgts(file_systems: &[FileSystemStatus]) -> Vec<Mgt<'_>> {
+    let mut served_by_target: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for system in file_systems {
+        if let Some(mgs) = &system.mgs {
+            served_by_target.entry(mgs).or_default().push(&system.name);
+        }
+    }
+
+    let mut mgts = Vec::new();
+    for system in file_systems {
+        for target in &system.targets {
+            if let Some(serves) = served_by_target.remove(target.name.as_str()) {
+                mgts.push(Mgt { target, listed_in: system, serves });
+            }
+        }
+    }
+    mgts
 }
 
 /// Renders a link to the Configure page of a file system.
@@ -163,22 +210,28 @@ fn is_draft(system: &FileSystemStatus) -> bool {
 }
 
 fn state(system: &FileSystemStatus) -> Markup {
-    use TargetState::{New, Retiring, Running, Stopped, Unknown};
-    let [new, running, stopped, unknown] =
-        [&[New][..], &[Running, Retiring], &[Stopped], &[Unknown]].map(|states| count(system, states));
-    html! {
-        @if system.found { (badge("warning", "not imported")) }
-        @else if is_draft(system) { (badge("plain", "draft")) }
-        @else if !system.configured { (badge("warning", "configuration not loaded")) }
-        @else {
-            @match (running, stopped + unknown) {
-                (_, 0) => (badge("ok", "running")),
-                (0, _) if unknown == 0 => (badge("plain", "stopped")),
-                (_, others) => (badge("warning", format!("{running} of {} targets running", running + others))),
-            }
-            @if new > 0 { (badge("plain", format!("{new} new"))) }
-        }
+    if system.found {
+        return badge("warning", "not imported");
     }
+    if is_draft(system) {
+        return badge("plain", "draft");
+    }
+    if !system.configured {
+        return badge("warning", "configuration not loaded");
+    }
+
+    let running = count(system, &[Running, Retiring]);
+    let in_service = count(system, &[Running, Retiring, Stopped, Unknown]);
+    let state = if running == in_service {
+        badge("ok", "running")
+    } else if count(system, &[Stopped]) == in_service {
+        badge("plain", "stopped")
+    } else {
+        badge("warning", format!("{running} of {in_service} targets running"))
+    };
+
+    let new = count(system, &[New]);
+    html! { (state) @if new > 0 { (badge("plain", format!("{new} new"))) } }
 }
 
 /// Renders the actions that apply to a file system in its current state. The verbs in `more` are added if it
@@ -189,28 +242,38 @@ fn file_system_actions(
     system: &FileSystemStatus,
     more: &[&str],
 ) -> Markup {
-    use TargetState::{New, Retiring, Running, Stopped, Unknown};
+    // A file system that is not in service yet has only one next step.
     if system.found {
-        let import = cluster.page("/configure/draft").with("name", &system.name).with("from", "mounted");
-        return html! {
-            @if view.role >= draft::REQUIRED_ROLE { a.button href=(import) aria-label={ "Import " (system.name) } { "Import…" } }
-        };
+        return import_button(view, cluster, &system.name);
     }
     if is_draft(system) {
-        return view.action_buttons(cluster.at, Scope::FileSystem, &system.name, &["create"]);
+        return view.action_buttons(cluster.at, ActionScope::FileSystem, &system.name, &["create"]);
     }
     if !system.configured {
-        return view.action_buttons(cluster.at, Scope::Cluster, &cluster.status.cluster, &["reload"]);
+        return view.action_buttons(cluster.at, ActionScope::Cluster, &cluster.status.cluster, &["reload"]);
     }
-    let verbs =
-        [("extend", &[New][..]), ("start", &[Stopped, Unknown]), ("stop", &[Running, Retiring, Unknown])];
-    let verbs = verbs.into_iter().filter(|(_, states)| count(system, states) > 0).map(|(verb, _)| verb);
-    view.action_buttons(
-        cluster.at,
-        Scope::FileSystem,
-        &system.name,
-        &verbs.chain(more.iter().copied()).collect::<Vec<_>>(),
-    )
+
+    // Offer each verb for which there is a target to act on.
+    let mut verbs = more.to_vec();
+    if count(system, &[New]) > 0 {
+        verbs.push("extend");
+    }
+    if count(system, &[Stopped, Unknown]) > 0 {
+        verbs.push("start");
+    }
+    if count(system, &[Running, Retiring, Unknown]) > 0 {
+        verbs.push("stop");
+    }
+    view.action_buttons(cluster.at, ActionScope::FileSystem, &system.name, &verbs)
+}
+
+fn import_button(view: &View<'_>, cluster: &Cluster<'_>, name: &str) -> Markup {
+    let url = cluster.page("/configure/draft").with("name", name).with("from", "mounted");
+    html! {
+        @if view.role >= draft::REQUIRED_ROLE {
+            a.button href=(url) aria-label={ "Import " (name) } { "Import…" }
+        }
+    }
 }
 
 fn text(target: &TargetStatus) -> String {
@@ -219,30 +282,40 @@ fn text(target: &TargetStatus) -> String {
     format!("{} {} {} {} {serial}", target.name, target.state, hosts.join(" "), target.device)
 }
 
-fn row(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus, target: &TargetStatus) -> Markup {
-    html! { (facts(view, target)) (target_actions(view, cluster, system, target)) }
+fn row(
+    view: &View<'_>,
+    cluster: &Cluster<'_>,
+    system: &FileSystemStatus,
+    target: &TargetStatus,
+) -> Vec<Cell> {
+    let mut cells = facts(view, target);
+    cells.push(target_actions(view, cluster, system, target));
+    cells
 }
 
-/// Renders a target's cells from the name to the serial number. An unmounted target is shown with its home
+/// Returns a target's cells from the name to the serial number. An unmounted target is shown with its home
 /// host.
-fn facts(view: &View<'_>, target: &TargetStatus) -> Markup {
+fn facts(view: &View<'_>, target: &TargetStatus) -> Vec<Cell> {
     let tone = match target.state {
         TargetState::Running => "ok",
         TargetState::Retiring | TargetState::Unknown => "warning",
         TargetState::New | TargetState::Stopped | TargetState::Retired => "plain",
     };
+    let is_observed = view.site.targets.contains_key(&target.name);
     let home = target.hosts.first();
-    let server = target.location.as_ref().or(target.hosts.first());
-    html! {
-        th { @if view.site.targets.contains_key(&target.name) { (link("/target", &target.name)) } @else { (target.name) } }
-        td { (badge(tone, target.state.to_string())) }
-        td.name {
-            (or_dash(server.map(HostId::as_str))) @if home.is_some() && server != home { " " (badge("warning", "not on home host")) }
-        }
-        td { (list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))) }
-        td.name { (target.device) }
-        td.name { (or_dash(target.serial.as_ref())) }
-    }
+    let server = target.location.as_ref().or(home);
+
+    vec![
+        Cell::header(html! { @if is_observed { (link("/target", &target.name)) } @else { (target.name) } }),
+        Cell::plain(badge(tone, target.state.to_string())),
+        Cell::name(html! {
+            (or_dash(server.map(HostId::as_str)))
+            @if home.is_some() && server != home { " " (badge("warning", "not on home host")) }
+        }),
+        Cell::plain(list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))),
+        Cell::name(&target.device),
+        Cell::name(or_dash(target.serial.as_ref())),
+    ]
 }
 
 fn target_actions(
@@ -250,14 +323,14 @@ fn target_actions(
     cluster: &Cluster<'_>,
     system: &FileSystemStatus,
     target: &TargetStatus,
-) -> Markup {
+) -> Cell {
     let verbs: &[&str] = match (target.state, target.role) {
         _ if !system.configured => &[],
         (TargetState::Running, Role::Ost) => &["retire"],
         (TargetState::Stopped, _) => &["check"],
         _ => &[],
     };
-    html! { td.actions { (view.action_buttons(cluster.at, Scope::Target, &target.name, verbs)) } }
+    Cell::actions(view.action_buttons(cluster.at, ActionScope::Target, &target.name, verbs))
 }
 
 #[cfg(test)]
@@ -266,7 +339,10 @@ mod tests {
 
     #[test]
     fn a_file_system_with_only_its_mgt_running_is_a_draft() {
-        let target = |role, state| json!({"name": "", "role": role, "state": state, "hosts": [], "device": "", "mountpoint": ""});
+        let target = |role, state| {
+            json!({"name": "", "role": role, "state": state, "hosts": [], "device": "",
+            "mountpoint": ""})
+        };
         for (mgt, mdt, wanted) in
             [("new", "new", true), ("running", "new", true), ("running", "running", false)]
         {

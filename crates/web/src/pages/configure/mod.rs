@@ -1,21 +1,21 @@
 //! The Configure pages, which show the layout of a manager's file systems and offer the actions that change
 //! it.
 
-pub mod draft;
-pub mod file_systems;
-pub mod new_file_system;
-pub mod parameters;
-pub mod servers;
-pub mod volumes;
+pub(crate) mod draft;
+pub(crate) mod file_systems;
+pub(crate) mod new_file_system;
+pub(crate) mod parameters;
+pub(crate) mod servers;
+pub(crate) mod volumes;
 
 use coordinatool_ha_model::status::Status;
 use maud::{Markup, html};
 
 use super::parts::{badge, choice, query_error, stale_warning};
 use super::{Page, View};
-use crate::address::Address;
-use crate::collect::Query;
+use crate::collect::{Query, QueryError};
 use crate::time::format_time;
+use crate::url::Url;
 
 const TABS: [(&str, &str); 4] = [
     ("/configure", "File systems"),
@@ -33,45 +33,75 @@ struct Cluster<'a> {
 
 impl Cluster<'_> {
     /// Returns the URL of another page for the same cluster.
-    fn page(&self, path: &str) -> Address {
-        Address::new(path).with("at", self.at)
+    fn page(&self, path: &str) -> Url {
+        Url::new(path).with("at", self.at)
     }
 }
 
-/// Renders a page with the Configure tabs. `content` returns an error message if a manager query failed.
+/// The reason why a Configure page has no content.
+#[derive(Debug, thiserror::Error)]
+enum PageError {
+    #[error("the HA manager at {at} has not responded yet")]
+    NoStatus { at: String },
+    #[error(transparent)]
+    Query(#[from] QueryError),
+    /// The reason, followed by the warnings of the listing, which may explain why the file system is missing.
+    #[error("{}", .reasons.join("; "))]
+    UnknownFileSystem { reasons: Vec<String> },
+    #[error("the parameter {name} is not in the parameter catalog and is not set for {file_system}")]
+    UnknownParameter { name: String, file_system: String },
+}
+
+/// Renders a page with the Configure tabs, for the cluster that the URL selects.
 fn tabbed(
     view: &View<'_>,
     title: &str,
-    content: impl FnOnce(&Cluster<'_>) -> Result<Markup, String>,
+    content: impl FnOnce(&Cluster<'_>) -> Result<Markup, PageError>,
 ) -> Option<Page> {
     if view.site.managers.is_empty() {
         let advice = html! {
-            p.card { "Configuring file systems requires an HA manager. To add one, put this line in web.conf: " code { "ha: HOST" } }
+            p.card {
+                "Configuring file systems requires an HA manager. To add one, put this line in web.conf: "
+                code { "ha: HOST" }
+            }
         };
         return Some(Page::new(title, advice));
     }
-    let (at, manager) = view.site.manager(view.address)?;
+
+    let (at, manager) = view.site.manager(view.url)?;
+    let content = match &manager.status {
+        Some(status) => content(&Cluster { at, status }),
+        None => Err(PageError::NoStatus { at: at.to_owned() }),
+    };
+
+    let page = html! {
+        div.row { (tabs(view, at)) @if view.site.managers.len() > 1 { (cluster_choice(view, at)) } }
+        (stale_warning(&manager.connection))
+        (content.unwrap_or_else(|error| query_error(view, &error)))
+    };
+    Some(Page::new(title, page))
+}
+
+fn tabs(view: &View<'_>, at: &str) -> Markup {
+    html! {
+        p.choice {
+            @for (path, title) in TABS {
+                @let is_current = path == view.url.path();
+                a href=(Url::new(path).with("at", at)) aria-current=[is_current.then_some("true")] {
+                    @if is_current { b { (title) } } @else { (title) }
+                } " "
+            }
+        }
+    }
+}
+
+/// Renders links to the same tab of each cluster. A page that is not a tab links to the first tab.
+fn cluster_choice(view: &View<'_>, chosen: &str) -> Markup {
+    let (tab, _) = TABS.into_iter().find(|(path, _)| *path == view.url.path()).unwrap_or(TABS[0]);
     let clusters = view.site.managers.iter().map(|(at, manager)| {
         (at.as_str(), manager.status.as_ref().map_or(at.as_str(), |status| &status.cluster))
     });
-    let tab = TABS.into_iter().map(|(path, _)| path).find(|path| *path == view.address.path());
-    let status =
-        manager.status.as_ref().ok_or_else(|| format!("the HA manager at {at} has not responded yet"));
-    let content = html! {
-        div.row {
-            p.choice {
-                @for (path, title) in TABS {
-                    a href=(Address::new(path).with("at", at)) aria-current=[(tab == Some(path)).then_some("true")] {
-                        @if tab == Some(path) { b { (title) } } @else { (title) }
-                    } " "
-                }
-            }
-            @if view.site.managers.len() > 1 { (choice(&Address::new(tab.unwrap_or(TABS[0].0)), "at", at, clusters)) }
-        }
-        (stale_warning(&manager.contact))
-        (status.and_then(|status| content(&Cluster { at, status })).unwrap_or_else(|why| query_error(view, &why)))
-    };
-    Some(Page::new(title, content))
+    choice(&Url::new(tab), "at", chosen, clusters)
 }
 
 /// Renders warnings that explain why the page's data may be incomplete.
@@ -87,7 +117,11 @@ fn incomplete_data_warnings(warnings: &[String]) -> Markup {
 fn query_time_note(view: &View<'_>, query: &Query) -> Markup {
     html! {
         @if let Some(reply) = view.reply(query) {
-            p.note { "The servers were last queried at " (format_time(reply.at)) ". " a.button href=(view.address) { "Refresh" } }
+            p.note {
+                "The servers were last queried at " (format_time(reply.at)) ". " a.button href=(view.url) {
+                    "Refresh"
+                }
+            }
         }
     }
 }

@@ -7,60 +7,77 @@ use maud::{Markup, html};
 
 use super::volumes::{SURVEY, silent_host_warnings};
 use super::{Cluster, query_time_note, tabbed};
-use crate::actions::{self, Scope};
+use crate::actions::{self, ActionScope};
 use crate::auth::Role;
 use crate::collect::Query;
 use crate::disk_choice::{self, DiskChoice};
-use crate::pages::parts::list;
+use crate::pages::parts::{hidden_fields, list};
 use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
 use crate::units::bytes;
 
-pub const PATH: &str = "/configure/new";
-pub const REQUIRED_ROLE: Role = Role::Administrator;
+pub(crate) const PATH: &str = "/configure/new";
+pub(crate) const REQUIRED_ROLE: Role = Role::Administrator;
 
 pub(super) fn button(view: &View<'_>, cluster: &Cluster<'_>) -> Markup {
-    html! { @if view.role >= REQUIRED_ROLE { a.button.primary href=(cluster.page(PATH)) { "New file system…" } } }
+    html! {
+        @if view.role >= REQUIRED_ROLE { a.button.primary href=(cluster.page(PATH)) { "New file system…" } }
+    }
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "New file system", |cluster| {
         let surveys: Surveys = view.parsed_reply(&SURVEY)?;
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
         let mut free = volumes::find(&surveys, &listing.file_systems);
         free.retain(Volume::is_free);
-        let mut chosen = DiskChoice::all_in(view.address);
-        if view.address.get("rest") == "ost" {
-            choose_rest_as_osts(&mut chosen, &free);
-        }
-        let review = actions::address(cluster.at, Scope::FileSystem, "", "create").with("disks", "chosen");
+
         Ok(html! {
             (silent_host_warnings(&surveys))
             @if free.len() < 2 {
-                p.card { "A file system needs at least two free disks. The Volumes tab shows why a disk is not free." }
-            } @else {
-                form.card.stack #disks action=(review.path()) {
-                    @for (name, value) in review.parameters() { input type="hidden" name=(name) value=(value); }
-                    label {
-                        "Name (up to 8 characters) "
-                        input name="name" value=(view.address.get("name")) maxlength="8" autocapitalize="none" required;
-                    }
-                    p {
-                        "Choose at least one MDT (metadata) and one OST (file data), each with the server on which \
-                         it normally runs. The other servers that see a disk take over if that server fails. A \
-                         separate MGT (configuration) is optional."
-                    }
-                    @for volume in &free { (disk(volume, &chosen)) }
-                    p.row {
-                        button.primary { "Review…" } " "
-                        button formaction=(PATH) formnovalidate name="rest" value="ost" { "Make all unused disks OSTs" }
-                    }
-                    p.note { "No disk is formatted until you confirm on the next page." }
+                p.card {
+                    "A file system needs at least two free disks. The Volumes tab shows why a disk is not \
+                     free."
                 }
+            } @else {
+                (form(view, cluster, &free))
             }
             (query_time_note(view, &SURVEY))
         })
     })
+}
+
+fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
+    // The second button reloads this page with the choices so far and `rest=ost`.
+    let mut chosen = DiskChoice::all_in(view.url);
+    if view.url.get("rest") == "ost" {
+        choose_rest_as_osts(&mut chosen, free);
+    }
+
+    let review = actions::url(cluster.at, ActionScope::FileSystem, "", "create").with("disks", "chosen");
+    html! {
+        form.card.stack #disks action=(review.path()) {
+            (hidden_fields(&review))
+            label {
+                "Name (up to 8 characters) "
+                input name="name" value=(view.url.get("name")) maxlength="8" autocapitalize="none"
+                    required;
+            }
+            p {
+                "Choose at least one MDT (metadata) and one OST (file data), each with the server on which \
+                 it normally runs. The other servers that see a disk take over if that server fails. A \
+                 separate MGT (configuration) is optional."
+            }
+            @for volume in free { (disk(volume, &chosen)) }
+            p.row {
+                button.primary { "Review…" } " "
+                button formaction=(PATH) formnovalidate name="rest" value="ost" {
+                    "Make all unused disks OSTs"
+                }
+            }
+            p.note { "No disk is formatted until you confirm on the next page." }
+        }
+    }
 }
 
 /// The home of each added OST is the host that has the fewest OSTs so far.
@@ -79,20 +96,24 @@ fn choose_rest_as_osts(chosen: &mut Vec<DiskChoice>, free: &[Volume<'_>]) {
 
 fn disk(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Markup {
     let (Some(serial), Some((_, device))) = (volume.serial, volume.seen.first()) else { return html! {} };
-    let hosts = || volume.seen.iter().map(|(host, _)| host.as_str());
+    let hosts: Vec<_> = volume.seen.iter().map(|(host, _)| host.as_str()).collect();
+
     html! {
         div.row {
             select name=(disk_choice::PARAMETER) aria-label={ "Role of " (serial) } {
                 option value="" { "Unused" }
                 @for role in ["mdt", "ost", "mgt"] {
-                    @for host in hosts() {
+                    @for host in &hosts {
                         @let choice = DiskChoice::new(role, host, serial);
-                        option value=(choice) selected[chosen.contains(&choice)] { (role.to_uppercase()) " on " (host) }
+                        option value=(choice) selected[chosen.contains(&choice)] {
+                            (role.to_uppercase()) " on " (host)
+                        }
                     }
                 }
             }
             div.text {
-                b { (bytes(device.size as f64)) } " " (device.model.as_deref().unwrap_or("disk")) ", visible on " (list(hosts()))
+                b { (bytes(device.size as f64)) } " " (device.model.as_deref().unwrap_or("disk"))
+                ", visible on " (list(&hosts))
                 div.note { (device.path) @if !device.path.contains(serial) { ", serial " (serial) } }
             }
         }

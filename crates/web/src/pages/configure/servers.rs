@@ -2,71 +2,110 @@
 
 use std::collections::HashMap;
 
-use coordinatool_ha_model::file_system::device::Surveys;
+use coordinatool_ha_model::file_system::device::{HostSurvey, Surveys};
 use coordinatool_ha_model::file_system::status::Listing;
-use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_model::status::{HostState, HostStatus};
 use maud::html;
 
-use super::{query_time_note, tabbed};
-use crate::actions::Scope;
-use crate::address::Address;
+use super::{Cluster, query_time_note, tabbed};
+use crate::actions::ActionScope;
 use crate::collect::Query;
 use crate::natural_order::NaturalKey;
+use crate::pages::cell::Cell;
 use crate::pages::parts::{link, list, or_dash};
 use crate::pages::{Page, View, ha};
+use crate::url::Url;
 
 const SURVEY: Query = Query::Survey { signatures: false };
 const COLUMNS: [&str; 8] = ["Server", "State", "NIDs", "Lustre", "Agent", "Fencing", "Targets", ""];
 
-pub fn queries(_: &Address) -> Vec<Query> {
+pub(crate) fn queries(_: &Url) -> Vec<Query> {
     vec![SURVEY, Query::FileSystems]
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let (surveys, listing): (Surveys, Listing) =
-            (view.parsed_reply(&SURVEY)?, view.parsed_reply(&Query::FileSystems)?);
-        let mut mounted: HashMap<_, Vec<&str>> = HashMap::new();
-        for target in listing.file_systems.iter().flat_map(|system| &system.targets) {
-            mounted.entry(target.location.as_ref()).or_default().push(&target.name);
-        }
-        let mut hosts: Vec<_> = cluster.status.hosts.iter().collect();
-        hosts.sort_by_cached_key(|host| NaturalKey::of(host.id.as_str()));
-        let rows = hosts.iter().map(|&host| {
-            let reported = surveys.hosts.iter().find(|reported| reported.host == host.id);
-            (host, reported, mounted.remove(&Some(&host.id)).unwrap_or_default())
-        });
-        let table = view.table("Servers", &COLUMNS).of(
-            rows,
-            |(host, reported, targets)| {
-                let nids = reported.and_then(|reported| reported.survey.as_ref()).map(|survey| survey.nids.join(" "));
-                format!("{} {} {}", host.id, nids.unwrap_or_default(), targets.join(" "))
-            },
-            |(host, reported, targets)| {
-                let survey = reported.and_then(|reported| reported.survey.as_ref());
-                let error = reported.and_then(|reported| reported.error.as_ref()).filter(|_| host.state == HostState::Connected);
-                html! {
-                    th { (link("/server", host.id.as_str())) }
-                    td { (ha::host_state(host)) @if let Some(error) = error { div.note { (error) } } }
-                    td { (list(survey.iter().flat_map(|survey| &survey.nids))) }
-                    td { (or_dash(survey.and_then(|survey| survey.version.as_ref()))) }
-                    td { (or_dash(host.agent_version.as_ref())) }
-                    td { (host.fencing) }
-                    td { (list(targets.iter().map(|name| html! { span.name { (name) } }))) }
-                    td.actions { (view.action_buttons(cluster.at, Scope::Host, host.id.as_str(), &["maintenance", "power"])) }
-                }
-            },
-        );
+        let surveys: Surveys = view.parsed_reply(&SURVEY)?;
+        let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
+        let rows = server_rows(cluster, &surveys, &listing);
+        let table = view.table("Servers", &COLUMNS);
+
+        let hosts = &cluster.status.hosts;
         let connected = hosts.iter().filter(|host| host.state == HostState::Connected).count();
+        let name = &cluster.status.cluster;
         Ok(html! {
             section.card #site {
                 header {
-                    p { (connected) " of " (hosts.len()) " servers in cluster " (cluster.status.cluster) " are connected." }
-                    div { (view.action_buttons(cluster.at, Scope::Site, &cluster.status.cluster, &["shutdown", "start"])) }
+                    p { (connected) " of " (hosts.len()) " servers in cluster " (name) " are connected." }
+                    div { (view.action_buttons(cluster.at, ActionScope::Site, name, &["shutdown", "start"])) }
                 }
             }
-            (table)
+            (table.render(rows, ServerRow::search_text, |row| row.cells(view, cluster)))
             (query_time_note(view, &SURVEY))
         })
     })
+}
+
+struct ServerRow<'a> {
+    host: &'a HostStatus,
+    /// The result of querying the server's agent.
+    reported: Option<&'a HostSurvey>,
+    mounted_targets: Vec<&'a str>,
+}
+
+fn server_rows<'a>(cluster: &Cluster<'a>, surveys: &'a Surveys, listing: &'a Listing) -> Vec<ServerRow<'a>> {
+    let mut targets_by_host: HashMap<_, Vec<&str>> = HashMap::new();
+    for target in listing.file_systems.iter().flat_map(|system| &system.targets) {
+        if let Some(host) = &target.location {
+            targets_by_host.entry(host).or_default().push(&target.name);
+        }
+    }
+
+    let mut rows = Vec::new();
+    for host in &cluster.status.hosts {
+        rows.push(ServerRow {
+            host,
+            reported: surveys.hosts.iter().find(|reported| reported.host == host.id),
+            mounted_targets: targets_by_host.remove(&host.id).unwrap_or_default(),
+        });
+    }
+    rows.sort_by_cached_key(|row| NaturalKey::of(row.host.id.as_str()));
+    rows
+}
+
+impl ServerRow<'_> {
+    fn search_text(&self) -> String {
+        let survey = self.reported.and_then(|reported| reported.survey.as_ref());
+        let nids = survey.map(|survey| survey.nids.join(" ")).unwrap_or_default();
+        format!("{} {nids} {}", self.host.id, self.mounted_targets.join(" "))
+    }
+
+    fn cells(&self, view: &View<'_>, cluster: &Cluster<'_>) -> Vec<Cell> {
+        let host = self.host;
+        let name = host.id.as_str();
+        let survey = self.reported.and_then(|reported| reported.survey.as_ref());
+        // The state of a host that is not connected already explains why its query failed.
+        let error = match self.reported {
+            Some(reported) if host.state == HostState::Connected => reported.error.as_ref(),
+            _ => None,
+        };
+
+        vec![
+            Cell::header(link("/server", name)),
+            Cell::plain(
+                html! { (ha::host_state(host)) @if let Some(error) = error { div.note { (error) } } },
+            ),
+            Cell::plain(list(survey.iter().flat_map(|survey| &survey.nids))),
+            Cell::plain(or_dash(survey.and_then(|survey| survey.version.as_ref()))),
+            Cell::plain(or_dash(host.agent_version.as_ref())),
+            Cell::plain(&host.fencing),
+            Cell::plain(list(self.mounted_targets.iter().map(|target| html! { span.name { (target) } }))),
+            Cell::actions(view.action_buttons(
+                cluster.at,
+                ActionScope::Host,
+                name,
+                &["maintenance", "power"],
+            )),
+        ]
+    }
 }

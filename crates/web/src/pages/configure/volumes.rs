@@ -6,47 +6,56 @@ use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
 use super::{Cluster, draft, incomplete_data_warnings, new_file_system, query_time_note, tabbed};
-use crate::address::Address;
 use crate::collect::Query;
+use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, get_form, or_dash};
 use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
-use crate::units::bytes;
+use crate::url::Url;
 
 pub(super) const SURVEY: Query = Query::Survey { signatures: true };
-/// The state of a volume that is not free for a reason that no other column shows. The reason is printed next
-/// to it.
-const UNSUITABLE: &str = "unsuitable";
 const COLUMNS: [&str; 6] = ["Serial", "State", "#Size", "Visible on", "Contents", "Target"];
 
-pub fn queries(_: &Address) -> Vec<Query> {
+pub(crate) fn queries(_: &Url) -> Vec<Query> {
     vec![SURVEY, Query::FileSystems]
 }
 
-pub fn page(view: &View<'_>) -> Option<Page> {
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
-        let (surveys, listing): (Surveys, Listing) =
-            (view.parsed_reply(&SURVEY)?, view.parsed_reply(&Query::FileSystems)?);
+        let surveys: Surveys = view.parsed_reply(&SURVEY)?;
+        let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
+
+        // Free volumes come first, then the targets by name, then the others.
         let mut volumes = volumes::find(&surveys, &listing.file_systems);
         volumes.sort_by_key(|volume| (!volume.is_free(), volume.target.is_none(), volume.target));
         let free = volumes.iter().filter(|volume| volume.is_free()).count();
+        let table = view.table("Volumes", &COLUMNS);
+
         Ok(html! {
             (silent_host_warnings(&surveys))
             section.card #free {
                 header {
-                    p { (free) " of " (volumes.len()) " volumes are free. " (new_file_system::button(view, cluster)) }
-                    @if view.role >= draft::REQUIRED_ROLE {
-                        (get_form(&cluster.page("/configure/draft"), html! {
-                            label { "File system name " input name="name" size="10" maxlength="8" autocapitalize="none" required; }
-                            button disabled[free == 0] { "Generate draft" }
-                        }))
+                    p {
+                        (free) " of " (volumes.len()) " volumes are free. "
+                        (new_file_system::button(view, cluster))
                     }
+                    @if view.role >= draft::REQUIRED_ROLE { (draft_form(cluster, free)) }
                 }
             }
-            (view.table("Volumes", &COLUMNS).of(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
+            (table.render(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
             (query_time_note(view, &SURVEY))
         })
     })
+}
+
+fn draft_form(cluster: &Cluster<'_>, free_volumes: usize) -> Markup {
+    let fields = html! {
+        label {
+            "File system name " input name="name" size="10" maxlength="8" autocapitalize="none" required;
+        }
+        button disabled[free_volumes == 0] { "Generate draft" }
+    };
+    get_form(&cluster.page("/configure/draft"), fields)
 }
 
 pub(super) fn silent_host_warnings(surveys: &Surveys) -> Markup {
@@ -59,15 +68,51 @@ pub(super) fn silent_host_warnings(surveys: &Surveys) -> Markup {
     incomplete_data_warnings(&silences)
 }
 
-/// Returns the badge tone and label for a volume's state.
-fn state(volume: &Volume<'_>) -> (&'static str, &'static str) {
-    match volume {
-        _ if volume.is_free() => ("ok", "free"),
-        Volume { target: Some(_), .. } => ("plain", "target"),
-        _ if volume.uses().next().is_some() => ("plain", "in use"),
-        _ if volume.signature().is_some() => ("warning", "contains data"),
-        Volume { serial: None, .. } => ("warning", "no serial number"),
-        _ => ("warning", UNSUITABLE),
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum VolumeState {
+    Free,
+    Target,
+    InUse,
+    ContainsData,
+    NoSerialNumber,
+    /// The volume is not free for a reason that no other column shows.
+    Unsuitable,
+}
+
+impl VolumeState {
+    fn of(volume: &Volume<'_>) -> Self {
+        if volume.is_free() {
+            Self::Free
+        } else if volume.target.is_some() {
+            Self::Target
+        } else if volume.uses().next().is_some() {
+            Self::InUse
+        } else if volume.signature().is_some() {
+            Self::ContainsData
+        } else if volume.serial.is_none() {
+            Self::NoSerialNumber
+        } else {
+            Self::Unsuitable
+        }
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Free => "free",
+            Self::Target => "target",
+            Self::InUse => "in use",
+            Self::ContainsData => "contains data",
+            Self::NoSerialNumber => "no serial number",
+            Self::Unsuitable => "unsuitable",
+        }
+    }
+
+    fn tone(self) -> &'static str {
+        match self {
+            Self::Free => "ok",
+            Self::Target | Self::InUse => "plain",
+            Self::ContainsData | Self::NoSerialNumber | Self::Unsuitable => "warning",
+        }
     }
 }
 
@@ -79,16 +124,39 @@ fn text(volume: &Volume<'_>) -> String {
     let signature = volume.signature().map(ToString::to_string).unwrap_or_default();
     let own = [
         volume.serial.unwrap_or(""),
-        state(volume).1,
+        VolumeState::of(volume).label(),
         &signature,
         volume.target.map_or("", |(_, name)| name),
     ];
     format!("{} {}", own.join(" "), seen.collect::<Vec<_>>().join(" "))
 }
 
-fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Markup {
-    let first = volume.seen.first().map(|(_, device)| device);
-    let (tone, word) = state(volume);
+fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Vec<Cell> {
+    let device = volume.seen.first().map(|(_, device)| device);
+    let model = device.and_then(|device| device.model.as_ref());
+    let state = VolumeState::of(volume);
+    let target_link = volume.target.map(|(system, name)| {
+        html! { a.name href=(cluster.page("/configure/fs").with("name", system)) { (name) } }
+    });
+
+    vec![
+        Cell::header(html! { (or_dash(volume.serial)) @if let Some(model) = model { div.note { (model) } } }),
+        Cell::plain(html! {
+            (badge(state.tone(), state.label()))
+            @if state == VolumeState::Unsuitable { (or_dash(why_not(&volume.seen))) }
+        }),
+        Cell::size(device.map(|device| device.size as f64)),
+        Cell::plain(hosts_by_path(volume)),
+        Cell::plain(html! {
+            (or_dash(volume.signature().map(ToString::to_string)))
+            @for (host, how) in volume.uses() { div.note { (host) ": " (how) } }
+        }),
+        Cell::plain(or_dash(target_link)),
+    ]
+}
+
+/// Renders each path of a volume once, with the hosts on which the volume has that path.
+fn hosts_by_path(volume: &Volume<'_>) -> Markup {
     let mut paths: Vec<(&str, Vec<&str>)> = Vec::new();
     for (host, device) in &volume.seen {
         match paths.iter_mut().find(|(path, _)| *path == device.path) {
@@ -96,19 +164,5 @@ fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Markup {
             None => paths.push((&device.path, vec![host.as_str()])),
         }
     }
-    html! {
-        th { (or_dash(volume.serial)) @if let Some(model) = first.and_then(|device| device.model.as_ref()) { div.note { (model) } } }
-        td { (badge(tone, word)) @if word == UNSUITABLE { (or_dash(why_not(&volume.seen))) } }
-        td.number { (or_dash(first.map(|device| bytes(device.size as f64)))) }
-        td { @for (path, hosts) in paths { div { (hosts.join(", ")) " " div.note.name { (path) } } } }
-        td {
-            (or_dash(volume.signature().map(ToString::to_string)))
-            @for (host, how) in volume.uses() { div.note { (host) ": " (how) } }
-        }
-        td {
-            (or_dash(volume.target.map(|(system, name)| html! {
-                a.name href=(cluster.page("/configure/fs").with("name", system)) { (name) }
-            })))
-        }
-    }
+    html! { @for (path, hosts) in paths { div { (hosts.join(", ")) " " div.note.name { (path) } } } }
 }

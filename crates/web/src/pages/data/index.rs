@@ -5,61 +5,67 @@ use maud::{Markup, html};
 
 use super::{count, size, time};
 use crate::pages::View;
-use crate::pages::parts::{badge, or_dash};
+use crate::pages::cell::Cell;
+use crate::pages::parts::{badge, fact, or_dash};
 use crate::site::ConnectionState;
 use crate::site::policy::Engine;
-use crate::time::span;
 
-pub fn summary(status: &Status, index: &IndexStatus) -> Markup {
+pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
+    let state = if index.complete { badge("ok", "complete") } else { badge("warning", "incomplete") };
     let scan_end = index.completed_scan.as_ref().and_then(|scan| scan.ended);
     html! {
         dl.card #index {
-            div {
-                dt { "Index" }
-                dd { @if index.complete { (badge("ok", "complete")) } @else { (badge("warning", "incomplete")) } }
-            }
-            div { dt { "Updated by" } dd { @if status.changelogs.is_empty() { "scans only" } @else { "changelogs" } } }
-            div { dt { "Last scan ended" } dd { (or_dash(scan_end.map(time))) } }
+            (fact("Index", state))
+            (fact("Updated by", if status.changelogs.is_empty() { "scans only" } else { "changelogs" }))
+            (fact("Last scan ended", or_dash(scan_end.map(time))))
             @if let Some(scan) = &index.running_scan {
-                div { dt { "Running scan" } dd { (count(scan.entries)) " entries since " (time(scan.started)) } }
+                @let progress = format!("{} entries since {}", count(scan.entries), time(scan.started));
+                (fact("Running scan", progress))
             }
-            div { dt { "Changes to apply" } dd { (count(index.backlog)) } }
-            div { dt { "Unreadable files" } dd { (count(index.unreadable)) } }
-            div { dt { "Size" } dd { (or_dash(status.engine.index_bytes.map(size))) } }
+            (fact("Changes to apply", count(index.backlog)))
+            (fact("Unreadable files", count(index.unreadable)))
+            (fact("Size", or_dash(status.engine.index_bytes.map(size))))
         }
     }
 }
 
-pub fn changelogs(view: &View<'_>, status: &Status) -> Markup {
-    let table = view.table("Changelogs", &["MDT", "User", "#Last record", "#Lag"]).short();
-    table.of(&status.changelogs, |log| status.engine.mdt_name(log.mdt), |log| html! {
-        th { (status.engine.mdt_name(log.mdt)) }
-        td {
-            (log.user) " "
-            @if log.user_lost { (badge("critical", "lost")) } @else if log.gap.is_some() { (badge("warning", "gap")) }
-        }
-        td.number { (or_dash(log.last_record)) }
-        td.number { (span(log.lag_seconds)) }
-    })
+pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
+    view.table("Changelogs", &["MDT", "User", "#Last record", "#Lag"]).short().render(
+        &status.changelogs,
+        |log| status.engine.mdt_name(log.mdt),
+        |log| {
+            let user = html! {
+                (log.user) " "
+                @if log.user_lost { (badge("critical", "lost")) }
+                @else if log.gap.is_some() { (badge("warning", "gap")) }
+            };
+            vec![
+                Cell::header(status.engine.mdt_name(log.mdt)),
+                Cell::plain(user),
+                Cell::optional_count(log.last_record),
+                Cell::duration(log.lag_seconds),
+            ]
+        },
+    )
 }
 
-pub fn engines(view: &View<'_>, group: &str) -> Markup {
+pub(crate) fn engines(view: &View<'_>, group: &str) -> Markup {
     let engines = view.site.engines.values().filter(|engine| engine.group == group);
-    view.table("Policy engines", &["Address", "Role", "Version"]).of(
+    view.table("Policy engines", &["Address", "Role", "Version"]).render(
         engines,
         |engine| engine.address.clone(),
         |engine| {
-            html! {
-                th { (engine.address) }
-                td { (role(engine)) }
-                td { (or_dash(engine.status.as_ref().map(|status| &status.engine.version))) }
-            }
+            vec![
+                Cell::header(&engine.address),
+                Cell::plain(role(engine)),
+                Cell::plain(or_dash(engine.status.as_ref().map(|status| &status.engine.version))),
+            ]
         },
     )
 }
 
 fn role(engine: &Engine) -> Markup {
-    match (&engine.contact, &engine.status) {
+    match (&engine.connection, &engine.status) {
         (ConnectionState::Lost(_), _) => badge("critical", "not responding"),
         (_, None) => badge("plain", "waiting for data"),
         _ if engine.is_active() => badge("ok", "active"),

@@ -7,51 +7,40 @@ mod usage;
 use std::collections::BTreeSet;
 
 use coordinatool_policy_core::file::Amount;
+use coordinatool_policy_core::status::Status;
 use coordinatool_policy_core::survey::{Headline, Unarchived};
 use coordinatool_policy_core::time::Timestamp;
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, stale_warning};
+use super::parts::{badge, choice, fact, stale_warning};
 use super::{Page, View};
-use crate::actions::Scope;
-use crate::address::Address;
+use crate::actions::ActionScope;
 use crate::site::policy::Engine;
 use crate::time::{format_time, span};
 use crate::units::{Unit, bytes};
+use crate::url::Url;
 
-pub fn page(view: &View<'_>) -> Option<Page> {
-    let alerts = view.alerts_about(|alert| alert.fault.is_of_policy_engine());
+pub(crate) fn page(view: &View<'_>) -> Option<Page> {
+    let alerts = view.alerts_about(|alert| alert.kind.is_of_policy_engine());
     let names: BTreeSet<_> = view.site.engines.values().filter_map(Engine::fsname).collect();
-    let Some(&name) = names.get(view.address.get("name")).or(names.first()) else {
-        let content = html! {
-            (alerts)
-            p.card {
-                "No policy engine has responded. Each file system that runs coordinatool-policy needs a line in "
-                "web.conf: " code { "policy: HOST" }
-            }
-        };
-        return Some(Page::new("Data", content));
+    let Some(&name) = names.get(view.url.get("name")).or(names.first()) else {
+        return Some(Page::new("Data", html! { (alerts) (no_engine_note()) }));
     };
     let engine = view.site.engine_of(name)?;
     let status = engine.status.as_ref()?;
+
     let verbs = [if status.paused { "resume" } else { "pause" }, "scan"];
     let content = html! {
         (alerts)
         div.row {
-            (choice(view.address, "name", name, names.iter().map(|name| (*name, *name))))
+            (choice(view.url, "name", name, names.iter().map(|name| (*name, *name))))
             @if status.paused { (badge("warning", "all rules are paused")) }
-            @if engine.is_active() { div.end { (view.action_buttons(&engine.address, Scope::Policy, name, &verbs)) } }
-        }
-        div { (stale_warning(&engine.contact)) }
-        @if let Some(index) = &status.index {
-            @match &status.headline {
-                Some(headline) => (numbers(headline)),
-                None => p.card { "The policy engine has not counted the files yet." },
+            @if engine.is_active() {
+                div.end { (view.action_buttons(&engine.address, ActionScope::Policy, name, &verbs)) }
             }
-            (rules::tables(view, engine))
-            @if let Some(usage) = &engine.usage { (usage::tables(view, usage)) }
-            (index::summary(status, index))
         }
+        div { (stale_warning(&engine.connection)) }
+        (from_index(view, engine, status))
         div.grid.wide {
             @if !status.changelogs.is_empty() { (index::changelogs(view, status)) }
             (index::engines(view, &engine.group))
@@ -60,48 +49,79 @@ pub fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Data of {name}"), content))
 }
 
-/// Renders the rules and recent runs of a file system.
-pub fn rules_and_runs(view: &View<'_>, name: &str) -> Markup {
+fn no_engine_note() -> Markup {
     html! {
-        @if let Some(engine) = view.site.engine_of(name) { div { (stale_warning(&engine.contact)) } (rules::tables(view, engine)) }
+        p.card {
+            "No policy engine has responded. Each file system that runs coordinatool-policy needs a line in "
+            "web.conf: " code { "policy: HOST" }
+        }
+    }
+}
+
+/// Renders the parts of the page that need the index. A standby has none.
+fn from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
+    let Some(index) = &status.index else { return Markup::default() };
+    html! {
+        @match &status.headline {
+            Some(headline) => (numbers(headline)),
+            None => p.card { "The policy engine has not counted the files yet." },
+        }
+        (rules::tables(view, engine))
+        @if let Some(usage) = &engine.usage { (usage::tables(view, usage)) }
+        (index::summary(status, index))
+    }
+}
+
+/// Renders the rules and recent runs of a file system.
+pub(crate) fn rules_and_runs(view: &View<'_>, name: &str) -> Markup {
+    html! {
+        @if let Some(engine) = view.site.engine_of(name) {
+            div { (stale_warning(&engine.connection)) } (rules::tables(view, engine))
+        }
     }
 }
 
 /// Renders a file system's data without a copy in one line.
-pub fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> {
+pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> {
     let engine = view.site.engine_of(name)?;
     let headline = engine.status.as_ref()?.headline.as_ref()?;
     Some(html! {
-        a href=(Address::of("/data", name)) { (size(headline.unarchived.amount.bytes)) }
+        a href=(Url::of("/data", name)) { (size(headline.unarchived.amount.bytes)) }
         (oldest(headline, headline.unarchived)) " "
-        @if !engine.is_active() { (badge("warning", "outdated")) } @else if !headline.complete { (badge("warning", "incomplete")) }
+        @if !engine.is_active() { (badge("warning", "outdated")) }
+        @else if !headline.complete { (badge("warning", "incomplete")) }
     })
 }
 
 fn numbers(headline: &Headline) -> Markup {
-    let number = |title: &str, amount: Amount, detail: Markup| {
-        html! {
-            div { dt { (title) } dd { (size(amount.bytes)) div.note { (files(amount.files)) (detail) } } }
-        }
-    };
+    let Headline { unarchived, covered, .. } = *headline;
     html! {
         section.card #headline {
             dl.numbers {
-                (number("Without a current copy", headline.unarchived.amount, oldest(headline, headline.unarchived)))
-                (number("Of that, covered by an archive rule", headline.covered.amount, oldest(headline, headline.covered)))
+                (number("Without a current copy", unarchived.amount, oldest(headline, unarchived)))
+                (number("Of that, covered by an archive rule", covered.amount, oldest(headline, covered)))
                 (number("All files", headline.total, Markup::default()))
                 (number("Deleted, with a copy", headline.deleted_with_copy, Markup::default()))
                 div.end { dt { "Counted at" } dd { div.note { (time(headline.time)) } } }
             }
             @if !headline.complete {
-                p { (badge("warning", "incomplete")) "These numbers and the usage tables come from an index that may lack files or changes." }
+                p {
+                    (badge("warning", "incomplete"))
+                    "These numbers and the usage tables come from an index that may lack files or changes."
+                }
             }
         }
     }
 }
 
+fn number(title: &str, amount: Amount, detail: Markup) -> Markup {
+    fact(title, html! { (size(amount.bytes)) div.note { (files(amount.files)) (detail) } })
+}
+
 fn oldest(headline: &Headline, part: Unarchived) -> Markup {
-    html! { @if let Some(file) = part.oldest { ", oldest " (span(headline.time.since(file.since).as_secs())) } }
+    html! {
+        @if let Some(file) = part.oldest { ", oldest " (span(headline.time.since(file.since).as_secs())) }
+    }
 }
 
 fn size(value: u64) -> String {
@@ -116,6 +136,10 @@ fn files(value: u64) -> String {
     format!("{} {}", count(value), if value == 1 { "file" } else { "files" })
 }
 
+fn unix_time(at: Timestamp) -> u64 {
+    at.0.try_into().unwrap_or(0)
+}
+
 fn time(at: Timestamp) -> String {
-    format_time(at.0.try_into().unwrap_or(0))
+    format_time(unix_time(at))
 }

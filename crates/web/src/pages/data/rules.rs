@@ -3,59 +3,71 @@
 use std::cmp::Reverse;
 
 use coordinatool_policy_core::documents::{Mode, RunEnd, RunReport};
+use coordinatool_policy_core::file::Amount;
 use coordinatool_policy_core::status::{RuleStatus, Status};
 use maud::{Markup, html};
 
-use super::{count, files, size, time};
-use crate::actions::Scope;
+use super::{count, files, size, time, unix_time};
+use crate::actions::ActionScope;
 use crate::pages::View;
-use crate::pages::parts::{badge, or_dash};
+use crate::pages::cell::Cell;
+use crate::pages::parts::{DASH, badge, or_dash};
 use crate::site::policy::Engine;
-use crate::time::span;
+use crate::units::Unit;
 
-pub fn tables(view: &View<'_>, engine: &Engine) -> Markup {
+pub(crate) fn tables(view: &View<'_>, engine: &Engine) -> Markup {
     html! { @if let Some(status) = &engine.status { (rules(view, engine, status)) (runs(view, status)) } }
 }
 
 fn rules(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
-    let cells = |rule: &&RuleStatus| {
-        let (mode, verbs): (_, &[&str]) = match rule.mode {
-            Mode::Active => (badge("ok", "active"), &["run", "pause"]),
-            Mode::DryRun => (badge("warning", "dry run"), &["run", "pause", "enable"]),
-            Mode::Paused if status.paused => (badge("warning", "paused"), &[]),
-            Mode::Paused => (badge("warning", "paused"), &["resume"]),
-        };
-        html! {
-            th { (rule.name) }
-            td { (mode) }
-            td.text { (rule.description) }
-            td { (or_dash(rule.state.last.as_ref().map(result))) }
-            td { (next_run(rule)) }
-            td.number { (size(rule.state.total_done.bytes)) }
-            td.actions {
-                @if engine.is_active() { (view.action_buttons(&engine.address, Scope::Rule, &rule.name, verbs)) }
-            }
-        }
-    };
     let columns = ["Rule", "Mode", "Description", "Last run", "Next run", "#Done in total", ""];
-    view.table("Policy rules", &columns).of(
+    view.table("Policy rules", &columns).render(
         &status.rules,
         |rule| format!("{} {}", rule.name, rule.description),
-        cells,
+        |rule| rule_cells(view, engine, status, rule),
     )
 }
 
-fn next_run(rule: &RuleStatus) -> Markup {
-    match (&rule.state.blocked, &rule.state.current) {
-        _ if rule.mode == Mode::Paused => html! { "–" },
-        (Some(reason), _) => html! { (badge("warning", "waiting")) div.note { (reason) } },
-        (None, Some(run)) => {
-            html! { (result(run)) span.name { (count(run.done.files)) " of " (files(run.selected.files)) } }
-        }
-        (None, None) => html! { span.name { (time(rule.state.next_run)) } },
+fn rule_cells(view: &View<'_>, engine: &Engine, status: &Status, rule: &RuleStatus) -> Vec<Cell> {
+    let (mode, verbs): (_, &[&str]) = match rule.mode {
+        Mode::Active => (badge("ok", "active"), &["run", "pause"]),
+        Mode::DryRun => (badge("warning", "dry run"), &["run", "pause", "enable"]),
+        // While all rules are paused, resuming one of them would have no effect.
+        Mode::Paused if status.paused => (badge("warning", "paused"), &[]),
+        Mode::Paused => (badge("warning", "paused"), &["resume"]),
+    };
+
+    vec![
+        Cell::header(&rule.name),
+        Cell::plain(mode),
+        Cell::text(&rule.description),
+        Cell::plain(or_dash(rule.state.last.as_ref().map(result))),
+        next_run(rule),
+        Cell::size(rule.state.total_done.bytes as f64),
+        Cell::actions(html! {
+            @if engine.is_active() {
+                (view.action_buttons(&engine.address, ActionScope::Rule, &rule.name, verbs))
+            }
+        }),
+    ]
+}
+
+fn next_run(rule: &RuleStatus) -> Cell {
+    if rule.mode == Mode::Paused {
+        Cell::plain(DASH)
+    } else if let Some(reason) = &rule.state.blocked {
+        Cell::plain(html! { (badge("warning", "waiting")) div.note { (reason) } })
+    } else if let Some(run) = &rule.state.current {
+        Cell::plain(html! {
+            (result(run)) span.name { (count(run.done.files)) " of " (files(run.selected.files)) }
+        })
+    } else {
+        let at = rule.state.next_run;
+        Cell::plain(html! { span.name { (time(at)) } }).sorted_by(Some(unix_time(at) as f64))
     }
 }
 
+/// Renders the runs in progress, followed by the others, newest first.
 fn runs(view: &View<'_>, status: &Status) -> Markup {
     let mut runs = Vec::new();
     for RuleStatus { name, state, .. } in &status.rules {
@@ -63,28 +75,34 @@ fn runs(view: &View<'_>, status: &Status) -> Markup {
         runs.extend(current.chain(&state.history).map(|run| (name, run)));
     }
     runs.sort_by_key(|(_, run)| (run.end.is_some(), Reverse(run.started)));
+
     let columns = ["Rule", "Started", "#Duration", "#Selected", "#Done", "#Skipped", "#Failed", "Result"];
-    view.table("Recent runs", &columns).short().of(
+    view.table("Recent runs", &columns).short().render(
         runs,
-        |(name, run)| format!("{name} {}", result_text(run)),
-        |(name, run)| {
-            html! {
-                th { (name) }
-                td.name { (time(run.started)) }
-                td.number { (span(run.ended.unwrap_or(status.time).since(run.started).as_secs())) }
-                @for amount in [run.selected, run.done] {
-                    td.number data-sort=(amount.files) { (files(amount.files)) ", " (size(amount.bytes)) }
-                }
-                td.number { (count(run.skipped)) }
-                td.number { (count(run.failed)) }
-                td.text {
-                    (result(run))
-                    @if let Some(error) = &run.last_error { div.note { "Last error: " (error) } }
-                    @if let Some(reason) = &run.last_skip { div.note { "Last skipped: " (reason) } }
-                }
-            }
-        },
+        |(rule, run)| format!("{rule} {}", result_text(run)),
+        |(rule, run)| run_cells(rule, run, status),
     )
+}
+
+fn run_cells(rule: &str, run: &RunReport, status: &Status) -> Vec<Cell> {
+    vec![
+        Cell::header(rule),
+        Cell::time(unix_time(run.started)),
+        Cell::duration(run.ended.unwrap_or(status.time).since(run.started).as_secs()),
+        amount_cell(run.selected),
+        amount_cell(run.done),
+        Cell::quantity(Unit::Count, run.skipped as f32),
+        Cell::quantity(Unit::Count, run.failed as f32),
+        Cell::text(html! {
+            (result(run))
+            @if let Some(error) = &run.last_error { div.note { "Last error: " (error) } }
+            @if let Some(reason) = &run.last_skip { div.note { "Last skipped: " (reason) } }
+        }),
+    ]
+}
+
+fn amount_cell(amount: Amount) -> Cell {
+    Cell::number(Some(amount.files as f64), format!("{}, {}", files(amount.files), size(amount.bytes)))
 }
 
 fn result_text(run: &RunReport) -> String {

@@ -4,7 +4,8 @@ use coordinatool_policy_core::file::HsmState;
 use coordinatool_policy_core::survey::{AgeClass, Owners, Tally, Usage};
 use maud::{Markup, html};
 
-use super::{count, size};
+use crate::pages::cell::Cell;
+
 use crate::activity::ActorKind;
 use crate::pages::View;
 use crate::units::Unit;
@@ -17,40 +18,51 @@ const STATES: [(HsmState, &str, &str); 5] = [
     (HsmState::Lost, "lost", "the copy is marked as lost"),
 ];
 
-pub fn tables(view: &View<'_>, usage: &Usage) -> Markup {
-    let table = |title, first_column, rows: Vec<(String, Tally)>| {
-        let columns = [first_column, "#Files", "#Size", "Share", "#Released", "#Without a copy"];
-        view.table(title, &columns).short().of(
-            rows,
-            |(name, _)| name.clone(),
-            |(name, tally)| {
-                html! {
-                    th { (name) }
-                    (amount_cells(usage, tally.files, tally.bytes))
-                    td.number { (size(tally.released_bytes)) }
-                    td.number { (size(tally.unarchived_bytes)) }
-                }
-            },
-        )
-    };
-    let user_name = |uid| view.site.names.label(&ActorKind::User.actor(uid));
+pub(crate) fn tables(view: &View<'_>, usage: &Usage) -> Markup {
+    let users = owners(&usage.by_user, |uid| view.site.names.label(&ActorKind::User.actor(uid)));
+    let projects = owners(&usage.by_project, |id| id.to_string());
     html! {
-        div.grid.wide { (states(view, usage)) (table("Usage by age", "Last access", ages(&usage.by_age))) }
         div.grid.wide {
-            (table("Usage by user", "User", owners(&usage.by_user, user_name)))
-            (table("Usage by project", "Project", owners(&usage.by_project, |id| id.to_string())))
+            (states(view, usage))
+            (tally_table(view, usage, "Usage by age", "Last access", ages(&usage.by_age)))
+        }
+        div.grid.wide {
+            (tally_table(view, usage, "Usage by user", "User", users))
+            (tally_table(view, usage, "Usage by project", "Project", projects))
         }
     }
 }
 
+fn tally_table(
+    view: &View<'_>,
+    usage: &Usage,
+    title: &str,
+    first_column: &str,
+    rows: Vec<(String, Tally)>,
+) -> Markup {
+    let columns = [first_column, "#Files", "#Size", "Share", "#Released", "#Without a copy"];
+    view.table(title, &columns).short().render(
+        rows,
+        |(name, _)| name.clone(),
+        |(name, tally)| {
+            let mut cells = amount_cells(usage, name, tally.files, tally.bytes);
+            cells.push(Cell::size(tally.released_bytes as f64));
+            cells.push(Cell::size(tally.unarchived_bytes as f64));
+            cells
+        },
+    )
+}
+
 fn states(view: &View<'_>, usage: &Usage) -> Markup {
     let table = view.table("Usage by state", &["HSM state", "#Files", "#Size", "Share", "Meaning"]);
-    table.of(
+    table.render(
         STATES,
         |(_, name, _)| (*name).to_owned(),
         |(state, name, meaning)| {
             let amount = usage.by_state.get(state).copied().unwrap_or_default();
-            html! { th { (name) } (amount_cells(usage, amount.files, amount.bytes)) td.name { (meaning) } }
+            let mut cells = amount_cells(usage, name, amount.files, amount.bytes);
+            cells.push(Cell::name(meaning));
+            cells
         },
     )
 }
@@ -64,15 +76,23 @@ fn ages(classes: &[AgeClass]) -> Vec<(String, Tally)> {
 }
 
 fn owners(owners: &Owners, name: impl Fn(u32) -> String) -> Vec<(String, Tally)> {
-    let others = (owners.others.files > 0).then(|| ("all others".to_owned(), owners.others));
-    owners.top.iter().map(|owner| (name(owner.id), owner.tally)).chain(others).collect()
+    let mut rows: Vec<_> = owners.top.iter().map(|owner| (name(owner.id), owner.tally)).collect();
+    if owners.others.files > 0 {
+        rows.push(("all others".to_owned(), owners.others));
+    }
+    rows
 }
 
-fn amount_cells(usage: &Usage, files: u64, bytes: u64) -> Markup {
+/// Returns the cells with which the rows of all usage tables begin.
+fn amount_cells(usage: &Usage, name: &str, files: u64, bytes: u64) -> Vec<Cell> {
     let share = bytes as f32 / usage.headline.total.bytes.max(1) as f32;
-    html! {
-        td.number { (count(files)) }
-        td.number { (size(bytes)) }
-        td.name { progress value=(format!("{share:.3}")) aria-hidden="true" {} " " (Unit::Share.show(share)) }
-    }
+    let bar = html! {
+        progress value=(format!("{share:.3}")) aria-hidden="true" {} " " (Unit::Share.show(share))
+    };
+    vec![
+        Cell::header(name),
+        Cell::quantity(Unit::Count, files as f32),
+        Cell::size(bytes as f64),
+        Cell::name(bar).sorted_by(Some(share.into())),
+    ]
 }

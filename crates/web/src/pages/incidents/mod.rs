@@ -5,18 +5,19 @@ mod evidence;
 use maud::{Markup, html};
 
 use super::alerts::{advice, alert_details, headline, logs_button, silence_form};
+use super::cell::Cell;
 use super::parts::badge;
 use super::{Page, View};
-use crate::alerts::{Fault, severity_name};
+use crate::alerts::{Alert, Fault, severity_name};
 use crate::auth::{Role, User};
-use crate::incidents::{Incident, IncidentId, Record};
+use crate::incidents::{Incident, IncidentId, IncidentRecord};
 use crate::time::{format_time, now, span, time_of_day};
 
 const MAX_INCIDENTS_ON_DASHBOARD: usize = 4;
 const MAX_EFFECTS_IN_SUMMARY: usize = 2;
 
 /// Renders the incidents with the highest impact that are not muted.
-pub fn most_urgent(view: &View<'_>) -> Markup {
+pub(crate) fn most_urgent(view: &View<'_>) -> Markup {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| !incident.alerts.is_muted()).collect();
     html! {
         ul.card.alerts #incidents aria-label="Open incidents" {
@@ -30,32 +31,44 @@ pub fn most_urgent(view: &View<'_>) -> Markup {
     }
 }
 
-pub fn all(view: &View<'_>) -> Option<Page> {
-    let only = view.address.get("only");
-    let is_selected = |record: &Record| only.is_empty() || record.involves(only);
-    let open = view.incidents.open.iter().filter(|incident| is_selected(&incident.record));
-    let past =
-        view.incidents.records.iter().rev().filter(|record| record.ended.is_some() && is_selected(record));
-    let content = html! {
-        div.row { (view.file_system_choice()) }
-        (view.table("Open incidents", &["Cause and recommended action", ""]).of(open, |incident| text(&incident.record), |incident| html! {
-            td.text { (summary(view, incident)) }
-            td.actions { (buttons(view, incident)) }
-        }))
-        (view.table("Incident history", &["Incident", "Began", "#Duration", "Cause"]).of(past, |record| text(record), |record| html! {
-            th { a href=(record.address()) { "Incident " (record.id) } }
-            td.name { (format_time(record.began)) }
-            td.number { (duration(record)) }
-            td.text { (past_cause(record)) }
-        }))
-    };
-    Some(Page::new("Incidents", content))
+/// Renders the list of open and past incidents.
+pub(crate) fn all(view: &View<'_>) -> Option<Page> {
+    let only = view.url.get("only");
+
+    let open =
+        view.incidents.open.iter().filter(|incident| only.is_empty() || incident.record.involves(only));
+    let open = view.table("Open incidents", &["Cause and recommended action", ""]).render(
+        open,
+        |incident| text(&incident.record),
+        |incident| vec![Cell::text(summary(view, incident)), Cell::actions(buttons(view, incident))],
+    );
+
+    let past = view.incidents.records.iter().rev().filter(|record| record.ended.is_some());
+    let past = view.table("Incident history", &["Incident", "Began", "#Duration", "Cause"]).render(
+        past.filter(|record| only.is_empty() || record.involves(only)),
+        |record| text(record),
+        |record| past_incident_cells(record),
+    );
+
+    Some(Page::new("Incidents", html! { div.row { (view.file_system_choice()) } (open) (past) }))
 }
 
-pub fn one(view: &View<'_>) -> Option<Page> {
-    let id = IncidentId(view.address.number("id")?);
+fn past_incident_cells(record: &IncidentRecord) -> Vec<Cell> {
+    vec![
+        Cell::header(html! { a href=(record.url()) { "Incident " (record.id) } }),
+        Cell::time(record.began),
+        Cell::duration(duration_seconds(record)),
+        Cell::text(past_cause(record)),
+    ]
+}
+
+/// Renders the page of one incident, which may have ended.
+pub(crate) fn one(view: &View<'_>) -> Option<Page> {
+    let id = IncidentId(view.url.number("id")?);
     let record = view.incidents.records.iter().find(|record| record.id == id)?;
     let open = view.incidents.open_with_id(id);
+    let effects = open.map_or(&[][..], |incident| &incident.alerts.effects);
+
     let content = html! {
         div.card.incident {
             @if let Some(incident) = open {
@@ -68,53 +81,70 @@ pub fn one(view: &View<'_>) -> Option<Page> {
                 }
             }
         }
-        section.card #timeline {
-            h2 { "Timeline" }
-            ol.timeline {
-                @for step in &record.timeline { li { span.name.note { (format_time(step.at)) } " " span { (step.text) } } }
-            }
-        }
+        (timeline(record))
         (evidence::of(view, record))
-        @if let Some(incident) = open.filter(|incident| !incident.alerts.effects.is_empty()) {
-            (view.table("Related alerts", &["Alert and recommended action", "Since"]).short().of(&incident.alerts.effects, |alert| alert.headline(), |alert| html! {
-                td.text { (alert_details(alert, view.role)) }
-                td.name { (format_time(alert.since)) }
-            }))
-        }
+        @if !effects.is_empty() { (related_alerts(view, effects)) }
     };
     Some(Page::new(format!("Incident {id}"), content))
 }
 
+fn timeline(record: &IncidentRecord) -> Markup {
+    html! {
+        section.card #timeline {
+            h2 { "Timeline" }
+            ol.timeline {
+                @for step in &record.timeline {
+                    li { span.name.note { (format_time(step.at)) } " " span { (step.text) } }
+                }
+            }
+        }
+    }
+}
+
+fn related_alerts(view: &View<'_>, alerts: &[Alert]) -> Markup {
+    view.table("Related alerts", &["Alert and recommended action", "Since"]).short().render(
+        alerts,
+        |alert| alert.headline(),
+        |alert| vec![Cell::text(alert_details(alert, view.role)), Cell::time(alert.since())],
+    )
+}
+
 /// Renders the form that acknowledges or mutes all alerts of an incident.
-pub fn form(view: &View<'_>, user: &User) -> Option<Page> {
-    let incident = view.incidents.open_with_id(IncidentId(view.address.number("id")?))?;
+pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
+    let incident = view.incidents.open_with_id(IncidentId(view.url.number("id")?))?;
     let is_silenced = incident.alerts.iter().any(|alert| alert.silence.is_some());
     let form = silence_form(view, user, summary(view, incident), is_silenced);
     Some(Page::new(format!("Acknowledge incident {}", incident.record.id), form))
 }
 
 fn summary(view: &View<'_>, incident: &Incident) -> Markup {
-    let alerts = &incident.alerts;
+    let Incident { record, alerts } = incident;
     let severity = severity_name(alerts.severity());
+    let tone = if alerts.is_muted() { "plain" } else { severity };
     // The text of a server outage already describes its effects.
-    let shown = if alerts.cause.fault == Fault::ServerDown { 0 } else { MAX_EFFECTS_IN_SUMMARY };
-    let effects = &alerts.effects[..shown.min(alerts.effects.len())];
+    let max_effects = if alerts.cause.kind == Fault::ServerDown { 0 } else { MAX_EFFECTS_IN_SUMMARY };
+
     html! {
-        p.cause { (badge(if alerts.is_muted() { "plain" } else { severity }, severity)) (headline(&alerts.cause)) }
-        @for effect in effects {
-            p { @if effect.fault == alerts.cause.fault { "Also " } @else { "Likely effect on " } (headline(effect)) }
+        p.cause { (badge(tone, severity)) (headline(&alerts.cause)) }
+        @for effect in alerts.effects.iter().take(max_effects) {
+            p {
+                @if effect.kind == alerts.cause.kind { "Also " } @else { "Likely effect on " }
+                (headline(effect))
+            }
         }
         (advice(&alerts.cause, view.role))
         p.note {
-            "Since " (time_of_day(incident.record.began, view.site.recorded)) ", for " (duration(&incident.record)) "."
-            @if alerts.effects.len() > effects.len() { " This incident has " (alerts.effects.len() + 1) " alerts." }
+            "Since " (time_of_day(record.began, view.site.recorded)) ", for " (duration(record)) "."
+            @if alerts.effects.len() > max_effects {
+                " This incident has " (alerts.effects.len() + 1) " alerts."
+            }
         }
     }
 }
 
 fn buttons(view: &View<'_>, incident: &Incident) -> Markup {
     html! {
-        a.button.primary href=(incident.record.address()) { "Evidence" } " "
+        a.button.primary href=(incident.record.url()) { "Evidence" } " "
         (logs_button(&incident.alerts.cause))
         (acknowledge_button(view, incident))
     }
@@ -123,24 +153,28 @@ fn buttons(view: &View<'_>, incident: &Incident) -> Markup {
 fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
     html! {
         @if view.role >= Role::Operator {
-            a.button href=(incident.record.address().at("/incident/silence")) {
+            a.button href=(incident.record.url().at("/incident/silence")) {
                 @if incident.alerts.is_new() { "Acknowledge…" } @else { "Mute or reopen…" }
             }
         }
     }
 }
 
-fn past_cause(record: &Record) -> Markup {
+fn past_cause(record: &IncidentRecord) -> Markup {
     html! {
         (badge("plain", severity_name(record.severity)))
         a href=(record.cause.page) { (record.cause.subject) } ": " (record.cause.text)
     }
 }
 
-fn duration(record: &Record) -> String {
-    span(record.ended.unwrap_or_else(now).saturating_sub(record.began))
+fn duration_seconds(record: &IncidentRecord) -> u64 {
+    record.ended.unwrap_or_else(now).saturating_sub(record.began)
 }
 
-fn text(record: &Record) -> String {
+fn duration(record: &IncidentRecord) -> String {
+    span(duration_seconds(record))
+}
+
+fn text(record: &IncidentRecord) -> String {
     format!("{} {}", record.cause.subject, record.cause.text)
 }

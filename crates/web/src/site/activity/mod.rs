@@ -10,15 +10,15 @@ use self::reading::{Current, Entry, Reading, TargetReading};
 use super::target::split_name;
 use super::{Server, Site};
 use crate::activity::history::{Place, overlap_seconds};
-use crate::activity::ranking::{Details, Ranking, Row};
+use crate::activity::ranking::{Details, Ranking, Rates, Row};
 use crate::activity::{Actor, ActorKind, EMPTY_JOB_ID};
 
 /// How long a window is kept. By then, the other servers have reported the same minutes.
-pub const KEPT_SECONDS: u64 = 200;
+pub(crate) const KEPT_SECONDS: u64 = 200;
 
 /// The load between two readings of an observer.
 #[derive(Debug)]
-pub struct Window {
+pub(crate) struct Window {
     kind: ActorKind,
     pub time: Range<u64>,
     pub targets: BTreeMap<Arc<str>, Ranking>,
@@ -28,7 +28,7 @@ pub struct Window {
 
 /// The state of the `jobs` or `clients` source.
 #[derive(Debug, Default)]
-pub struct Activity {
+pub(crate) struct Activity {
     /// The parts of the latest reading that are not in a window.
     targets: Vec<TargetReading>,
     read_at: u64,
@@ -37,8 +37,15 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Adds a reading of `source` that was taken at `read_at`, `seconds` after the previous one that we received.
-    pub fn next(&self, source: &str, mut reading: Reading, read_at: u64, seconds: Option<f64>) -> Self {
+    /// Adds a reading of `source` that was taken at `read_at`, `seconds` after the previous one that we
+    /// received.
+    pub(crate) fn next(
+        &self,
+        source: &str,
+        mut reading: Reading,
+        read_at: u64,
+        seconds: Option<f64>,
+    ) -> Self {
         if reading.file_systems.is_some() {
             reading.targets.iter_mut().for_each(|target| target.busiest = Vec::new());
         } else if let Some(seconds) = seconds {
@@ -56,7 +63,7 @@ impl Activity {
     }
 
     /// Returns the window of the latest reading, if that reading had rates.
-    pub fn latest(&self, kind: ActorKind) -> Option<&Window> {
+    pub(crate) fn latest(&self, kind: ActorKind) -> Option<&Window> {
         self.windows
             .iter()
             .find(|window| window.kind == kind && window.time.end == self.read_at)
@@ -64,16 +71,16 @@ impl Activity {
     }
 
     /// Returns the window before the latest one.
-    pub fn previous(&self, kind: ActorKind) -> Option<&Window> {
+    pub(crate) fn previous(&self, kind: ActorKind) -> Option<&Window> {
         self.windows
             .iter()
             .rfind(|window| window.kind == kind && window.time.end < self.read_at)
             .map(Arc::as_ref)
     }
 
-    /// Returns the windows that overlap `range`, with weights that add up to 1. While the source `is_fresh`, its
-    /// latest rates stand in for the time that it has not reported yet.
-    pub fn during(&self, kind: ActorKind, range: &Range<u64>, is_fresh: bool) -> Vec<(&Window, f32)> {
+    /// Returns the windows that overlap `range`, with weights that add up to 1. While the source `is_fresh`,
+    /// its latest rates stand in for the time that it has not reported yet.
+    pub(crate) fn during(&self, kind: ActorKind, range: &Range<u64>, is_fresh: bool) -> Vec<(&Window, f32)> {
         let overlaps = self.windows.iter().filter(|window| window.kind == kind).map(|window| {
             let end = if is_fresh && window.time.end == self.read_at { u64::MAX } else { window.time.end };
             (&**window, overlap_seconds(&(window.time.start..end), range))
@@ -86,7 +93,7 @@ impl Activity {
     }
 
     /// Returns the number of clients that are connected to an MDT.
-    pub fn connected(&self, target: &str) -> Option<f64> {
+    pub(crate) fn connected(&self, target: &str) -> Option<f64> {
         self.targets.iter().find(|one| one.target == target)?.clients
     }
 }
@@ -95,40 +102,39 @@ impl Window {
     fn new(kind: ActorKind, time: Range<u64>, reading: &Reading) -> Self {
         let mut window = Self { kind, time, targets: BTreeMap::new(), file_systems: BTreeMap::new() };
         let mut texts = SharedTexts::default();
+
+        // Build the ranking of each target. Also collect each actor's rates on the targets, by file system
+        // and id.
         let mut targets_of_actors = HashMap::<(&str, &str), Vec<_>>::new();
         for target in &reading.targets {
-            let Some((current, (_, file_system))) = target.current.as_ref().zip(split_name(&target.target))
-            else {
-                continue;
-            };
+            let Some(current) = &target.current else { continue };
+            let Some((_, file_system)) = split_name(&target.target) else { continue };
             let name = texts.share(&target.target);
+            let mut rows = Vec::with_capacity(entries(current, kind).len());
             for entry in entries(current, kind) {
                 targets_of_actors
                     .entry((file_system, &entry.id))
                     .or_default()
                     .push((name.clone(), entry.rates));
+                rows.push(texts.row(entry));
             }
-            let rows = entries(current, kind).iter().map(|entry| texts.row(entry)).collect();
             window.targets.insert(name, Ranking { total: current.total, rows });
         }
+
+        // Only the rows of a file system have details: the actor's operations, and those rates on the
+        // targets.
         for (file_system, current) in reading.file_systems.iter().flatten() {
             let mut rows = Vec::new();
             for entry in entries(current, kind) {
-                let operations =
-                    entry.by_operation.iter().map(|(name, rate)| (texts.share(name), *rate)).collect();
-                let targets =
-                    targets_of_actors.remove(&(file_system.as_str(), entry.id.as_str())).unwrap_or_default();
-                rows.push(Row {
-                    details: Some(Details::new(operations, targets, entry.rates).into()),
-                    ..texts.row(entry)
-                });
+                let targets = targets_of_actors.remove(&(file_system.as_str(), entry.id.as_str()));
+                rows.push(texts.row_with_details(entry, targets.unwrap_or_default()));
             }
             window.file_systems.insert(file_system.clone(), Ranking { total: current.total, rows });
         }
         window
     }
 
-    pub fn ranking(&self, place: Place<'_>) -> Option<&Ranking> {
+    pub(crate) fn ranking(&self, place: Place<'_>) -> Option<&Ranking> {
         match place {
             Place::FileSystem(name) => self.file_systems.get(name),
             Place::Target(name) => self.targets.get(name),
@@ -153,6 +159,11 @@ impl SharedTexts {
         })
     }
 
+    fn row_with_details(&mut self, entry: &Entry, targets: Vec<(Arc<str>, Rates)>) -> Row {
+        let operations = entry.by_operation.iter().map(|(name, rate)| (self.share(name), *rate)).collect();
+        Row { details: Some(Details::new(operations, targets, entry.rates).into()), ..self.row(entry) }
+    }
+
     fn row(&mut self, entry: &Entry) -> Row {
         Row {
             id: self.share(if entry.id.is_empty() { EMPTY_JOB_ID } else { &entry.id }),
@@ -170,13 +181,13 @@ impl Server {
 
     /// Returns the latest rates unless they are stale.
     pub(crate) fn current_window(&self, kind: ActorKind) -> Option<&Window> {
-        self.activity(kind).latest(kind).filter(|_| self.is_fresh(kind.source()))
+        if self.is_fresh(kind.source()) { self.activity(kind).latest(kind) } else { None }
     }
 }
 
 impl Site {
     /// Returns the actors that are currently among the busiest of a server.
-    pub fn current_actors(&self, kind: ActorKind) -> impl Iterator<Item = Actor> {
+    pub(crate) fn current_actors(&self, kind: ActorKind) -> impl Iterator<Item = Actor> {
         let windows = self.servers.values().filter_map(|server| server.current_window(kind));
         let rows = windows.flat_map(|window| window.file_systems.values()).flat_map(|ranking| &ranking.rows);
         rows.map(|row| &row.id).collect::<BTreeSet<_>>().into_iter().map(move |id| kind.actor(id))

@@ -12,7 +12,7 @@ const OBSERVER_LIST_LIMIT: usize = 100;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Reading {
+pub(crate) struct Reading {
     pub targets: Vec<TargetReading>,
     /// `None` if the observer is too old to compute rates.
     pub file_systems: Option<BTreeMap<String, Current>>,
@@ -20,7 +20,7 @@ pub struct Reading {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct TargetReading {
+pub(crate) struct TargetReading {
     pub target: String,
     pub clients: Option<f64>,
     pub busiest: Vec<Totals>,
@@ -28,7 +28,7 @@ pub struct TargetReading {
 }
 
 #[derive(Debug, Deserialize)]
-pub struct Totals {
+pub(crate) struct Totals {
     id: String,
     operations: u64,
     read_bytes: u64,
@@ -38,7 +38,7 @@ pub struct Totals {
 /// The rates since the observer's previous reading.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Current {
+pub(crate) struct Current {
     pub seconds: f64,
     pub total: Rates,
     pub top: Vec<Entry>,
@@ -47,7 +47,7 @@ pub struct Current {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub id: String,
     pub rates: Rates,
     pub user: Option<String>,
@@ -56,7 +56,7 @@ pub struct Entry {
 
 impl Reading {
     /// Fills in the rates for an older observer, which reports only the highest totals.
-    pub fn compute_rates(&mut self, before: &[TargetReading], seconds: f64) {
+    pub(crate) fn compute_rates(&mut self, before: &[TargetReading], seconds: f64) {
         let mut by_file_system = BTreeMap::<&str, Vec<_>>::new();
         for now in &mut self.targets {
             let Some(before) = before.iter().find(|before| before.target == now.target) else { continue };
@@ -72,8 +72,8 @@ impl Reading {
 }
 
 fn rates_between<'a>(before: &[Totals], now: &'a [Totals], seconds: f64) -> Vec<(&'a str, Rates)> {
-    // An id that was missing from a complete list is new, so its counters started at 0. An id that was missing
-    // from a truncated list may have been active for days, so its rate is unknown.
+    // An id that was missing from a complete list is new, so its counters started at 0. An id that was
+    // missing from a truncated list may have been active for days, so its rate is unknown.
     let unlisted = (before.len() < OBSERVER_LIST_LIMIT).then_some(&[0; 3]);
     let before = totals_by_id(before);
     let rates = totals_by_id(now).into_iter().filter_map(|(id, now)| {

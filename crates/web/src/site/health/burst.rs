@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-pub const WINDOW_SECONDS: u64 = 300;
+pub(crate) const WINDOW_SECONDS: u64 = 300;
 
 #[derive(Debug, Clone, Default)]
-pub struct Burst {
+pub(crate) struct Burst {
     counter: Option<u64>,
     /// The time and size of each increase within the window.
     increases: VecDeque<(u64, u64)>,
@@ -15,7 +15,7 @@ pub struct Burst {
 impl Burst {
     /// Adds a reading. A burst starts when the increase within the window reaches `threshold`, and ends when
     /// it falls below half of that.
-    pub fn observe(&mut self, counter: Option<u64>, threshold: u64, now: u64) {
+    pub(crate) fn observe(&mut self, counter: Option<u64>, threshold: u64, now: u64) {
         if let Some((new, old)) = counter.zip(self.counter).filter(|(new, old)| new > old) {
             self.increases.push_back((now, new - old));
         }
@@ -29,12 +29,12 @@ impl Burst {
     }
 
     /// Returns the increase within the window.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.increases.iter().map(|(_, increase)| *increase).fold(0, u64::saturating_add)
     }
 
     /// Returns the onset of the current burst.
-    pub fn since(&self) -> Option<u64> {
+    pub(crate) fn since(&self) -> Option<u64> {
         self.since
     }
 }

@@ -13,7 +13,7 @@ const CONFIRMED_EXPIRY_SECONDS: u64 = 120;
 
 /// The period spans from the start of the first bad interval to the end of the last one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Episode {
+pub(crate) enum Episode {
     #[default]
     Healthy,
     Suspected(Period),
@@ -22,7 +22,7 @@ pub enum Episode {
 
 impl Episode {
     /// Adds an interval. Adding the same bad interval again does not confirm an episode.
-    pub fn observe(&mut self, period: Period, is_bad: bool) {
+    pub(crate) fn observe(&mut self, period: Period, is_bad: bool) {
         *self = match (*self, is_bad) {
             (Self::Healthy, true) => Self::Suspected(period),
             (Self::Suspected(bad), true)
@@ -38,7 +38,7 @@ impl Episode {
         };
     }
 
-    pub fn expire(&mut self, now: u64) {
+    pub(crate) fn expire(&mut self, now: u64) {
         let (bad, expiry_seconds) = match *self {
             Self::Healthy => return,
             Self::Suspected(bad) => (bad, SUSPICION_EXPIRY_SECONDS),
@@ -50,7 +50,7 @@ impl Episode {
     }
 
     /// Returns the onset of a confirmed episode.
-    pub fn since(self) -> Option<u64> {
+    pub(crate) fn since(self) -> Option<u64> {
         match self {
             Self::Confirmed(bad) => Some(bad.from),
             Self::Healthy | Self::Suspected(_) => None,
@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn hysteresis() {
-        // One character per interval: bad (x), good (.) or idle (_). The result is the number of the first one.
+        // One character per interval: bad (x), good (.) or idle (_). The result is the number of the first
+        // one.
         for (intervals, expected) in [
             ("x.x.x.", "------"),
             (".xx..x...", "--111111-"),

@@ -6,25 +6,25 @@
 pub(crate) mod burst;
 mod episode;
 pub(crate) mod peers;
+pub(crate) mod reported;
 pub(crate) mod slow;
 pub(crate) mod stall;
 #[cfg(test)]
 mod tests;
-pub(crate) mod verdict;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use self::burst::Burst;
 use self::peers::PeerGroup;
+use self::reported::{ReportedState, ReportedStates};
 use self::slow::{Comparison, LatencyCheck, Measure};
 use self::stall::{Stall, StallCheck};
-use self::verdict::{Verdict, Verdicts};
 use super::Server;
 use super::interval::{DiskInterval, Period, TargetInterval};
 use super::report::Pools;
 use super::target::Target;
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 use crate::time::HOUR;
 
 /// Evictions by one target within [`burst::WINDOW_SECONDS`] that make a storm. A crashed client causes one.
@@ -40,8 +40,8 @@ type Servers = BTreeMap<String, Arc<Server>>;
 #[derive(Debug, Clone, Default)]
 pub struct Health {
     pub(crate) targets: BTreeMap<String, TargetHealth>,
-    /// By target name. Targets without a verdict are missing.
-    pub(crate) verdicts: BTreeMap<String, Verdicts>,
+    /// By target name. Targets without such a state are missing.
+    pub(crate) reported_states: BTreeMap<String, ReportedStates>,
     /// By server name and NID.
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
     pools: Pools,
@@ -50,26 +50,24 @@ pub struct Health {
 impl Health {
     /// Checks the readings that are new since the last call.
     pub fn assess(&mut self, servers: &Servers, now: u64) {
-        self.verdicts = verdict::find(servers, now);
+        self.reported_states = reported::find(servers, now);
         peers::update_pools(&mut self.pools, servers);
+
         for (group, members) in peers::groups(readings(servers), &self.pools) {
             let group = Arc::new(group);
             for reading in members {
                 let name = reading.target.name();
-                let is_deactivated = self
-                    .verdicts
-                    .get(name)
-                    .is_some_and(|verdicts| verdicts.contains_key(&Verdict::Deactivated));
-                self.targets.entry(name.to_owned()).or_default().observe(
-                    reading,
-                    &group,
-                    is_deactivated,
-                    now,
-                );
+                let is_deactivated =
+                    self.reported_states_of(name).any(|state| state == ReportedState::Deactivated);
+                let health = self.targets.entry(name.to_owned()).or_default();
+                health.observe(reading, &group, is_deactivated, now);
             }
         }
+
+        // A target that was not seen just now is unmounted.
         self.targets.retain(|_, target| now.abs_diff(target.seen_at) < KEEP_UNMOUNTED_SECONDS);
         self.targets.values_mut().filter(|target| target.seen_at != now).for_each(TargetHealth::restart);
+
         self.count_lnet_errors(servers, now);
     }
 
@@ -79,7 +77,7 @@ impl Health {
             for interface in &server.network.interfaces {
                 let key = (name.clone(), interface.nid.clone());
                 let mut burst = before.remove(&key).unwrap_or_default();
-                let errors = interface.errors().filter(|_| server.is_fresh("network"));
+                let errors = if server.is_fresh("network") { interface.errors() } else { None };
                 burst.observe(errors, LNET_ERROR_THRESHOLD, now);
                 self.lnet_errors.insert(key, burst);
             }
@@ -95,8 +93,11 @@ impl Health {
         Some(self.targets.get(target)?.impairment()?.1)
     }
 
-    pub(crate) fn verdicts_on(&self, target: &str) -> impl Iterator<Item = Verdict> {
-        self.verdicts.get(target).into_iter().flat_map(|verdicts| verdicts.keys().copied())
+    pub(crate) fn reported_states_of(&self, target: &str) -> impl Iterator<Item = ReportedState> {
+        self.reported_states
+            .get(target)
+            .into_iter()
+            .flat_map(|reported_states| reported_states.keys().copied())
     }
 }
 
@@ -130,7 +131,7 @@ impl TargetHealth {
             let sample = reading.latency(measure);
             check.observe(sample, peers.latency(measure, sample.map(|(_, latency)| latency)), now);
         }
-        let is_polled = target.kind == Kind::Ost && !is_deactivated && peers.is_polled();
+        let is_polled = target.kind == ObjectKind::Ost && !is_deactivated && peers.is_polled();
         self.stall.observe(reading.interval, reading.disk, is_polled, now);
         self.evictions.observe(reading.interval.and(target.facts.evictions), EVICTION_THRESHOLD, now);
     }
@@ -142,12 +143,12 @@ impl TargetHealth {
         self.evictions = Burst::default();
     }
 
-    pub fn latency(&self, measure: Measure) -> &LatencyCheck {
+    pub(crate) fn latency(&self, measure: Measure) -> &LatencyCheck {
         &self.latencies[measure as usize]
     }
 
     /// Returns the onset and the evidence if the target is stalled or slow.
-    pub fn impairment(&self) -> Option<(u64, Impairment)> {
+    pub(crate) fn impairment(&self) -> Option<(u64, Impairment)> {
         if let Some((since, stall)) = self.stall.stalled() {
             return Some((since, Impairment::Stalled(stall)));
         }
@@ -169,9 +170,13 @@ struct Reading<'a> {
 impl Reading<'_> {
     fn latency(&self, measure: Measure) -> Option<(Period, f64)> {
         let (period, timing) = match (measure, self.target.kind) {
-            (Measure::Read, Kind::Ost) => self.interval.map(|interval| (interval.period, interval.reads)),
-            (Measure::Write, Kind::Ost) => self.interval.map(|interval| (interval.period, interval.writes)),
-            (Measure::Metadata, Kind::Mdt) => {
+            (Measure::Read, ObjectKind::Ost) => {
+                self.interval.map(|interval| (interval.period, interval.reads))
+            }
+            (Measure::Write, ObjectKind::Ost) => {
+                self.interval.map(|interval| (interval.period, interval.writes))
+            }
+            (Measure::Metadata, ObjectKind::Mdt) => {
                 self.interval.map(|interval| (interval.period, interval.metadata))
             }
             (Measure::Disk, _) => self.disk.map(|disk| (disk.period, disk.timing)),
@@ -192,9 +197,9 @@ fn readings(servers: &Servers) -> impl Iterator<Item = Reading<'_>> {
                 continue;
             }
             // A target in recovery delays requests by design.
-            let interval =
-                target.interval.as_ref().filter(|_| are_targets_fresh && target.recovery().is_none());
-            let disk = server.disks.intervals.get(name).filter(|_| are_disks_fresh);
+            let is_assessable = are_targets_fresh && target.recovery().is_none();
+            let interval = if is_assessable { target.interval.as_ref() } else { None };
+            let disk = if are_disks_fresh { server.disks.intervals.get(name) } else { None };
             newest.insert(name, Reading { target, interval, disk });
         }
     }

@@ -4,21 +4,21 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::slow::Measure;
 use super::{Reading, Servers};
-use crate::metrics::Kind;
+use crate::metrics::ObjectKind;
 use crate::site::report::Pools;
 
 /// The properties that all targets of a group share.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Class<'a> {
     file_system: &'a str,
-    kind: Kind,
+    kind: ObjectKind,
     backend: Option<&'a str>,
     flash: Option<bool>,
     pools: BTreeSet<&'a str>,
 }
 
 #[derive(Debug, Default)]
-pub struct PeerGroup {
+pub(crate) struct PeerGroup {
     pub members: Vec<String>,
     /// The OST pools of the members, as `FSNAME.POOL`.
     pub pools: Vec<String>,
@@ -44,17 +44,17 @@ impl PeerGroup {
     }
 
     /// Returns the median latency of the members other than the one whose latency is `own`.
-    pub fn latency(&self, measure: Measure, own: Option<f64>) -> Option<f64> {
+    pub(crate) fn latency(&self, measure: Measure, own: Option<f64>) -> Option<f64> {
         median_without(&self.latencies[measure as usize], own)
     }
 
     /// Like [`Self::latency`], for the requests per second.
-    pub fn request_rate(&self, own: f64) -> Option<f64> {
+    pub(crate) fn request_rate(&self, own: f64) -> Option<f64> {
         median_without(&self.request_rates, Some(own))
     }
 
     /// Returns whether at least half of the members receive `statfs`. None does while the MDTs are down.
-    pub fn is_polled(&self) -> bool {
+    pub(crate) fn is_polled(&self) -> bool {
         2 * self.members_with_statfs >= self.members.len()
     }
 }
@@ -89,7 +89,7 @@ pub(super) fn groups<'a>(
 /// does not make slow and fast disks peers.
 pub(super) fn update_pools(pools: &mut Pools, servers: &Servers) {
     for server in servers.values().filter(|server| server.is_fresh("targets")) {
-        for mdt in server.targets.values().filter(|target| target.kind == Kind::Mdt) {
+        for mdt in server.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
             pools.retain(|pool, _| pool.split('.').next() != Some(mdt.file_system.as_str()));
         }
         pools.extend(server.pools.clone());
@@ -103,7 +103,7 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
 }
 
 /// Returns the median. Of two middle values, it is the larger one.
-pub fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     median_without(&sorted(values), None)
 }
 

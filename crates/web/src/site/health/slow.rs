@@ -10,13 +10,15 @@ const HISTORY_FACTOR: f64 = 5.0;
 const MIN_SLOW_MICROSECONDS: f64 = 50_000.0;
 /// From this latency, the comparison with either the peers or the history is sufficient.
 const VERY_SLOW_MICROSECONDS: f64 = 250_000.0;
+/// A slow target stays slow until its latency falls below this fraction of the threshold.
+const CLEAR_FACTOR: f64 = 0.5;
 /// The usual latency is known after the first number of intervals, and averages over the second (one hour).
 const MIN_HISTORY_INTERVALS: u32 = 3;
 const MAX_HISTORY_INTERVALS: u32 = 360;
 
 /// The latencies are compared separately, so that a target that reads is not compared with one that writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Measure {
+pub(crate) enum Measure {
     Read,
     Write,
     Metadata,
@@ -24,9 +26,9 @@ pub enum Measure {
 }
 
 impl Measure {
-    pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Metadata, Self::Disk];
+    pub(crate) const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Metadata, Self::Disk];
 
-    pub fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Read => "read request",
             Self::Write => "write request",
@@ -38,7 +40,7 @@ impl Measure {
 
 /// A target's latency in one interval and its references, all in microseconds.
 #[derive(Debug, Clone, Copy)]
-pub struct Comparison {
+pub(crate) struct Comparison {
     pub latency: f64,
     /// The median of the busy peers.
     pub peers: Option<f64>,
@@ -47,7 +49,7 @@ pub struct Comparison {
 
 impl Comparison {
     /// Returns the latency from which the target is slow, or `None` if there is no reference.
-    pub fn threshold(self) -> Option<f64> {
+    pub(crate) fn threshold(self) -> Option<f64> {
         let Some(peers) = self.peers else {
             return Some((self.usual? * PEER_FACTOR).max(VERY_SLOW_MICROSECONDS));
         };
@@ -58,7 +60,7 @@ impl Comparison {
 
 /// Follows one [`Measure`] of one target.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct LatencyCheck {
+pub(crate) struct LatencyCheck {
     /// `None` while the target is idle.
     current: Option<(Period, Comparison)>,
     last_slow: Option<Comparison>,
@@ -69,47 +71,58 @@ pub struct LatencyCheck {
 }
 
 impl LatencyCheck {
-    pub fn observe(&mut self, sample: Option<(Period, f64)>, peers: Option<f64>, now: u64) {
+    /// Checks the latency of one interval. `sample` is `None` if the target was idle, and `peers` is the
+    /// median latency of its peers.
+    pub(crate) fn observe(&mut self, sample: Option<(Period, f64)>, peers: Option<f64>, now: u64) {
         self.episode.expire(now);
         let Some((period, latency)) = sample else {
             self.current = None;
             return;
         };
+        // Assessments are more frequent than readings, and each interval must count only once.
         if self.current.is_some_and(|(checked, _)| checked == period) {
             return;
         }
+
         let mut comparison = Comparison { latency, peers, usual: self.usual() };
         self.current = Some((period, comparison));
         if self.episode != Episode::Healthy {
             // Clients that wait for a slow target often leave its peers idle.
             comparison.peers = peers.or(self.last_slow.and_then(|last| last.peers));
         }
-        let hysteresis = if self.episode.since().is_some() { 0.5 } else { 1.0 };
-        let is_slow = comparison.threshold().is_some_and(|threshold| latency >= threshold * hysteresis);
+
+        let factor = if self.episode.since().is_some() { CLEAR_FACTOR } else { 1.0 };
+        let is_slow = comparison.threshold().is_some_and(|threshold| latency >= threshold * factor);
         self.episode.observe(period, is_slow);
+
+        // A slow interval must not raise the usual latency, or a lasting fault would become normal.
         if is_slow {
             self.last_slow = Some(comparison);
         } else {
-            self.history_intervals = (self.history_intervals + 1).min(MAX_HISTORY_INTERVALS);
-            self.mean_logarithm += (latency.ln() - self.mean_logarithm) / f64::from(self.history_intervals);
+            self.add_to_usual(latency);
         }
     }
 
+    fn add_to_usual(&mut self, latency: f64) {
+        self.history_intervals = (self.history_intervals + 1).min(MAX_HISTORY_INTERVALS);
+        self.mean_logarithm += (latency.ln() - self.mean_logarithm) / f64::from(self.history_intervals);
+    }
+
     /// Ends the episode but keeps the history.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.episode = Episode::Healthy;
     }
 
-    pub fn current(&self) -> Option<Comparison> {
+    pub(crate) fn current(&self) -> Option<Comparison> {
         self.current.map(|(_, comparison)| comparison)
     }
 
-    pub fn usual(&self) -> Option<f64> {
+    pub(crate) fn usual(&self) -> Option<f64> {
         (self.history_intervals >= MIN_HISTORY_INTERVALS).then(|| self.mean_logarithm.exp())
     }
 
     /// Returns the onset and the latest evidence if the target is slow.
-    pub fn slow(&self) -> Option<(u64, Comparison)> {
+    pub(crate) fn slow(&self) -> Option<(u64, Comparison)> {
         self.episode.since().zip(self.last_slow)
     }
 }

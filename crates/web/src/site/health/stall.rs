@@ -8,7 +8,7 @@ use crate::site::interval::{DiskInterval, Period, TargetInterval};
 const REGULAR_STATFS_INTERVALS: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stall {
+pub(crate) enum Stall {
     /// The block device has waiting I/O and completes none.
     Disk,
     /// The target has accepted writes and commits none.
@@ -19,7 +19,7 @@ pub enum Stall {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-pub struct StallCheck {
+pub(crate) struct StallCheck {
     disk: Episode,
     writes: Episode,
     silence: Episode,
@@ -29,7 +29,7 @@ pub struct StallCheck {
 
 impl StallCheck {
     /// `is_polled` tells whether the MDTs should currently be sending `statfs` to this target.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         target: Option<&TargetInterval>,
         disk: Option<&DiskInterval>,
@@ -56,7 +56,7 @@ impl StallCheck {
     }
 
     /// Returns the onset and the most specific evidence if the target is stalled.
-    pub fn stalled(&self) -> Option<(u64, Stall)> {
+    pub(crate) fn stalled(&self) -> Option<(u64, Stall)> {
         [(self.disk, Stall::Disk), (self.writes, Stall::Writes), (self.silence, Stall::Silent)]
             .into_iter()
             .find_map(|(episode, stall)| Some((episode.since()?, stall)))

@@ -46,16 +46,17 @@ impl Scenario {
                 source["uptime_ms"] = json!(self.now * 1000);
             }
         }
-        let answer = json!({"sources": self.sources}).to_string();
+        let response = json!({"sources": self.sources}).to_string();
         let server = self.site.servers.entry("x".to_owned()).or_default();
-        let next = server.next("x", answer.as_bytes(), self.now).unwrap();
+        let next = server.next("x", response.as_bytes(), self.now).unwrap();
         self.site.update_server("x", next.into(), self.now);
         for delay in [2, 7] {
             Arc::make_mut(&mut self.site.health).assess(&self.site.servers, self.now + delay);
         }
     }
 
-    /// Runs with one latency per OST. An OST with 0 is idle, and those beyond the list receive nothing at all.
+    /// Runs with one latency per OST. An OST with 0 is idle, and those beyond the list receive nothing at
+    /// all.
     fn work(&mut self, intervals: usize, latencies_ms: &[u64]) {
         for _ in 0..intervals {
             for (index, latency) in latencies_ms.iter().enumerate() {
@@ -77,7 +78,7 @@ impl Scenario {
     fn alerts(&self) -> Vec<String> {
         rules::find(&self.site)
             .iter()
-            .map(|alert| format!("{} {} {}", alert.since, alert.subject, alert.text))
+            .map(|alert| format!("{} {} {}", alert.since(), alert.subject, alert.text))
             .collect()
     }
 }

@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 /// A URL path with query parameters. Names and values are stored decoded, and `Display` encodes them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Address {
+pub struct Url {
     path: String,
     parameters: Vec<(String, String)>,
 }
 
-impl Address {
+impl Url {
     /// Parses `PATH` or `PATH?QUERY`. Parameters with an empty value are dropped.
     pub fn new(text: &str) -> Self {
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
@@ -44,23 +44,32 @@ impl Address {
         self.parameters.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 
+    /// Like [`Self::get`], with a default for a missing parameter.
+    pub(crate) fn get_or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
+        match self.get(name) {
+            "" => default,
+            value => value,
+        }
+    }
+
     pub(crate) fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.get(name).parse().ok()
     }
 
     /// Returns a copy with one parameter set to `value`. An empty value removes the parameter.
     pub(crate) fn with(&self, name: &str, value: impl ToString) -> Self {
-        let mut other = self.clone();
-        other.parameters.retain(|(known, _)| known != name);
-        other
-            .parameters
-            .extend(Some((name.to_owned(), value.to_string())).filter(|(_, value)| !value.is_empty()));
-        other
+        let mut changed = self.clone();
+        changed.parameters.retain(|(known, _)| known != name);
+        let value = value.to_string();
+        if !value.is_empty() {
+            changed.parameters.push((name.to_owned(), value));
+        }
+        changed
     }
 
     /// Returns a copy in which the parameters in `names` are taken from another URL.
     pub(crate) fn with_parameters_from(&self, names: &[&str], of: &Self) -> Self {
-        names.iter().fold(self.clone(), |address, name| address.with(name, of.get(name)))
+        names.iter().fold(self.clone(), |url, name| url.with(name, of.get(name)))
     }
 
     pub(crate) fn without(&self, names: &[&str]) -> Self {
@@ -73,7 +82,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for Url {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.parameters).finish();
         write!(f, "{}{}{query}", self.path, if query.is_empty() { "" } else { "?" })
@@ -86,8 +95,8 @@ mod tests {
 
     #[test]
     fn parameter_values_are_encoded() {
-        let address = Address::new("/a?b=1&c=2").with("c", "x&b=3#\n?").with("d", "");
-        assert_eq!(address.to_string(), "/a?b=1&c=x%26b%3D3%23%0A%3F");
-        assert_eq!(Address::new(&address.to_string()), address);
+        let url = Url::new("/a?b=1&c=2").with("c", "x&b=3#\n?").with("d", "");
+        assert_eq!(url.to_string(), "/a?b=1&c=x%26b%3D3%23%0A%3F");
+        assert_eq!(Url::new(&url.to_string()), url);
     }
 }

@@ -1,0 +1,70 @@
+//! The alerts of the HSM daemons, and those for daemons that do not respond.
+
+use coordinatool_hsm_core::ops::{self, Status};
+
+use super::Severity::{Critical, Warning};
+use super::{Alert, AlertSubject, Fault, SuggestedAction};
+use crate::events::Subsystem;
+use crate::metrics::ObjectKind;
+use crate::site::{ConnectionState, Site};
+use crate::time::seconds;
+
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    let mut found = Vec::new();
+    for (at, daemon) in &site.daemons {
+        // The file system of a daemon that has never responded is unknown.
+        let name = daemon.status.as_ref().map_or(at, |status| &status.fsname);
+        let about = AlertSubject::new(Subsystem::Hsm, name, "/hsm");
+
+        let mut alerts = Vec::new();
+        if let ConnectionState::Lost(why) = &daemon.connection {
+            alerts.push(not_responding(&about, why));
+        }
+        if let Some(status) = &daemon.status {
+            alerts.extend(status.alerts.iter().map(|reported| convert(site, &about, status, reported)));
+        }
+        found.extend(alerts.into_iter().map(|alert| alert.with_file_systems([name.as_str()])));
+    }
+    found
+}
+
+fn not_responding(about: &AlertSubject<'_>, why: &str) -> Alert {
+    about
+        .alert(Fault::HsmDaemonDown, Critical, "lost", format!("the HSM daemon is not responding: {why}"))
+        .with_advice("Files cannot be restored while the daemon is down. On the daemon's host, run:")
+        .with_command("systemctl status 'coordinatool@*'")
+}
+
+fn convert(site: &Site, about: &AlertSubject<'_>, status: &Status, reported: &ops::Alert) -> Alert {
+    let kind = fault(&reported.kind);
+    let severity = if reported.severity == ops::Severity::Critical { Critical } else { Warning };
+    let rule = format!("{} {}", reported.kind, reported.about);
+    let action = reported.command.clone().map(|command| SuggestedAction::Shell { command });
+    let alert = about.alert(kind, severity, &rule, &reported.text).with_action(action);
+
+    match kind {
+        Fault::ArchivePaused => {
+            let pause = status.paused.iter().find(|pause| pause.archive_id.to_string() == reported.about);
+            let advice = "On the movers' hosts, check that the HSM archive is mounted and has free space. \
+                          Archiving then resumes automatically, or at once with:";
+            alert.with_since(pause.map_or(0, |pause| seconds(pause.since))).with_advice(advice)
+        }
+        // With the MDTs as its targets, the alert joins the incident of an MDT that is down.
+        Fault::HsmDelayed => {
+            let targets = site.targets.values().filter(|target| target.file_system == status.fsname);
+            alert.with_targets(targets.filter(|target| target.kind == ObjectKind::Mdt).map(|mdt| mdt.name()))
+        }
+        _ => alert,
+    }
+}
+
+fn fault(kind: &str) -> Fault {
+    match kind {
+        "archive_paused" => Fault::ArchivePaused,
+        "archive_unavailable" => Fault::ArchiveUnavailable,
+        "mover_away" | "mover_unresponsive" | "quarantined" | "drained" => Fault::MoverUnavailable,
+        "no_mover" | "stranded" => Fault::NoMover,
+        "doubtful" | "pending_ends" => Fault::HsmDelayed,
+        _ => Fault::Other,
+    }
+}

@@ -1,0 +1,182 @@
+//! The alerts of the HA managers, those for managers that do not respond, and those for Pacemaker clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_ha_model::status::{self, AlertKind, Status};
+
+use super::Severity::{self, Critical, Warning};
+use super::{Alert, AlertSubject, Fault, SuggestedAction};
+use crate::actions;
+use crate::site::manager::{self, Manager, mounts};
+use crate::site::report::Pacemaker;
+use crate::site::{ConnectionState, Site};
+use crate::time::seconds;
+
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    let mut found = Vec::new();
+    for (at, manager) in &site.managers {
+        if let ConnectionState::Lost(why) = &manager.connection {
+            found.push(not_responding(site, at, manager, why));
+        }
+        if let Some(status) = &manager.status {
+            found.extend(reported_alerts(site, at, status));
+        }
+    }
+
+    for cluster in site.pacemakers() {
+        found.extend(pacemaker_alerts(site, cluster));
+    }
+    found
+}
+
+fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert {
+    let hosts = manager.status.iter().flat_map(|status| &status.hosts);
+    AlertSubject::ha(at)
+        .alert(Fault::Other, Critical, "lost", format!("the HA manager is not responding: {why}"))
+        .with_file_systems(site.file_systems_on(hosts.map(|host| host.id.as_str())))
+        .with_advice("Failover does not work while the manager is down. On the manager's host, run:")
+        .with_command("systemctl status coordinatool-ha")
+}
+
+/// Converts the alerts in the status of the manager at the address `at`.
+pub(super) fn reported_alerts(site: &Site, at: &str, status: &Status) -> Vec<Alert> {
+    let mut found = Vec::new();
+    let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
+    for reported in &status.alerts {
+        // Alerts of one kind and object are numbered, so that muting one fence device does not hide a second
+        // one.
+        let number = counts.entry((reported.object.as_str(), reported.kind)).or_default();
+        *number += 1;
+
+        let alert = with_stored_keys(&status.cluster, reported, *number)
+            .with_since(seconds(reported.since))
+            .with_action(suggested_action(at, status, reported));
+        found.push(with_involved_objects(alert, site, status));
+    }
+    found
+}
+
+/// Creates the alert under the keys that `alerts.json` and `incidents.json` have for it.
+fn with_stored_keys(cluster: &str, reported: &status::Alert, number: usize) -> Alert {
+    let about = AlertSubject::ha(&reported.object);
+    let kind = fault(reported.kind);
+    let severity = if reported.severity == status::Severity::Critical { Critical } else { Warning };
+
+    let rule_without_kind = format!("{cluster} {}", first_words(&reported.text));
+    let without_kind = about.alert(kind, severity, &rule_without_kind, &reported.text);
+    if reported.kind == AlertKind::Unknown {
+        return without_kind;
+    }
+
+    let rule = format!("{cluster} {} {number}", reported.kind.as_str());
+    Alert { former_key: Some(without_kind.key), ..about.alert(kind, severity, &rule, &reported.text) }
+}
+
+/// Returns the first words of a text, without details, numbers and units of time. They are the stored key of
+/// an alert from a manager that is too old to send kinds, so this function is part of the stored format.
+fn first_words(text: &str) -> String {
+    let without_details = text.split('(').next().unwrap_or_default();
+    let words = without_details.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3);
+    words.take(8).collect::<Vec<_>>().join(" ")
+}
+
+fn fault(kind: AlertKind) -> Fault {
+    match kind {
+        AlertKind::HostLost
+        | AlertKind::HostMustBeFenced
+        | AlertKind::HostFenced
+        | AlertKind::FencingFailed
+        | AlertKind::AgentDown => Fault::HostState,
+        AlertKind::NoFailoverHost => Fault::NoFailoverHost,
+        AlertKind::GroupFrozen | AlertKind::DiskInUse => Fault::DoubleMount,
+        AlertKind::GroupDown | AlertKind::GroupFailed | AlertKind::GroupWaiting => Fault::TargetDown,
+        _ => Fault::Other,
+    }
+}
+
+/// Adds the servers, targets and file systems of an alert, whose subject is a resource, a host or anything
+/// else in the cluster.
+fn with_involved_objects(mut alert: Alert, site: &Site, status: &Status) -> Alert {
+    let subject = alert.subject.clone();
+    // This alert is about the surviving host, and its cause is on one of that host's partners.
+    if alert.kind == Fault::NoFailoverHost {
+        alert.servers = partners(site, status, &subject);
+    }
+
+    let mut groups = status.groups.iter();
+    if let Some(group) =
+        groups.find(|group| group.resources.iter().any(|resource| resource.id.as_str() == subject))
+    {
+        let targets: Vec<_> = site.targets.values().filter(|target| mounts(group, target)).collect();
+        // An outage lists a group without a known target under the group's name.
+        let names = targets.iter().map(|target| target.name()).chain([group.id.as_str()]);
+        alert.with_targets(names).with_file_systems(targets.iter().map(|target| &*target.file_system))
+    } else if let Some((_, server)) = site.server(&subject) {
+        alert.with_file_systems(server.file_systems())
+    } else {
+        alert.with_file_systems(site.file_systems_on(status.hosts.iter().map(|host| host.id.as_str())))
+    }
+}
+
+/// Returns the servers that may run the groups that are now on `host`, including that host.
+fn partners(site: &Site, status: &Status, host: &str) -> Vec<String> {
+    let groups = status.groups.iter();
+    let on_host = groups.filter(|group| group.location.as_ref().is_some_and(|now| now.as_str() == host));
+    let hosts: BTreeSet<_> = on_host.flat_map(manager::hosts).collect();
+    hosts.into_iter().filter_map(|host| site.server(host)).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Returns the action that an alert of the manager at the address `at` suggests.
+pub(super) fn suggested_action(
+    at: &str,
+    status: &Status,
+    reported: &status::Alert,
+) -> Option<SuggestedAction> {
+    Some(with_button(at, status, reported.command.clone()?))
+}
+
+pub(super) fn power_on(at: &str, status: &Status, host: &str) -> SuggestedAction {
+    with_button(at, status, format!("ctool ha power on {host}"))
+}
+
+fn with_button(at: &str, status: &Status, command: String) -> SuggestedAction {
+    match actions::from_alert_command(at, status, &command) {
+        Some((url, required_role)) => SuggestedAction::Web { command, url, required_role },
+        None => SuggestedAction::Shell { command },
+    }
+}
+
+fn pacemaker_alerts(site: &Site, cluster: &Pacemaker) -> Vec<Alert> {
+    let mut found = Vec::new();
+    for host in &cluster.hosts {
+        if host.unclean {
+            let text = "node is unresponsive, and Pacemaker has not fenced it yet";
+            found.push(pacemaker_alert(&host.name, Fault::HostState, Critical, text));
+        } else if !host.online {
+            found.push(pacemaker_alert(
+                &host.name,
+                Fault::HostState,
+                Warning,
+                "node is offline in Pacemaker",
+            ));
+        }
+    }
+    for resource in cluster.resources.iter().filter(|resource| resource.failed) {
+        found.push(pacemaker_alert(
+            &resource.id,
+            Fault::TargetDown,
+            Critical,
+            "Pacemaker resource has failed",
+        ));
+    }
+
+    let file_systems = site.file_systems_on(cluster.hosts.iter().map(|host| host.name.as_str()));
+    found.into_iter().map(|alert| alert.with_file_systems(file_systems.iter().copied())).collect()
+}
+
+fn pacemaker_alert(subject: &str, kind: Fault, severity: Severity, text: &str) -> Alert {
+    AlertSubject::ha(subject)
+        .alert(kind, severity, "pacemaker", text)
+        .with_advice("For details, run on a node of that cluster:")
+        .with_command("pcs status --full")
+}

@@ -1,0 +1,141 @@
+//! The alerts for a target that is mounted twice, not mounted, in recovery or nearly full.
+
+use coordinatool_base::host_name::is_same_host;
+use coordinatool_ha_model::status::Phase;
+
+use super::Severity::{Critical, Warning};
+use super::{Alert, AlertSubject, Fault, outage};
+use crate::history::SLOT_SECONDS;
+use crate::metrics::ObjectKind;
+use crate::site::manager::mounting_resource;
+use crate::site::target::{MountState, Target};
+use crate::site::{ConnectionState, Site};
+use crate::time::seconds;
+use crate::units::Unit;
+
+/// The fractions of used space or inodes at which a target raises a warning and a critical alert.
+const WARNING_USAGE: f64 = 0.9;
+const CRITICAL_USAGE: f64 = 0.98;
+
+pub(crate) fn double_mounts(site: &Site) -> impl Iterator<Item = Alert> {
+    let servers = site.servers.values().filter(|server| server.is_fresh("targets"));
+    servers.flat_map(|server| server.targets.values()).filter_map(|target| double_mount(site, target))
+}
+
+/// Returns an alert if the site has the target that a server reports as `one` on another server.
+fn double_mount(site: &Site, one: &Target) -> Option<Alert> {
+    let other = site.targets.get(one.name())?;
+    if other.server == one.server || other.state != MountState::Mounted {
+        return None;
+    }
+
+    // After a move, both servers report the target for a short time, but their readings do not overlap.
+    let overlap_seconds = one.read_at.min(other.read_at).saturating_sub(one.since.max(other.since));
+    if overlap_seconds < SLOT_SECONDS {
+        return None;
+    }
+
+    let text = format!("double mount: the target is mounted on both {} and {}", one.server, other.server);
+    let advice = "Power off one of the two servers immediately, unless both names refer to the same server \
+                  or two file systems have the same name.";
+    let alert = AlertSubject::target(one.name()).alert(Fault::DoubleMount, Critical, "twice", text);
+    Some(alert.with_advice(advice).with_file_systems([&*one.file_system]))
+}
+
+/// Returns all alerts of targets except [`double_mounts`].
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    // A target that is only known from the history may be on a server that has not been polled yet.
+    let is_complete = site.is_complete();
+    let targets = site.targets.values().filter(|target| is_complete || !target.server.is_empty());
+
+    let mut found = Vec::new();
+    for target in targets {
+        // The rule names are part of the stored keys.
+        let alerts = [
+            not_mounted(site, target),
+            in_recovery(target),
+            nearly_full(target, "space is", "space", target.space_used()),
+            nearly_full(target, "inodes are", "inode", target.inodes_used()),
+        ];
+        found.extend(
+            alerts.into_iter().flatten().map(|alert| alert.with_file_systems([&*target.file_system])),
+        );
+    }
+    found
+}
+
+fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
+    if target.state == MountState::Mounted {
+        return None;
+    }
+    // The alert for a silent observer covers all targets of its server.
+    let is_observer_silent = site.servers.get(&target.server).is_some_and(|server| server.is_silent());
+    if is_observer_silent || site.is_stopped_deliberately(target) || manager_reports_running(site, target) {
+        return None;
+    }
+
+    // Never advise mounting the target manually, because that can cause a double mount.
+    const SEE_HA_PAGE: &str = "The High availability page shows why the target has not failed over. To test \
+                               whether it responds, run on a Lustre client:";
+    const CHECK_SERVER: &str = "The server may be overloaded, or a disk may hang. To test whether the target \
+                                responds, run on a Lustre client:";
+    let server = &target.server;
+    let (kind, text, advice) = if target.state == MountState::Unmounted {
+        (Fault::TargetDown, format!("target is not mounted; it was last mounted on {server}"), SEE_HA_PAGE)
+    } else if server.is_empty() {
+        (Fault::TargetUnknown, "target is not mounted on any responding server".to_owned(), SEE_HA_PAGE)
+    } else {
+        let text = format!("target state unknown: no current data from the observer on {server}");
+        (Fault::TargetUnknown, text, CHECK_SERVER)
+    };
+
+    let alert = AlertSubject::target(target.name()).alert(kind, Critical, "gone", text);
+    Some(alert.with_since(target.read_at).with_advice(advice).with_command("lfs check servers"))
+}
+
+/// Returns whether a manager reports the target as running and has newer information than the observers. That
+/// is the case just after a failover, and while the target's observer is down.
+fn manager_reports_running(site: &Site, target: &Target) -> bool {
+    if site.managers.values().any(|manager| manager.connection != ConnectionState::Responding) {
+        return false;
+    }
+    let Some(group) = site.group_of(target).filter(|group| group.phase == Phase::Running) else {
+        return false;
+    };
+    let Some(host) = &group.location else { return false };
+    if target.state == MountState::Unknown || !is_same_host(host.as_str(), &target.server) {
+        return true;
+    }
+
+    // After a restart on the same server, the observer's last reading can also be older than the start.
+    let Some(started) = mounting_resource(group, target).and_then(|resource| resource.on.get(host)) else {
+        return false;
+    };
+    site.servers
+        .get(&target.server)
+        .is_some_and(|server| server.targets_read_at <= seconds(started.since) + 1)
+}
+
+fn in_recovery(target: &Target) -> Option<Alert> {
+    let text = format!("target is in recovery{}", outage::recovery_progress(target.recovery()?));
+    let advice = "No action is needed. Recovery ends when all clients have reconnected or the recovery \
+        timeout expires.";
+    let alert = AlertSubject::target(target.name()).alert(Fault::Recovery, Warning, "recovery", text);
+    Some(alert.with_since(target.since).with_advice(advice))
+}
+
+/// `used` is the used fraction of `resource`.
+fn nearly_full(target: &Target, rule: &str, resource: &str, used: Option<f64>) -> Option<Alert> {
+    let used = used.filter(|used| *used >= WARNING_USAGE)?;
+    let severity = if used >= CRITICAL_USAGE { Critical } else { Warning };
+    let text = format!("{resource} usage is {}", Unit::Share.show(used as f32));
+
+    let advice = "Writes fail when this target is full, even if others have free space. Delete files or move \
+                  them with lfs migrate. To list the files on this target, run on a Lustre client:";
+    let option = if target.kind == ObjectKind::Ost { "--ost" } else { "--mdt" };
+    let alert = AlertSubject::target(target.name())
+        .alert(Fault::TargetFull, severity, rule, text)
+        .with_advice(advice)
+        .with_command(format!("lfs find MOUNT {option} {}_UUID", target.name()));
+    Some(alert)
+}
