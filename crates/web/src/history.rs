@@ -105,11 +105,18 @@ impl History {
     }
 
     /// Returns the names of the targets that have a history file.
-    pub(crate) fn targets(&self) -> impl Iterator<Item = String> {
-        let directories =
-            [ObjectKind::Mdt, ObjectKind::Ost].map(|kind| fs::read_dir(self.directory.join(kind.name())));
-        let entries = directories.into_iter().flatten().flatten().flatten();
-        entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".ring")?.to_owned()))
+    pub(crate) fn targets(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for kind in [ObjectKind::Mdt, ObjectKind::Ost] {
+            let directory = self.directory.join(kind.name());
+            for entry in fs::read_dir(&directory).map_err(at(&directory))? {
+                let file_name = entry.map_err(at(&directory))?.file_name();
+                if let Some(name) = file_name.to_str().and_then(|name| name.strip_suffix(".ring")) {
+                    names.push(name.to_owned());
+                }
+            }
+        }
+        Ok(names)
     }
 
     /// Renames a history file to `*.forgotten`, so that it is no longer used.
@@ -267,6 +274,17 @@ mod tests {
             "a two-day-old record must not be returned as current"
         );
         assert_eq!(size(), before);
+    }
+
+    #[test]
+    fn an_unreadable_directory_is_not_mistaken_for_a_site_without_targets() {
+        let directory = tempfile::tempdir().unwrap();
+        let history = History::open(directory.path()).unwrap();
+        history.record(ObjectKind::Mdt, "a-MDT0000", START, &[0.0]).unwrap();
+        assert_eq!(history.targets().unwrap(), ["a-MDT0000"]);
+
+        fs::remove_dir(directory.path().join("history/OST")).unwrap();
+        assert!(history.targets().is_err());
     }
 
     #[test]

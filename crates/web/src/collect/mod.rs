@@ -96,7 +96,8 @@ pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<His
     // Load the known targets from the history, so that a target that is already down at startup raises an
     // alert.
     let known_targets = history
-        .targets()
+        .targets()?
+        .into_iter()
         .filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
     let names = Names::start(config.reverse_dns)?;
     state.change(|site| {
