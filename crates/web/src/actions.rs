@@ -8,8 +8,9 @@ use ActionScope::{
     Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Policy,
     Request, Resource, Rule, Target,
 };
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 use coordinatool_http_client::address::segment;
 use coordinatool_policy_core::status::RuleStatus;
 use serde_json::{Value, json};
@@ -209,35 +210,46 @@ pub(crate) fn url(at: &str, scope: ActionScope, name: &str, verb: &str) -> Url {
     Url::new("/order").with("at", at).with("on", scope.name()).with("name", name).with("do", verb)
 }
 
-/// Converts the command line that a manager's alert recommends into the URL of the equivalent action and the
-/// role that it requires. Returns `None` if there is no such action.
-///
-/// Older managers recommend `coordinatool-client ...` and newer ones `ctool ...`. Both forms are accepted.
-pub(crate) fn from_alert_command(at: &str, status: &Status, command: &str) -> Option<(Url, Role)> {
-    let (program, arguments) = command.split_once(' ')?;
-    if !matches!(program, "ctool" | "coordinatool-client") {
-        return None;
-    }
-    if let Some((verb, name)) = arguments.strip_prefix("fs ").and_then(|rest| rest.split_once(' ')) {
-        let verb = verbs(FileSystem, Administrator).find(|known| known.name == verb)?;
-        return Some((url(at, FileSystem, name, verb.name), verb.required_role));
-    }
-    let words: Vec<_> = arguments.strip_prefix("ha ")?.split(' ').collect();
-    let (verb, name, value) = match words[..] {
-        [verb] => (verb, "", ""),
-        [verb, name] => (verb, name, ""),
-        [verb, name, "--force"] => (verb, name, "force"),
-        [verb @ "power", value, name] | [verb @ "move", name, "--to", value] => (verb, name, value),
+/// Returns the URL of the action that is equivalent to a command that the manager at the address `at` has
+/// suggested, and the role that it requires. Returns `None` if the web UI has no such action.
+pub(crate) fn equivalent_of(
+    at: &str,
+    status: &DetailedStatus,
+    command: &SuggestedCommand,
+) -> Option<(Url, Role)> {
+    use SuggestedCommand::*;
+
+    let (scope, name, verb, value) = match command {
+        Activate { host } => (Host, host.as_str(), "activate", ""),
+        Fence { host, force: false } => (Host, host.as_str(), "fence", ""),
+        Fence { host, force: true } => (Host, host.as_str(), "fence", "force"),
+        ConfirmOff { host } => (Host, host.as_str(), "confirm_off", ""),
+        Reset { host } => (Host, host.as_str(), "reset", ""),
+        PowerOn { host } => (Host, host.as_str(), "power", "on"),
+        PowerStatus { host } => (Host, host.as_str(), "power", "status"),
+        Clear { target } => (scope_of(status, target), target.as_str(), "clear", ""),
+        Move { group, to } => (Group, group.as_str(), "move", to.as_str()),
+        Takeover => (Cluster, "", "takeover", ""),
+        Reload => (Cluster, "", "reload", ""),
+        CreateFileSystem { file_system } => (FileSystem, file_system.as_str(), "create", ""),
+        ExtendFileSystem { file_system } => (FileSystem, file_system.as_str(), "extend", ""),
+        ChangeNids { file_system } => (FileSystem, file_system.as_str(), "nids", ""),
         _ => return None,
     };
-    let scope = match name {
-        "" => Cluster,
-        _ if status.hosts.iter().any(|host| host.id.as_str() == name) => Host,
-        _ if status.groups.iter().any(|group| group.id.as_str() == name) => Group,
-        _ => Resource,
-    };
-    let verb = verbs(scope, Administrator).find(|known| known.name == verb.replace('-', "_"))?;
+
+    let verb = verbs(scope, Administrator).find(|known| known.name == verb)?;
     Some((url(at, scope, name, verb.name).with("value", value), verb.required_role))
+}
+
+/// Returns whether `name` is a host, a group or a resource of the cluster.
+fn scope_of(status: &DetailedStatus, name: &str) -> ActionScope {
+    if status.hosts.iter().any(|host| host.id.as_str() == name) {
+        Host
+    } else if status.groups.iter().any(|group| group.id.as_str() == name) {
+        Group
+    } else {
+        Resource
+    }
 }
 
 /// Returns the actions that a plugin on `host` offers for the component `part`, given as `PLUGIN_PREFIX/ID`.
@@ -299,7 +311,7 @@ fn fixed_choices(verb: &Verb) -> Vec<Choice> {
 }
 
 /// Returns the hosts to which a group can move, or `None` if the cluster has no such group.
-fn move_choices(cluster: &Status, group: &str) -> Option<Vec<Choice>> {
+fn move_choices(cluster: &DetailedStatus, group: &str) -> Option<Vec<Choice>> {
     let group = cluster.groups.iter().find(|known| known.id.as_str() == group)?;
     let current_host = group.location.as_ref().map(HostId::as_str);
 
@@ -604,23 +616,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn alert_commands_become_actions_with_either_program_name() {
+    fn suggested_commands_become_actions() {
         let status = json!({"cluster": "c", "managed": true, "epoch": 1, "superseded": false, "hosts": [],
             "groups": [], "commands": [], "alerts": []});
-        let status: Status = serde_json::from_value(status).unwrap();
-        let url = |command: &str| from_alert_command("m", &status, command).map(|(url, _)| url.to_string());
-        for (arguments, expected) in [
-            ("ha takeover", Some("/order?at=m&on=cluster&do=takeover")),
-            ("ha clear pool0", Some("/order?at=m&on=resource&name=pool0&do=clear")),
-            ("fs nids scratch", Some("/order?at=m&on=filesystem&name=scratch&do=nids")),
-            ("ha etcd attach", None),
-            ("job show 7", None),
+        let status: DetailedStatus = serde_json::from_value(status).unwrap();
+        for (command, expected) in [
+            (SuggestedCommand::Takeover, Some("/order?at=m&on=cluster&do=takeover")),
+            (SuggestedCommand::clear("pool0"), Some("/order?at=m&on=resource&name=pool0&do=clear")),
+            (
+                SuggestedCommand::ChangeNids { file_system: "scratch".to_owned() },
+                Some("/order?at=m&on=filesystem&name=scratch&do=nids"),
+            ),
+            (
+                SuggestedCommand::Fence { host: "oss1".into(), force: true },
+                Some("/order?at=m&on=host&name=oss1&do=fence&value=force"),
+            ),
+            (SuggestedCommand::AttachEtcd, None),
+            (SuggestedCommand::Unknown, None),
         ] {
-            for program in ["ctool", "coordinatool-client"] {
-                let command = format!("{program} {arguments}");
-                assert_eq!(url(&command).as_deref(), expected, "{command}");
-            }
-            assert_eq!(url(&format!("other {arguments}")), None);
+            let url = equivalent_of("m", &status, &command).map(|(url, _)| url.to_string());
+            assert_eq!(url.as_deref(), expected, "{command}");
         }
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
     let of_managers = site.managers.values().flat_map(|manager| &*manager.events).map(|event| {
         let parts: Vec<_> =
             event.host.iter().map(|host| format!("on {host}")).chain(event.comment.clone()).collect();
-        let user = if event.by == "manager" { "" } else { &event.by };
+        let user = if event.is_by_manager() { "" } else { &event.by };
         Event::new(seconds(event.at), Subsystem::Ha, &event.object, &event.event, parts.join(": ")).by(user)
     });
     let of_daemons = site.daemons.values().flat_map(|daemon| &*daemon.failed).map(|failed| {

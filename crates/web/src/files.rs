@@ -2,11 +2,12 @@
 
 use std::fmt::Display;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use coordinatool_base::config::decode;
+use coordinatool_system::atomic_file::PendingFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -34,20 +35,19 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 
 /// Atomically replaces a file. Only the owner of the directory can read the new file.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_for_owner(path, content).map_err(at(path))
+}
+
+fn replace_for_owner(path: &Path, content: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
-    let write = || {
-        fs::create_dir_all(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(content)?;
-        // root runs `user add`, but the service account of the web UI must be able to read the file.
-        if rustix::process::geteuid().is_root() {
-            fchown(&file, Some(directory.metadata()?.uid()), None)?;
-        }
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        fs::File::open(directory)?.sync_all()
-    };
-    write().map_err(at(path))
+    fs::create_dir_all(directory)?;
+    let pending = PendingFile::with_content(path, content, 0o600)?;
+
+    // root runs `user add`, but the service account of the web UI must be able to read the file.
+    if rustix::process::geteuid().is_root() {
+        fchown(pending.file(), Some(directory.metadata()?.uid()), None)?;
+    }
+    pending.replace().map(drop)
 }
 
 /// Loads a file written by [`save`]. Returns the default value if the file is missing or empty.

@@ -7,12 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_io::notify::{Origin, Receiver};
+use coordinatool_base::alert::AlertId;
+use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::{Notify, load_receivers};
 use coordinatool_ha_model::status::{self, AlertKind};
+use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
-use crate::alerts::Severity;
+use crate::alerts::{Severity, severity_name};
 use crate::collect::SharedState;
 use crate::config::Config;
 use crate::files;
@@ -56,7 +58,7 @@ async fn notify_forever(mut receivers: Vec<Receiver>, host: String, state: Arc<S
         }
         let alerts = announcements.update(&snapshot.incidents.open);
         for receiver in &mut receivers {
-            receiver.poll(clock.now(), |notices, now| notices.check_alerts(now, &host, &alerts)).await;
+            receiver.poll(clock.now(), |notices, now| notices.poll_alerts(now, &host, &alerts)).await;
         }
         let error = receivers.iter().find_map(Receiver::last_error);
         state.set_internal_problem(
@@ -66,15 +68,15 @@ async fn notify_forever(mut receivers: Vec<Receiver>, host: String, state: Arc<S
     }
 }
 
-/// The text that was announced for each cause and severity. Receivers identify an alert by its text, so the
-/// text must not follow the changing numbers of the incident.
+/// The alert that was announced for each cause and severity. It does not follow the changing numbers and
+/// commands of its incident, so that the message that it has cleared matches the one that announced it.
 #[derive(Default)]
-struct Announcements(BTreeMap<(String, Severity), status::Alert>);
+struct Announcements(BTreeMap<(String, Severity), DetailedAlert>);
 
 impl Announcements {
     /// Returns one alert per incident. An incident that is silenced after its announcement stays in the list,
     /// because removing it would report it as resolved.
-    fn update(&mut self, open: &[Incident]) -> Vec<status::Alert> {
+    fn update(&mut self, open: &[Incident]) -> Vec<DetailedAlert> {
         let mut before = std::mem::take(&mut self.0);
         for incident in open {
             let key = (incident.alerts.cause.incident_key.clone(), incident.alerts.severity());
@@ -88,13 +90,14 @@ impl Announcements {
     }
 }
 
-fn announcement(Incident { record, alerts }: &Incident) -> status::Alert {
+fn announcement(Incident { record, alerts }: &Incident) -> DetailedAlert {
     let cause = &alerts.cause;
     let mut text = format!("{} (incident {}).", cause.text.trim_end_matches('.'), record.id);
     if let Some(worse) = alerts.effects.iter().find(|effect| effect.severity < cause.severity) {
         text += &format!(" Likely effect on {}.", worse.headline().trim_end_matches('.'));
     }
-    status::Alert {
+
+    let mut announcement = DetailedAlert::from(status::Alert {
         severity: match alerts.severity() {
             Severity::Critical => status::Severity::Critical,
             Severity::Warning | Severity::Info => status::Severity::Warning,
@@ -104,7 +107,12 @@ fn announcement(Incident { record, alerts }: &Incident) -> status::Alert {
         command: cause.command(),
         since: nanoseconds(record.began),
         kind: AlertKind::Unknown,
-    }
+    });
+
+    // A webhook has the severity as a label, so its receiver must also see the alert with the old one clear.
+    let id = AlertId::new("incident", &cause.incident_key);
+    announcement.common.id = id.with_detail(severity_name(alerts.severity()));
+    announcement
 }
 
 #[cfg(test)]

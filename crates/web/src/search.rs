@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use coordinatool_hsm_core::ops::FidText;
+use coordinatool_hsm_api::FidText;
 use coordinatool_system::program::RunError;
 
 use crate::activity::Actor;

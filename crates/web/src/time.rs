@@ -93,12 +93,17 @@ fn parse(text: &str, now: u64) -> Option<u64> {
     if let Ok(exact) = text.parse::<Timestamp>() {
         return exact.as_second().try_into().ok();
     }
-    let today = || {
-        let time = ["%H:%M:%S", "%H:%M"].iter().find_map(|format| Time::strptime(format, text).ok())?;
-        Some(DateTime::from_parts(TimeZone::system().to_datetime(timestamp(now)).date(), time))
-    };
-    let local = text.parse().or_else(|_| DateTime::strptime("%Y-%m-%d %H:%M", text)).ok().or_else(today);
-    local.map_or_else(|| parse_formatted(text, now), from_local)
+
+    let with_date = text.parse().or_else(|_| DateTime::strptime("%Y-%m-%d %H:%M", text)).ok();
+    match with_date.or_else(|| parse_time_of_today(text, now)) {
+        Some(local) => from_local(local),
+        None => parse_formatted(text, now),
+    }
+}
+
+fn parse_time_of_today(text: &str, now: u64) -> Option<DateTime> {
+    let time = ["%H:%M:%S", "%H:%M"].iter().find_map(|format| Time::strptime(format, text).ok())?;
+    Some(DateTime::from_parts(TimeZone::system().to_datetime(timestamp(now)).date(), time))
 }
 
 /// Parses the output of [`format_time`], which has no year. Chooses the latest year that puts the time no

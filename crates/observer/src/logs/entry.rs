@@ -132,8 +132,12 @@ impl Entry {
 
 fn kernel_source(text: &str) -> Option<&'static str> {
     let known = KERNEL_PREFIXES.iter().find(|(_, all)| all.iter().any(|prefix| text.starts_with(prefix)));
-    // Recent kernels start block layer errors with their kind: `critical medium error, dev sdb, sector 8`.
-    known.map(|(source, _)| *source).or_else(|| text.contains(" error, dev ").then_some("storage"))
+    match known {
+        Some((source, _)) => Some(source),
+        // Recent kernels start block layer errors with their kind: `critical medium error, dev sdb`.
+        None if text.contains(" error, dev ") => Some("storage"),
+        None => None,
+    }
 }
 
 /// The daemons log to standard error, where every line has the same priority. The level is the first word.

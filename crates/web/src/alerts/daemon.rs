@@ -1,6 +1,6 @@
 //! The alerts of the HSM daemons, and those for daemons that do not respond.
 
-use coordinatool_hsm_core::ops::{self, Status};
+use coordinatool_hsm_api::{AlertKind, ApiAlert, ApiStatus};
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
@@ -35,12 +35,12 @@ fn not_responding(about: &AlertSubject<'_>, why: &str) -> Alert {
         .with_command("systemctl status 'coordinatool@*'")
 }
 
-fn convert(site: &Site, about: &AlertSubject<'_>, status: &Status, reported: &ops::Alert) -> Alert {
-    let kind = fault(&reported.kind);
-    let severity = if reported.severity == ops::Severity::Critical { Critical } else { Warning };
-    let rule = format!("{} {}", reported.kind, reported.about);
+fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: &ApiAlert) -> Alert {
+    let kind = fault(&reported.common.kind);
+    let severity = if reported.common.severity == Critical { Critical } else { Warning };
+    let rule = format!("{} {}", reported.common.kind.name(), reported.about);
     let action = reported.command.clone().map(|command| SuggestedAction::Shell { command });
-    let alert = about.alert(kind, severity, &rule, &reported.text).with_action(action);
+    let alert = about.alert(kind, severity, &rule, &reported.common.text).with_action(action);
 
     match kind {
         Fault::ArchivePaused => {
@@ -58,13 +58,15 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &Status, reported: &op
     }
 }
 
-fn fault(kind: &str) -> Fault {
+fn fault(kind: &AlertKind) -> Fault {
     match kind {
-        "archive_paused" => Fault::ArchivePaused,
-        "archive_unavailable" => Fault::ArchiveUnavailable,
-        "mover_away" | "mover_unresponsive" | "quarantined" | "drained" => Fault::MoverUnavailable,
-        "no_mover" | "stranded" => Fault::NoMover,
-        "doubtful" | "pending_ends" => Fault::HsmDelayed,
+        AlertKind::ArchivePaused => Fault::ArchivePaused,
+        AlertKind::ArchiveUnavailable => Fault::ArchiveUnavailable,
+        AlertKind::MoverAway | AlertKind::MoverUnresponsive | AlertKind::Quarantined | AlertKind::Drained => {
+            Fault::MoverUnavailable
+        }
+        AlertKind::NoMover | AlertKind::Stranded => Fault::NoMover,
+        AlertKind::Doubtful | AlertKind::PendingEnds => Fault::HsmDelayed,
         _ => Fault::Other,
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::status::{self, AlertKind, Status};
+use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::status::AlertKind;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
@@ -39,7 +42,7 @@ fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert 
 }
 
 /// Converts the alerts in the status of the manager at the address `at`.
-pub(super) fn reported_alerts(site: &Site, at: &str, status: &Status) -> Vec<Alert> {
+pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) -> Vec<Alert> {
     let mut found = Vec::new();
     let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
     for reported in &status.alerts {
@@ -57,10 +60,10 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &Status) -> Vec<Ale
 }
 
 /// Creates the alert under the keys that `alerts.json` and `incidents.json` have for it.
-fn with_stored_keys(cluster: &str, reported: &status::Alert, number: usize) -> Alert {
+fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> Alert {
     let about = AlertSubject::ha(&reported.object);
     let kind = fault(reported.kind);
-    let severity = if reported.severity == status::Severity::Critical { Critical } else { Warning };
+    let severity = reported.common.severity;
 
     let rule_without_kind = format!("{cluster} {}", first_words(&reported.text));
     let without_kind = about.alert(kind, severity, &rule_without_kind, &reported.text);
@@ -96,7 +99,7 @@ fn fault(kind: AlertKind) -> Fault {
 
 /// Adds the servers, targets and file systems of an alert, whose subject is a resource, a host or anything
 /// else in the cluster.
-fn with_involved_objects(mut alert: Alert, site: &Site, status: &Status) -> Alert {
+fn with_involved_objects(mut alert: Alert, site: &Site, status: &DetailedStatus) -> Alert {
     let subject = alert.subject.clone();
     // This alert is about the surviving host, and its cause is on one of that host's partners.
     if alert.kind == Fault::NoFailoverHost {
@@ -119,7 +122,7 @@ fn with_involved_objects(mut alert: Alert, site: &Site, status: &Status) -> Aler
 }
 
 /// Returns the servers that may run the groups that are now on `host`, including that host.
-fn partners(site: &Site, status: &Status, host: &str) -> Vec<String> {
+fn partners(site: &Site, status: &DetailedStatus, host: &str) -> Vec<String> {
     let groups = status.groups.iter();
     let on_host = groups.filter(|group| group.location.as_ref().is_some_and(|now| now.as_str() == host));
     let hosts: BTreeSet<_> = on_host.flat_map(manager::hosts).collect();
@@ -129,20 +132,28 @@ fn partners(site: &Site, status: &Status, host: &str) -> Vec<String> {
 /// Returns the action that an alert of the manager at the address `at` suggests.
 pub(super) fn suggested_action(
     at: &str,
-    status: &Status,
-    reported: &status::Alert,
+    status: &DetailedStatus,
+    reported: &DetailedAlert,
 ) -> Option<SuggestedAction> {
-    Some(with_button(at, status, reported.command.clone()?))
+    // The command line is shown as the manager has sent it, also if this version does not know the command.
+    Some(with_button(at, status, reported.command.clone()?, reported.suggested_action.as_ref()))
 }
 
-pub(super) fn power_on(at: &str, status: &Status, host: &str) -> SuggestedAction {
-    with_button(at, status, format!("ctool ha power on {host}"))
+pub(super) fn power_on(at: &str, status: &DetailedStatus, host: &str) -> SuggestedAction {
+    let command = SuggestedCommand::PowerOn { host: host.into() };
+    with_button(at, status, command.to_string(), Some(&command))
 }
 
-fn with_button(at: &str, status: &Status, command: String) -> SuggestedAction {
-    match actions::from_alert_command(at, status, &command) {
-        Some((url, required_role)) => SuggestedAction::Web { command, url, required_role },
-        None => SuggestedAction::Shell { command },
+/// Returns the command `line` together with the equivalent action of the web UI, if there is one.
+fn with_button(
+    at: &str,
+    status: &DetailedStatus,
+    line: String,
+    command: Option<&SuggestedCommand>,
+) -> SuggestedAction {
+    match command.and_then(|command| actions::equivalent_of(at, status, command)) {
+        Some((url, required_role)) => SuggestedAction::Web { command: line, url, required_role },
+        None => SuggestedAction::Shell { command: line },
     }
 }
 

@@ -59,7 +59,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::alerts::{AlertLedger, Silence, severity_name};
+    use crate::alerts::{AlertLedger, Silence, SuggestedAction, severity_name};
 
     #[test]
     fn a_double_mount_is_distinguished_from_a_move() {
@@ -100,6 +100,28 @@ mod tests {
         ]));
         ledger.update(&mut two, true, 300);
         assert_eq!(two.iter().filter(|alert| alert.is_muted()).count(), 1);
+    }
+
+    #[test]
+    fn a_button_depends_on_the_suggested_action_and_not_on_the_command_line() {
+        let has_button = |fields: serde_json::Value| {
+            let mut alert = json!({"kind": "superseded", "severity": "critical", "object": "cluster",
+                "text": "", "since": 0});
+            alert.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+            let alert = manager_alerts(json!([alert])).remove(0);
+            assert_eq!(alert.command().as_deref(), fields["command"].as_str());
+            matches!(alert.suggested_action, Some(SuggestedAction::Web { .. }))
+        };
+
+        assert!(has_button(
+            json!({"id": "a", "command": "reworded", "suggested_action": {"kind": "takeover"}})
+        ));
+        assert!(!has_button(json!({"id": "a", "command": "ctool new", "suggested_action": {"kind": "new"}})));
+        // Older managers send only the command line, which the model converts.
+        for command in ["ctool ha takeover", "coordinatool-client ha takeover"] {
+            assert!(has_button(json!({"command": command})));
+        }
+        assert!(!has_button(json!({"command": "other ha takeover"})));
     }
 
     #[test]

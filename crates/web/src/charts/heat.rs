@@ -8,6 +8,7 @@ use serde_json::json;
 use super::{percent, time_axis, times};
 use crate::history::Grid;
 use crate::metrics::{Aggregation, Metric};
+use crate::site::target::split_name;
 use crate::units::Unit;
 use crate::url::Url;
 use crate::widget::Group;
@@ -132,6 +133,17 @@ fn image(rows: &[Row<'_>], levels: &[Level]) -> Option<String> {
     Some(format!("data:image/png;base64,{}", BASE64_STANDARD.encode(bytes)))
 }
 
+/// Interpolates the color at a position from 0 to 1 on the [`SCALE`].
+fn color_at(position: f32) -> [u8; 3] {
+    let index = position * (SCALE.len() - 1) as f32;
+    let below = SCALE[index as usize];
+    let above = SCALE[index.ceil() as usize];
+    let weight = index.fract();
+    std::array::from_fn(|channel| {
+        (f32::from(below[channel]) * (1.0 - weight) + f32::from(above[channel]) * weight) as u8
+    })
+}
+
 /// Maps values to levels by their square root, so that 1 % of the maximum is still visible.
 struct Scale {
     max: f32,
@@ -144,33 +156,22 @@ impl Scale {
     }
 
     fn rows<'a>(&self, groups: &'a [Group], values: &[Vec<f32>]) -> Vec<Row<'a>> {
-        let cell = |value: &f32| {
-            if value.is_nan() {
-                LEVELS
-            } else {
-                ((value / self.max).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8
-            }
-        };
-        groups
-            .iter()
-            .zip(values)
-            .map(|(group, values)| (&*group.name, values.iter().map(cell).collect()))
-            .collect()
+        let cells = values.iter().map(|values| values.iter().map(|value| self.level_of(*value)).collect());
+        groups.iter().map(|group| &*group.name).zip(cells).collect()
+    }
+
+    /// A missing value gets the transparent index after the last level.
+    fn level_of(&self, value: f32) -> u8 {
+        if value.is_nan() { LEVELS } else { ((value / self.max).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8 }
     }
 
     fn levels(&self) -> Vec<Level> {
-        let level = |number: u8| {
-            let part = f32::from(number) / f32::from(LEVELS - 1);
-            let at = part * (SCALE.len() - 1) as f32;
-            let below = SCALE[at as usize];
-            let above = SCALE[at.ceil() as usize];
-            let mix = |channel: usize| {
-                (f32::from(below[channel]) * (1.0 - at.fract()) + f32::from(above[channel]) * at.fract())
-                    as u8
-            };
-            ([0, 1, 2].map(mix), format!("≈ {}", self.unit.show(self.max * part * part)))
-        };
-        (0..LEVELS).map(level).collect()
+        let positions = (0..LEVELS).map(|level| f32::from(level) / f32::from(LEVELS - 1));
+        positions
+            .map(|position| {
+                (color_at(position), format!("≈ {}", self.unit.show(self.max * position * position)))
+            })
+            .collect()
     }
 
     fn legend(&self, levels: &[Level]) -> Markup {
@@ -245,20 +246,24 @@ pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Mark
 /// Returns the rows whose average is at least twice or at most half the median of their file system. Each
 /// result is a row index and that median, and the largest deviation comes first.
 fn outliers(means: &[(&str, f32)]) -> Vec<(usize, f32)> {
-    let file_system = |row: &usize| crate::site::target::split_name(means[*row].0);
+    // The rows are sorted by name, so the targets of one kind and file system are next to each other.
     let known: Vec<usize> = (0..means.len()).filter(|row| !means[*row].1.is_nan()).collect();
-    let distance = |(row, median): &(usize, f32)| (means[*row].1 / median).log2().abs();
+    let peer_groups = known.chunk_by(|one, other| split_name(means[*one].0) == split_name(means[*other].0));
+
     let mut found = Vec::new();
-    for peers in
-        known.chunk_by(|one, other| file_system(one) == file_system(other)).filter(|peers| peers.len() > 2)
-    {
+    for peers in peer_groups.filter(|peers| peers.len() > 2) {
         let mut values: Vec<f32> = peers.iter().map(|row| means[*row].1).collect();
-        let median = *values.select_nth_unstable_by(peers.len() / 2, f32::total_cmp).1;
-        found.extend(peers.iter().map(|row| (*row, median)).filter(|row| distance(row) >= 1.0));
+        let (_, &mut median, _) = values.select_nth_unstable_by(peers.len() / 2, f32::total_cmp);
+        for &row in peers {
+            let doublings = (means[row].1 / median).log2().abs();
+            if doublings >= 1.0 {
+                found.push((doublings, row, median));
+            }
+        }
     }
-    found.sort_by(|one, other| distance(other).total_cmp(&distance(one)));
-    found.truncate(MAX_OUTLIERS);
-    found
+
+    found.sort_by(|(one, ..), (other, ..)| other.total_cmp(one));
+    found.into_iter().take(MAX_OUTLIERS).map(|(_, row, median)| (row, median)).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::ops::Status;
+use coordinatool_hsm_api::ApiStatus;
 
 use super::{Connection, RETRY_DELAY, SharedState, next_status};
 use crate::config::HostPort;
@@ -84,7 +84,7 @@ impl Outage {
     }
 }
 
-fn takeover_event(before: &Status, status: &Status) -> Option<Event> {
+fn takeover_event(before: &ApiStatus, status: &ApiStatus) -> Option<Event> {
     let old = &before.failover.as_ref()?.name;
     let new = &status.failover.as_ref()?.name;
     if old == new {
@@ -95,7 +95,7 @@ fn takeover_event(before: &Status, status: &Status) -> Option<Event> {
 }
 
 async fn poll_once(connection: &mut Connection, known: &Daemon, revision: &mut u32) -> io::Result<Daemon> {
-    let status: Arc<Status> = next_status(connection, "hsm", revision).await?;
+    let status: Arc<ApiStatus> = next_status(connection, "hsm", revision).await?;
     let failed = match &known.status {
         Some(before) if !should_fetch_failed_requests(before, &status) => known.failed.clone(),
         _ => connection.get("/api/v1/hsm/dead-letters").await?,
@@ -104,7 +104,7 @@ async fn poll_once(connection: &mut Connection, known: &Daemon, revision: &mut u
 }
 
 /// The list of failed requests can be long, so it is fetched only periodically and when its counters change.
-fn should_fetch_failed_requests(before: &Status, status: &Status) -> bool {
+fn should_fetch_failed_requests(before: &ApiStatus, status: &ApiStatus) -> bool {
     before.dead_letters != status.dead_letters
         || before.counters.retried != status.counters.retried
         || seconds(before.now) / FAILED_LIST_PERIOD_SECONDS
@@ -112,7 +112,7 @@ fn should_fetch_failed_requests(before: &Status, status: &Status) -> bool {
 }
 
 /// Returns an event for each mover that has appeared, disappeared or changed its state.
-fn events_of_movers(before: &Status, status: &Status) -> Vec<Event> {
+fn events_of_movers(before: &ApiStatus, status: &ApiStatus) -> Vec<Event> {
     let old_states = mover_states(before);
     let new_states = mover_states(status);
     let ids: BTreeSet<_> = old_states.keys().chain(new_states.keys()).collect();
@@ -129,7 +129,7 @@ fn events_of_movers(before: &Status, status: &Status) -> Vec<Event> {
 }
 
 /// Returns the state of each mover, by id. The states of a usable mover all count as `ready`.
-fn mover_states(status: &Status) -> BTreeMap<&str, &str> {
+fn mover_states(status: &ApiStatus) -> BTreeMap<&str, &str> {
     let movers = status.movers.iter().filter(|mover| mover.is_mover);
     movers
         .map(|mover| match mover.state() {

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::events::DetailedEvent;
 use coordinatool_ha_model::state::record::EVENTS;
 
 use super::observer::Observers;
@@ -65,7 +65,7 @@ async fn poll_once(connection: &mut Connection, known: &Manager, revision: &mut 
         Default::default()
     };
     let since = events.last().map_or(0, |event| event.at);
-    let new: Vec<Event> = connection.get(&format!("/api/v1/ha/events?since={since}")).await?;
+    let new: Vec<DetailedEvent> = connection.get(&format!("/api/v1/ha/events?since={since}")).await?;
     if !new.is_empty() {
         let too_many = (events.len() + new.len()).saturating_sub(EVENTS);
         events = events.iter().chain(&new).skip(too_many).cloned().collect();

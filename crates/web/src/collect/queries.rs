@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_http_client::address::segment;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
@@ -70,7 +70,7 @@ impl Query {
     }
 
     /// Returns how long a reply stays valid while the manager's status is unchanged.
-    fn reply_lifetime(&self, status: &Status) -> Duration {
+    fn reply_lifetime(&self, status: &DetailedStatus) -> Duration {
         match self {
             Self::Jobs(id) | Self::Output { command: id, .. } if crate::site::manager::runs(status, *id) => {
                 MIN_QUERY_INTERVAL
@@ -111,7 +111,7 @@ pub(crate) struct QueryReply {
     body: Result<Bytes, Arc<io::Error>>,
     received: Instant,
     /// The manager's status at the time of the query.
-    status: Arc<Status>,
+    status: Arc<DetailedStatus>,
 }
 
 impl QueryReply {
@@ -130,7 +130,7 @@ impl QueryReply {
         }
     }
 
-    fn is_reusable(&self, reason: RenderReason, status: &Arc<Status>) -> bool {
+    fn is_reusable(&self, reason: RenderReason, status: &Arc<DetailedStatus>) -> bool {
         if reason == RenderReason::Refresh && self.query.is_costly() {
             return true;
         }
@@ -216,7 +216,7 @@ mod tests {
     use crate::config::HostPort;
     use crate::site::manager::Manager;
 
-    fn status() -> Arc<Status> {
+    fn status() -> Arc<DetailedStatus> {
         let command =
             r#"{"id": 1, "what": "", "by": "", "at": 0, "progress": {"state": "running", "doing": ""}}"#;
         let text = format!(

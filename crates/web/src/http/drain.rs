@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_hsm_core::ops::Status;
+use coordinatool_hsm_api::ApiStatus;
 use serde_json::Value;
 
 use super::App;
@@ -49,7 +49,7 @@ fn outcome(snapshot: &Snapshot, at: &str, id: u64) -> Option<Outcome> {
 }
 
 /// Describes what an action would do to the hold of one coordinator.
-fn effects_on_coordinator(action: &Action, status: &Status) -> Vec<String> {
+fn effects_on_coordinator(action: &Action, status: &ApiStatus) -> Vec<String> {
     let name = &status.fsname;
     let mut lines = Vec::new();
     if action.stops() {
@@ -79,7 +79,7 @@ impl Coordinators {
 
     /// Returns the address and current status of each affected coordinator. A daemon that has never responded
     /// is included, because its file system is unknown.
-    async fn statuses(&self) -> Vec<(String, io::Result<Status>)> {
+    async fn statuses(&self) -> Vec<(String, io::Result<ApiStatus>)> {
         let mut affected = Vec::new();
         if self.file_systems.is_empty() {
             return affected;
@@ -100,11 +100,11 @@ impl Coordinators {
         affected
     }
 
-    fn serves_other_file_system(&self, daemon: &Status) -> bool {
+    fn serves_other_file_system(&self, daemon: &ApiStatus) -> bool {
         !self.file_systems.contains(&daemon.fsname)
     }
 
-    async fn status(&self, at: &str) -> io::Result<Status> {
+    async fn status(&self, at: &str) -> io::Result<ApiStatus> {
         self.app.apis.connection(at)?.get("/api/v1/hsm/status").await
     }
 
@@ -168,7 +168,7 @@ impl Coordinators {
     }
 
     /// Sets the hold of one coordinator, and returns its status after that.
-    async fn hold_coordinator(&self, at: &str, status: &Status) -> io::Result<Status> {
+    async fn hold_coordinator(&self, at: &str, status: &ApiStatus) -> io::Result<ApiStatus> {
         if !status.is_held_for_stop() {
             self.change_hold(at, &status.fsname, status.hold_for_stop(), "held before a file system stop")
                 .await?;

@@ -142,11 +142,12 @@ fn time(at: u64) -> String {
 /// Escapes a CSV cell so that a spreadsheet does not evaluate it as a formula, even if it splits cells at `;`
 /// (OWASP, CSV Injection).
 fn cell(text: &str) -> String {
-    let is_formula = |part: &str| {
-        part.trim_start_matches(|c: char| c.is_whitespace() || c == '"').starts_with(['=', '+', '-', '@'])
-    };
     let parts = text.split(';').map(|part| format!("{}{part}", if is_formula(part) { "'" } else { "" }));
     printable(parts.collect::<Vec<_>>().join(";"))
+}
+
+fn is_formula(text: &str) -> bool {
+    text.trim_start_matches(|c: char| c.is_whitespace() || c == '"').starts_with(['=', '+', '-', '@'])
 }
 
 fn csv<Row: IntoIterator<Item = String>>(head: Row, rows: impl Iterator<Item = Row>) -> HandlerResult {

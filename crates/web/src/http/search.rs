@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::response::{IntoResponse, Redirect};
-use coordinatool_hsm_core::ops::FidText;
+use coordinatool_hsm_api::FidText;
 use coordinatool_system::program::{self, Keep};
 
 use super::guard::UserRequest;

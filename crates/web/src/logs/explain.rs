@@ -171,7 +171,7 @@ pub(crate) fn first_nid(text: &str) -> Option<&str> {
         let network = text[at + 1..].split(|c: char| !c.is_ascii_alphanumeric()).next()?;
         let kind = network.trim_end_matches(|c: char| c.is_ascii_digit());
         let is_nid = !address.is_empty() && ["tcp", "o2ib", "lo", "gni", "kfi", "efa"].contains(&kind);
-        is_nid.then(|| &text[at - address.len()..at + 1 + network.len()])
+        if is_nid { Some(&text[at - address.len()..at + 1 + network.len()]) } else { None }
     })
 }
 

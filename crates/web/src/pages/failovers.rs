@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::state::Event;
+use coordinatool_ha_model::events::{DetailedEvent, EventKind};
 use maud::{Markup, html};
 
 use super::View;
@@ -74,10 +74,9 @@ fn recovery(
     let running_at = failover.steps.last()?.at;
 
     // A recovery belongs to this failover only until the group is started again.
-    let next_start = manager
-        .events
-        .iter()
-        .find(|event| event.at > running_at && event.event == "start" && event.object == failover.group);
+    let next_start = manager.events.iter().find(|event| {
+        event.at > running_at && event.kind() == EventKind::Start && event.object == failover.group
+    });
     if next_start.is_none() && targets.clone().any(|target| target.recovery().is_some()) {
         return Some(Phase { color: "c5", name: "recovery so far", end: nanoseconds(view.site.recorded) });
     }
@@ -104,25 +103,25 @@ fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Vec<Cell>> {
     ])
 }
 
-fn describe_cause(failover: &Failover<'_>, cause: &Event) -> Markup {
+fn describe_cause(failover: &Failover<'_>, cause: &DetailedEvent) -> Markup {
     html! {
-        @match cause.event.as_str() {
-            "lost" => { (failover.from) " stopped responding" },
-            "failed" => { "failure on " (failover.from) },
+        @match cause.kind() {
+            EventKind::Lost => { (failover.from) " stopped responding" },
+            EventKind::Failed => { "failure on " (failover.from) },
             _ => (cause.event),
         }
-        @if cause.by != "manager" { " by " (cause.by) }
+        @if !cause.is_by_manager() { " by " (cause.by) }
     }
 }
 
 impl Phase {
-    fn ended_by(event: &Event) -> Self {
-        let (color, name) = match event.event.as_str() {
-            "lost" => ("c9", "detection"),
-            "fence" => ("c3", "fencing"),
-            "running" => ("c4", "starting dependent resources"),
-            "stop" => ("c1", "stopping"),
-            "start" => ("c2", "starting"),
+    fn ended_by(event: &DetailedEvent) -> Self {
+        let (color, name) = match event.kind() {
+            EventKind::Lost => ("c9", "detection"),
+            EventKind::Fence => ("c3", "fencing"),
+            EventKind::Running => ("c4", "starting dependent resources"),
+            EventKind::Stop => ("c1", "stopping"),
+            EventKind::Start => ("c2", "starting"),
             _ => ("c0", "deciding"),
         };
         Self { color, name, end: event.at }

@@ -1,9 +1,8 @@
 //! The High availability page, for clusters run by the HA manager and by Pacemaker.
 
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::{
-    GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState, Status,
-};
+use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState};
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -20,7 +19,7 @@ use crate::time::{format_time, now, seconds};
 const RECENT_COMMAND_SECONDS: u64 = 120;
 
 /// The address and status of each manager.
-type Clusters<'a> = [(&'a str, &'a Status)];
+type Clusters<'a> = [(&'a str, &'a DetailedStatus)];
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let clusters: Vec<_> = view.site.clusters().collect();
@@ -60,20 +59,19 @@ fn is_away_from_home(group: &GroupStatus) -> bool {
     group.location.as_ref().is_some_and(|host| *host != group.home)
 }
 
-fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
+fn summary(view: &View<'_>, at: &str, status: &DetailedStatus) -> Markup {
     let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
     let away = status.groups.iter().filter(|group| is_away_from_home(group)).count();
     let connected = status.hosts.iter().filter(|host| host.state == HostState::Connected).count();
     let recent_command =
         status.commands.first().filter(|command| seconds(command.at) + RECENT_COMMAND_SECONDS > now());
+    let buttons = view.action_buttons(at, ActionScope::Cluster, &status.cluster, &["maintenance", "reload"]);
 
     html! {
         section.card {
             header {
                 h2 { (status.cluster) " " small { (at) } }
-                div {
-                    (view.action_buttons(at, ActionScope::Cluster, &status.cluster, &["maintenance", "reload"]))
-                }
+                div { (buttons) }
             }
             (stale_warning(&view.site.managers[at].connection))
             p {
@@ -93,12 +91,13 @@ fn summary(view: &View<'_>, at: &str, status: &Status) -> Markup {
     }
 }
 
-fn manager_roles(status: &Status) -> Markup {
+fn manager_roles(status: &DetailedStatus) -> Markup {
+    let alerts: Vec<_> = status.alerts.iter().cloned().map(Into::into).collect();
     html! {
         @for manager in &status.managers {
             " " (manager.host)
             @if manager.leads { " is the leader." }
-            @else if manager.is_unready_standby(&status.alerts) { " is on standby, but not ready to lead." }
+            @else if manager.is_unready_standby(&alerts) { " is on standby, but not ready to lead." }
             @else { " is on standby." }
         }
     }
@@ -167,7 +166,7 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     )
 }
 
-fn host_cells(view: &View<'_>, at: &str, status: &Status, host: &HostStatus) -> Vec<Cell> {
+fn host_cells(view: &View<'_>, at: &str, status: &DetailedStatus, host: &HostStatus) -> Vec<Cell> {
     let has_groups_elsewhere =
         status.groups.iter().any(|group| group.home == host.id && is_away_from_home(group));
     let verbs = match host.state {

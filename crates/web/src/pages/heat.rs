@@ -1,6 +1,7 @@
 //! The Heat maps page. It makes a slow OST easy to spot, and each row links to its target.
 
-use coordinatool_ha_model::status::{GroupStatus, Phase, Status};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::status::{GroupStatus, Phase};
 use maud::{Markup, html};
 
 use super::parts::choice;
@@ -76,7 +77,7 @@ impl Placement {
 }
 
 /// Renders the placement of resource groups, with one row per group and one column per host.
-fn placement(status: &Status, page: &Url) -> Markup {
+fn placement(status: &DetailedStatus, page: &Url) -> Markup {
     let mut hosts: Vec<_> = status.hosts.iter().map(|host| host.id.as_str()).collect();
     hosts.sort_by_cached_key(|name| NaturalKey::of(name));
 

@@ -1,6 +1,6 @@
 //! The HSM page of a file system: its daemons, request queues, movers and failed requests.
 
-use coordinatool_hsm_core::ops::{ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Mover, Status};
+use coordinatool_hsm_api::{ApiStatus, ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Mover};
 use coordinatool_hsm_text::{daemon_note, daemon_role, errno};
 use maud::{Markup, html};
 
@@ -30,7 +30,7 @@ const MOVER_COLUMNS: [&str; 11] = [
 struct Hsm<'a> {
     view: &'a View<'a>,
     at: &'a str,
-    status: &'a Status,
+    status: &'a ApiStatus,
     /// The URL of the page that lists the daemon's individual requests.
     requests: Url,
 }
@@ -68,7 +68,7 @@ fn no_daemon_note() -> Markup {
     }
 }
 
-fn totals(status: &Status) -> Markup {
+fn totals(status: &ApiStatus) -> Markup {
     let completion_rate = status.top.classes.iter().fold(0.0, |sum, class| sum + class.load.rate as f32);
     html! {
         dl.card.numbers {

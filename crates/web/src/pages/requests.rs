@@ -1,6 +1,6 @@
 //! Pages for individual HSM requests, which are fetched from the daemon on demand.
 
-use coordinatool_hsm_core::ops::{FileReport, Request};
+use coordinatool_hsm_api::{FileReport, Request};
 use maud::html;
 
 use super::cell::Cell;

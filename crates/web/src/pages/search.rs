@@ -1,6 +1,6 @@
 //! The search box and the page with its results.
 
-use coordinatool_hsm_core::ops::FidText;
+use coordinatool_hsm_api::FidText;
 use maud::{Markup, html};
 
 use super::cell::Cell;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordinatool_hsm_core::ops::{DeadLetter, Mover, Status};
+use coordinatool_hsm_api::{ApiStatus, DeadLetter, Mover};
 
 use super::ConnectionState;
 use crate::metrics::ObjectKind;
@@ -11,7 +11,7 @@ use crate::metrics::ObjectKind;
 pub(crate) struct Daemon {
     pub connection: ConnectionState,
     /// The latest status received.
-    pub status: Option<Arc<Status>>,
+    pub status: Option<Arc<ApiStatus>>,
     /// The failed requests, oldest first.
     pub failed: Arc<[DeadLetter]>,
 }
@@ -24,27 +24,40 @@ impl Daemon {
 }
 
 /// Returns the metric values of [`ObjectKind::Hsm`]. Rates are computed against the earlier status `before`.
-pub(crate) fn values(status: &Status, before: Option<&Status>) -> Vec<f32> {
+pub(crate) fn values(status: &ApiStatus, before: Option<&ApiStatus>) -> Vec<f32> {
+    // The counters start again when the daemon restarts.
     let before = before.filter(|before| before.started == status.started && before.now < status.now);
-    let rate = |grown: u64| Some(grown as f64 * 1e9 / status.now.abs_diff(before?.now) as f64);
-    let bytes = |mover: &Mover| mover.bytes.iter().map(|count| count.bytes).sum::<u64>();
-    // Compute the difference per mover, because the total drops when the daemon forgets a mover.
-    let moved = |mover: &Mover| {
-        bytes(mover).checked_sub(before?.movers.iter().find(|known| known.id == mover.id).map_or(0, bytes))
-    };
+
     ObjectKind::Hsm.values(|name| match name {
         "hsm_waiting" => Some(status.queued.sum() as f64),
         "hsm_running" => Some(status.running.sum() as f64),
-        "hsm_ended" => rate(status.done.sum().checked_sub(before?.done.sum())?),
+        "hsm_ended" => Some(per_second(status.done.sum().checked_sub(before?.done.sum())?, before?, status)),
         // The daemon reports sizes only with `count_bytes on`.
         "hsm_bytes" if status.movers.iter().all(|mover| mover.bytes.is_empty()) => None,
-        "hsm_bytes" => rate(status.movers.iter().filter_map(moved).sum()),
+        "hsm_bytes" => Some(per_second(bytes_moved_between(before?, status), before?, status)),
         "hsm_oldest" => Some(oldest(status).unwrap_or(0) as f64),
         _ => Some(status.dead_letters as f64),
     })
 }
 
+fn per_second(increase: u64, before: &ApiStatus, status: &ApiStatus) -> f64 {
+    increase as f64 * 1e9 / status.now.abs_diff(before.now) as f64
+}
+
+/// Computes the difference per mover, because the total drops when the daemon forgets a mover.
+fn bytes_moved_between(before: &ApiStatus, status: &ApiStatus) -> u64 {
+    let differences = status.movers.iter().map(|mover| {
+        let earlier = before.movers.iter().find(|known| known.id == mover.id);
+        total_bytes(mover).saturating_sub(earlier.map_or(0, total_bytes))
+    });
+    differences.sum()
+}
+
+fn total_bytes(mover: &Mover) -> u64 {
+    mover.bytes.iter().map(|count| count.bytes).sum()
+}
+
 /// Returns the age of the oldest queued request in seconds.
-pub(crate) fn oldest(status: &Status) -> Option<u64> {
+pub(crate) fn oldest(status: &ApiStatus) -> Option<u64> {
     status.top.classes.iter().filter_map(|class| class.load.oldest_ms).max().map(|age| age / 1000)
 }

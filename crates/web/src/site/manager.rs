@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::events::{DetailedEvent, EventKind};
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::{GroupStatus, Phase, ResourceStatus, Status};
+use coordinatool_ha_model::status::{GroupStatus, Phase, ResourceStatus};
 
 use super::ConnectionState;
 use super::target::{Target, split_name};
@@ -16,9 +17,9 @@ use super::target::{Target, split_name};
 pub(crate) struct Manager {
     pub connection: ConnectionState,
     /// The latest status received.
-    pub status: Option<Arc<Status>>,
+    pub status: Option<Arc<DetailedStatus>>,
     /// The manager's events, oldest first.
-    pub events: Arc<[Event]>,
+    pub events: Arc<[DetailedEvent]>,
 }
 
 /// A failover or move of a resource group from one host to another.
@@ -28,7 +29,7 @@ pub(crate) struct Failover<'a> {
     pub from: &'a HostId,
     pub to: &'a HostId,
     /// The events from the cause to the final `running` event. Each event after the first ends one phase.
-    pub steps: Vec<&'a Event>,
+    pub steps: Vec<&'a DetailedEvent>,
 }
 
 /// The part that an event plays in a failover.
@@ -41,7 +42,7 @@ enum EventRole {
 
 impl<'a> Failover<'a> {
     /// Selects the steps by going back from the last of `events` to the cause.
-    fn with_steps_from(mut self, events: &'a [Event]) -> Self {
+    fn with_steps_from(mut self, events: &'a [DetailedEvent]) -> Self {
         for event in events.iter().rev() {
             match self.role_of(event) {
                 EventRole::Unrelated => {}
@@ -56,19 +57,23 @@ impl<'a> Failover<'a> {
         self
     }
 
-    fn role_of(&self, event: &Event) -> EventRole {
+    fn role_of(&self, event: &DetailedEvent) -> EventRole {
         let is_about_group = event.object == self.group;
         let is_about_old_host = event.object == self.from.as_str();
         // The manager acts only because of an earlier event, but an operator needs no such reason.
-        let action = if event.by == "manager" { EventRole::Step } else { EventRole::Cause };
+        let action = if event.is_by_manager() { EventRole::Step } else { EventRole::Cause };
 
-        match event.event.as_str() {
-            "running" | "start" | "stop" | "move" if is_about_group => action,
-            "fence" if is_about_old_host => action,
-            "fencing" if is_about_old_host => EventRole::Step,
-            "lost" | "leaving" | "deactivate" if is_about_old_host => EventRole::Cause,
-            "failback" if event.object == self.to.as_str() => EventRole::Cause,
-            "failed" if is_about_group && event.host.as_ref() == Some(self.from) => EventRole::Cause,
+        match event.kind() {
+            EventKind::Running | EventKind::Start | EventKind::Stop | EventKind::Move if is_about_group => {
+                action
+            }
+            EventKind::Fence if is_about_old_host => action,
+            EventKind::Fencing if is_about_old_host => EventRole::Step,
+            EventKind::Lost | EventKind::Leaving | EventKind::Deactivate if is_about_old_host => {
+                EventRole::Cause
+            }
+            EventKind::Failback if event.object == self.to.as_str() => EventRole::Cause,
+            EventKind::Failed if is_about_group && event.host.as_ref() == Some(self.from) => EventRole::Cause,
             _ => EventRole::Unrelated,
         }
     }
@@ -81,7 +86,10 @@ impl Manager {
         // For each group, the index of its latest `running` event so far, and the host of that event.
         let mut last_runs = HashMap::new();
         let mut moves = Vec::new();
-        for (index, event) in self.events.iter().enumerate().filter(|(_, event)| event.event == "running") {
+        for (index, event) in self.events.iter().enumerate() {
+            if event.kind() != EventKind::Running {
+                continue;
+            }
             let Some(to) = &event.host else { continue };
             let group = event.object.as_str();
             let Some((previous_index, from)) = last_runs.insert(group, (index, to)) else { continue };
@@ -115,7 +123,7 @@ impl Manager {
 
     fn was_last_stop_deliberate(&self, group: &str) -> bool {
         let last_run =
-            self.events.iter().rposition(|event| event.event == "running" && event.object == group);
+            self.events.iter().rposition(|event| event.kind() == EventKind::Running && event.object == group);
         let Some(index) = last_run else { return false };
         let Some(host) = &self.events[index].host else { return false };
         was_stopped_deliberately(&self.events[index + 1..], group, host)
@@ -124,38 +132,39 @@ impl Manager {
 
 /// Returns whether a group that ran on `host` was stopped by an operator's command. `events` are the events
 /// since the group started there.
-fn was_stopped_deliberately(events: &[Event], group: &str, host: &HostId) -> bool {
+fn was_stopped_deliberately(events: &[DetailedEvent], group: &str, host: &HostId) -> bool {
+    // The manager records the stops of a larger command as its own. This tells whether such a command is the
+    // latest reason to stop the group.
     let mut is_commanded = false;
     for event in events {
-        match event.event.as_str() {
-            "stop" if event.object == group => return is_commanded || event.by != "manager",
-            "start" if event.object == group => return false,
-            "site_shutdown" => is_commanded = true,
+        match event.kind() {
+            EventKind::Stop if event.object == group => return is_commanded || !event.is_by_manager(),
+            EventKind::Start if event.object == group => return false,
+            EventKind::SiteShutdown => is_commanded = true,
             // A group that is not named after a target can belong to any file system.
-            "fs_stop" | "fs_nids" => {
+            EventKind::FsStop | EventKind::FsNids => {
                 is_commanded |= split_name(group).is_none_or(|(_, system)| system == event.object);
             }
-            "move" | "failed" if event.object == group => is_commanded = false,
-            "lost" | "leaving" | "deactivate" if event.object == host.as_str() => is_commanded = false,
-            "failback" => is_commanded = false,
+            EventKind::Move | EventKind::Failed if event.object == group => is_commanded = false,
+            EventKind::Lost | EventKind::Leaving | EventKind::Deactivate if event.object == host.as_str() => {
+                is_commanded = false
+            }
+            EventKind::Failback => is_commanded = false,
             _ => {}
         }
     }
     false
 }
 
-/// Returns when the cause of an event occurred, in nanoseconds. A host is declared lost only after the
-/// detection time. Stored events have that time only in their comment (`Liveness::DetectionExpired` in
-/// ha-core).
-pub(crate) fn cause_time(event: &Event) -> i64 {
-    let comment = event.comment.as_deref().filter(|_| event.event == "lost");
-    let silence = comment
-        .and_then(|text| text.strip_prefix("no response for ")?.strip_suffix(" s")?.parse::<f64>().ok());
-    event.at.saturating_sub(silence.map_or(0, |seconds| (seconds * 1e9) as i64))
+/// Returns when the cause of an event occurred, in nanoseconds. A host is declared lost only after it has
+/// been silent for the detection time.
+pub(crate) fn cause_time(event: &DetailedEvent) -> i64 {
+    let silence = event.silence().unwrap_or_default();
+    event.at.saturating_sub(silence.as_nanos().try_into().unwrap_or(i64::MAX))
 }
 
 /// Returns whether the command with this id is still running.
-pub(crate) fn runs(status: &Status, id: u64) -> bool {
+pub(crate) fn runs(status: &DetailedStatus, id: u64) -> bool {
     status
         .commands
         .iter()
@@ -191,6 +200,8 @@ fn has_path_of(resource: &ResourceStatus, target: &Target) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::state::Event as StoredEvent;
+
     use super::*;
 
     /// Returns the steps of each failover in a comma-separated list of events, each written as `EVENT OBJECT
@@ -200,7 +211,15 @@ mod tests {
             let words: Vec<&str> = text.split(' ').collect();
             let host = words.get(2).map(|host| (*host).into());
             let by = words.get(3).unwrap_or(&"manager").to_string();
-            Event { at: 0, event: words[0].into(), object: words[1].into(), host, by, comment: None }
+            let event = words[0].into();
+            DetailedEvent::from(StoredEvent {
+                at: 0,
+                event,
+                object: words[1].into(),
+                host,
+                by,
+                comment: None,
+            })
         };
         let manager = Manager { events: events.split(", ").map(event).collect(), ..Manager::default() };
         let steps = |failover: Failover<'_>| {

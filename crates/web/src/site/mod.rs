@@ -22,8 +22,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::status::{GroupStatus, Status};
-use coordinatool_hsm_core::ops;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::status::GroupStatus;
+use coordinatool_hsm_api::ApiStatus;
 pub use health::Health;
 pub use server::Server;
 
@@ -155,12 +156,12 @@ impl Site {
     }
 
     /// Returns the address and latest status of each HSM daemon.
-    pub(crate) fn hsm(&self) -> impl Iterator<Item = (&str, &ops::Status)> {
+    pub(crate) fn hsm(&self) -> impl Iterator<Item = (&str, &ApiStatus)> {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
     }
 
     /// Returns the address and latest status of each HA manager.
-    pub(crate) fn clusters(&self) -> impl Iterator<Item = (&str, &Status)> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = (&str, &DetailedStatus)> {
         self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))
     }
 

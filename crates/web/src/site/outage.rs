@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::events::{DetailedEvent, EventKind};
 use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, Status};
+use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase};
 
 use super::manager::{self, mounts};
 use super::report::{PacemakerHost, Recovery};
@@ -37,7 +38,7 @@ impl Outage<'_> {
 pub(crate) enum OutageEvidence<'a> {
     Manager {
         at: &'a str,
-        status: &'a Status,
+        status: &'a DetailedStatus,
     },
     Pacemaker,
     /// Other servers have mounted the server's targets.
@@ -129,7 +130,12 @@ impl Site {
     }
 
     /// Describes the outage of a host that the manager at the address `at` reports as down.
-    fn managed_outage<'a>(&'a self, at: &'a str, status: &'a Status, host: &'a HostStatus) -> Outage<'a> {
+    fn managed_outage<'a>(
+        &'a self,
+        at: &'a str,
+        status: &'a DetailedStatus,
+        host: &'a HostStatus,
+    ) -> Outage<'a> {
         let name = host.id.as_str();
         let events = &self.managers[at].events;
         let (began, mut fencing) = host_history(events, name);
@@ -200,14 +206,14 @@ fn is_down(host: &HostStatus) -> bool {
 
 /// Returns the host of each group at the time `at` (in nanoseconds), or `None` for a group that was stopped.
 /// Groups without events are missing.
-fn locations_at(events: &[Event], at: i64) -> HashMap<&str, Option<&HostId>> {
+fn locations_at(events: &[DetailedEvent], at: i64) -> HashMap<&str, Option<&HostId>> {
     let mut locations = HashMap::new();
     for event in events.iter().take_while(|event| event.at <= at) {
         // An event without a host is only an operator's request.
         let Some(host) = &event.host else { continue };
-        match event.event.as_str() {
-            "running" => locations.insert(event.object.as_str(), Some(host)),
-            "stop" => locations.insert(event.object.as_str(), None),
+        match event.kind() {
+            EventKind::Running => locations.insert(event.object.as_str(), Some(host)),
+            EventKind::Stop => locations.insert(event.object.as_str(), None),
             _ => continue,
         };
     }
@@ -216,20 +222,20 @@ fn locations_at(events: &[Event], at: i64) -> HashMap<&str, Option<&HostId>> {
 
 /// Returns when a host went down (in nanoseconds) and how far fencing has got, from the manager's events
 /// since the host last connected.
-fn host_history(events: &[Event], host: &str) -> (Option<i64>, Fencing) {
+fn host_history(events: &[DetailedEvent], host: &str) -> (Option<i64>, Fencing) {
     let mut began = None;
     let mut fencing = Fencing::Pending;
     for event in events.iter().filter(|event| event.object == host) {
-        match event.event.as_str() {
-            "connected" => {
+        match event.kind() {
+            EventKind::Connected => {
                 began = None;
                 fencing = Fencing::Pending;
                 continue;
             }
-            "lost" | "fencing" => {}
-            "fence_failed" => fencing = Fencing::Failed,
-            "fence" | "confirm_off" => fencing = Fencing::Done(seconds(event.at)),
-            "left" => fencing = Fencing::NotNeeded,
+            EventKind::Lost | EventKind::Fencing => {}
+            EventKind::FenceFailed => fencing = Fencing::Failed,
+            EventKind::Fence | EventKind::ConfirmOff => fencing = Fencing::Done(seconds(event.at)),
+            EventKind::Left => fencing = Fencing::NotNeeded,
             _ => continue,
         }
         began.get_or_insert(manager::cause_time(event));

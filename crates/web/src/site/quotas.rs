@@ -58,6 +58,11 @@ pub(crate) enum QuotaState {
     AtHardLimit,
 }
 
+/// Lustre stores 0 for a limit or a grace time that is not set.
+fn if_set(value: u64) -> Option<u64> {
+    if value > 0 { Some(value) } else { None }
+}
+
 impl Quota {
     fn new(id: QuotaId, used: u64, limits: &BTreeMap<QuotaId, [u64; 3]>) -> Self {
         if id == ROOT {
@@ -66,7 +71,6 @@ impl Quota {
         let own = limits.get(&id);
         let effective = own.filter(|[_, _, time]| time & USES_DEFAULT == 0).or(limits.get(&ROOT));
         let [soft, hard, _] = effective.copied().unwrap_or_default();
-        let if_set = |value: u64| (value > 0).then_some(value);
         let grace_ends_at = own.and_then(|[_, _, time]| if_set(time % (1 << GRACE_BITS)));
         Self { used, soft: if_set(soft), hard: if_set(hard), grace_ends_at }
     }

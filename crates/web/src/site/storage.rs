@@ -131,12 +131,27 @@ impl<'a> Node<'a> {
     /// Returns whether this component is the device or pool of `target`, which must be on the same server.
     /// `mount.lustre` records a device under its real name or its device mapper name.
     fn is_device_of(&self, target: &Target) -> bool {
+        if self.source != LINUX_SOURCE {
+            return false;
+        }
+        let Some(device) = target.facts.device.as_deref() else { return false };
         let Component { id, kind, name, .. } = self.component();
-        let is_it = |device: &str| match &**kind {
+        match kind.as_str() {
             "pool" => device.split('/').next() == name.as_deref(),
             _ => Some(device) == name.as_deref() || device.strip_prefix("/dev/") == Some(id),
-        };
-        self.source == LINUX_SOURCE && target.facts.device.as_deref().is_some_and(is_it)
+        }
+    }
+
+    /// Returns whether this component keeps working although `failed`, on which it depends, has failed.
+    ///
+    /// That is the case if it is only degraded, or if the same source reports it as ok. An ok from another
+    /// source does not count, because Linux cannot see the disks behind an array volume.
+    fn absorbs_failure_of(&self, failed: Node<'_>) -> bool {
+        match self.component().state {
+            Some(ComponentState::Degraded) => true,
+            Some(ComponentState::Ok) => self.source == failed.source,
+            Some(ComponentState::Failed) | None => false,
+        }
     }
 }
 
@@ -186,11 +201,12 @@ impl Site {
     }
 
     fn targets_on<'a>(&'a self, nodes: &[Node<'a>]) -> BTreeSet<&'a str> {
-        let on = |node: &Node<'a>| {
+        let mut names = BTreeSet::new();
+        for node in nodes {
             let targets = self.servers[node.server].targets.values();
-            targets.filter(|target| node.is_device_of(target)).map(|target| target.name()).collect::<Vec<_>>()
-        };
-        nodes.iter().flat_map(on).collect()
+            names.extend(targets.filter(|target| node.is_device_of(target)).map(|target| target.name()));
+        }
+        names
     }
 
     /// Returns the mounted targets that depend on a component.
@@ -199,18 +215,12 @@ impl Site {
     }
 
     /// Returns whether a component has failed and no redundancy protects some target from the failure.
-    ///
-    /// A dependent component absorbs the failure if it is only degraded, or if the same source reports it as
-    /// ok. An ok from another source does not count, because Linux cannot see the disks behind an array
-    /// volume.
     pub(crate) fn fails_a_target<'a>(&'a self, node: Node<'a>) -> bool {
-        let passes = |other: &Node<'_>| match other.component().state {
-            Some(ComponentState::Degraded) => false,
-            Some(ComponentState::Ok) => other.source != node.source,
-            _ => true,
-        };
-        node.component().state == Some(ComponentState::Failed)
-            && !self.targets_on(&self.with_dependents(node, passes)).is_empty()
+        if node.component().state != Some(ComponentState::Failed) {
+            return false;
+        }
+        let affected = self.with_dependents(node, |dependent| !dependent.absorbs_failure_of(node));
+        !self.targets_on(&affected).is_empty()
     }
 
     /// Returns all components that a target depends on, nearest first.

@@ -72,19 +72,28 @@ impl Storms {
 }
 
 impl Mdt {
+    /// Returns the storm of the busiest job that exceeds the thresholds on this MDT, if there is one.
     fn detect(&self, target: &Target, server: &Server, min_rate: f32) -> Option<Storm> {
         let window = server.current_window(ActorKind::Job)?;
         let ranking = window.targets.get(target.name())?;
         let previous =
             server.jobs.previous(ActorKind::Job).and_then(|window| window.targets.get(target.name()));
-        let storms = ranking.rows.iter().filter_map(|job| {
+
+        let mut storms = Vec::new();
+        for job in &ranking.rows {
             let previous_rate =
                 previous.map(|ranking| ranking.row(&job.id).map_or(0.0, |row| row.rates.operations));
-            let storm = self.measure(job, previous_rate, ranking.total.operations, window)?;
+            let Some(storm) = self.measure(job, previous_rate, ranking.total.operations, window) else {
+                continue;
+            };
             let factor = if self.storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
-            (storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor).then_some(storm)
-        });
-        let storm = storms.max_by(|a, b| a.rate.total_cmp(&b.rate))?;
+            if storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor {
+                storms.push(storm);
+            }
+        }
+
+        // Only the rows of a file system have the job's user.
+        let storm = storms.into_iter().max_by(|a, b| a.rate.total_cmp(&b.rate))?;
         let user = window.file_systems.get(&target.file_system).and_then(|sums| sums.row(&storm.job)?.user);
         Some(Storm { user, ..storm })
     }
@@ -135,12 +144,15 @@ impl Mdt {
         // The intervals next to the onset contain a part of the rise.
         let (_, before) = self.rates.range(..onset).next_back()?;
         let after: Vec<_> = self.rates_in(onset..u64::MAX).skip(1).take(MIN_LASTING_SAMPLES).collect();
-        let rise = after.iter().copied().reduce(f32::min)? - before;
-        let added_operations =
-            rise * window.end.checked_sub(onset).filter(|seconds| *seconds >= MIN_OBSERVED_SECONDS)? as f32;
+        let observed_seconds = window.end.saturating_sub(onset);
+        if after.len() < MIN_LASTING_SAMPLES || observed_seconds < MIN_OBSERVED_SECONDS {
+            return None;
+        }
+
+        let rise = after.into_iter().reduce(f32::min)? - before;
+        let added_operations = rise * observed_seconds as f32;
         let job_operations = increase * (window.end - window.start) as f32;
-        let is_explained = job_operations >= added_operations * MIN_EXPLAINED_PART;
-        (after.len() == MIN_LASTING_SAMPLES && is_explained).then_some(rise)
+        if job_operations >= added_operations * MIN_EXPLAINED_PART { Some(rise) } else { None }
     }
 
     fn rates_in(&self, time: Range<u64>) -> impl Iterator<Item = f32> {
@@ -153,6 +165,6 @@ impl Mdt {
         let earlier = self.rates.range(..*peak_at);
         let limit = earlier.clone().map(|(_, rate)| *rate).reduce(f32::min)? + job_rate / 2.0;
         let (at, _) = earlier.rev().find(|(_, rate)| **rate < limit)?;
-        (self.rates[peak_at] >= limit).then_some(*at)
+        if self.rates[peak_at] >= limit { Some(*at) } else { None }
     }
 }

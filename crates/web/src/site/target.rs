@@ -208,7 +208,7 @@ pub(crate) fn space_used<'a>(targets: impl IntoIterator<Item = &'a Target>) -> O
             usable += own + available;
         }
     }
-    (usable > 0.0).then(|| used / usable)
+    if usable > 0.0 { Some(used / usable) } else { None }
 }
 
 /// Returns the sum of a metric over several targets.
@@ -219,13 +219,16 @@ pub(crate) fn total(targets: &[&Target], metric: &str) -> f32 {
 /// Returns the used and the total inodes of a file system. As in the summary of `lfs df -i`, the free objects
 /// of the OSTs limit the free inodes (`mntdf`, lustre/utils/lfs.c).
 pub(crate) fn inodes(targets: &[&Target]) -> Option<(f64, f64)> {
-    let free = |kind| {
-        let of_kind = targets.iter().filter(|target| target.kind == kind);
-        of_kind.filter_map(|target| target.facts.free_inodes).reduce(|sum, free| sum + free)
-    };
     let used =
         targets.iter().filter_map(|target| target.known_metric("files")).reduce(|sum, used| sum + used)?;
-    Some((used, used + free(ObjectKind::Mdt)?.min(free(ObjectKind::Ost).unwrap_or(f64::INFINITY))))
+    let free_on_mdts = free_inodes(targets, ObjectKind::Mdt)?;
+    let free_on_osts = free_inodes(targets, ObjectKind::Ost).unwrap_or(f64::INFINITY);
+    Some((used, used + free_on_mdts.min(free_on_osts)))
+}
+
+fn free_inodes(targets: &[&Target], kind: ObjectKind) -> Option<f64> {
+    let of_kind = targets.iter().filter(|target| target.kind == kind);
+    of_kind.filter_map(|target| target.facts.free_inodes).reduce(|sum, free| sum + free)
 }
 
 /// Rounds a fraction up to a whole percentage (`obd_statfs_ratio`, lustre/utils/lfs.c).

@@ -8,7 +8,7 @@ pub(crate) mod parameters;
 pub(crate) mod servers;
 pub(crate) mod volumes;
 
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use maud::{Markup, html};
 
 use super::parts::{badge, choice, query_error, stale_warning};
@@ -28,7 +28,7 @@ const TABS: [(&str, &str); 4] = [
 struct Cluster<'a> {
     /// The address of the cluster's manager.
     at: &'a str,
-    status: &'a Status,
+    status: &'a DetailedStatus,
 }
 
 impl Cluster<'_> {

@@ -71,19 +71,28 @@ impl Reading {
     }
 }
 
+/// Returns the rates of the ids that were active between two readings.
 fn rates_between<'a>(before: &[Totals], now: &'a [Totals], seconds: f64) -> Vec<(&'a str, Rates)> {
-    // An id that was missing from a complete list is new, so its counters started at 0. An id that was
-    // missing from a truncated list may have been active for days, so its rate is unknown.
-    let unlisted = (before.len() < OBSERVER_LIST_LIMIT).then_some(&[0; 3]);
+    let was_truncated = before.len() >= OBSERVER_LIST_LIMIT;
     let before = totals_by_id(before);
-    let rates = totals_by_id(now).into_iter().filter_map(|(id, now)| {
-        let before = before.get(id).or(unlisted)?;
+
+    let mut active = Vec::new();
+    for (id, totals) in totals_by_id(now) {
+        let earlier = match before.get(id) {
+            Some(earlier) => *earlier,
+            // An id that was missing from a truncated list may have been active for days.
+            None if was_truncated => continue,
+            // An id that was missing from a complete list is new, so its counters started at 0.
+            None => [0; 3],
+        };
         let [operations, read_bytes, write_bytes] = std::array::from_fn(|column| {
-            (now[column].saturating_sub(before[column]) as f64 / seconds) as f32
+            (totals[column].saturating_sub(earlier[column]) as f64 / seconds) as f32
         });
-        (operations > 0.0).then_some((id, Rates { operations, read_bytes, write_bytes }))
-    });
-    rates.collect()
+        if operations > 0.0 {
+            active.push((id, Rates { operations, read_bytes, write_bytes }));
+        }
+    }
+    active
 }
 
 fn totals_by_id(list: &[Totals]) -> HashMap<&str, [u64; 3]> {
@@ -100,22 +109,29 @@ fn totals_by_id(list: &[Totals]) -> HashMap<&str, [u64; 3]> {
 impl Current {
     fn of(all: &[(&str, Rates)], seconds: f64) -> Self {
         let mut total = Rates::default();
-        all.iter().for_each(|(_, rates)| total.add_weighted(*rates, 1.0));
-        let sum_by = |key: fn(&str) -> Option<&str>| {
-            let mut sums = BTreeMap::<&str, Rates>::new();
-            for (id, rates) in all.iter().filter_map(|(id, rates)| Some((key(id)?, *rates))) {
-                sums.entry(id).or_default().add_weighted(rates, 1.0);
-            }
-            let entry = |(id, rates): (&str, Rates)| Entry {
-                id: id.to_owned(),
-                rates,
-                user: user_of(id).map(str::to_owned),
-                ..Entry::default()
-            };
-            sums.into_iter().map(entry).collect()
-        };
-        Self { seconds, total, top: sum_by(|id| Some(id)), users: sum_by(user_of) }
+        for (_, rates) in all {
+            total.add_weighted(*rates, 1.0);
+        }
+        Self { seconds, total, top: sum_by(all, |id| Some(id)), users: sum_by(all, user_of) }
     }
+}
+
+/// Adds up the rates of the ids that have the same key. Ids without a key are left out.
+fn sum_by(all: &[(&str, Rates)], key_of: fn(&str) -> Option<&str>) -> Vec<Entry> {
+    let mut sums = BTreeMap::<&str, Rates>::new();
+    for (id, rates) in all {
+        if let Some(key) = key_of(id) {
+            sums.entry(key).or_default().add_weighted(*rates, 1.0);
+        }
+    }
+
+    let entries = sums.into_iter().map(|(id, rates)| Entry {
+        id: id.to_owned(),
+        rates,
+        user: user_of(id).map(str::to_owned),
+        ..Entry::default()
+    });
+    entries.collect()
 }
 
 /// Returns the uid from a job id that ends with `.%u`, as Lustre's default format does (`obd_jobid_name`,

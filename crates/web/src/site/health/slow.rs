@@ -118,7 +118,7 @@ impl LatencyCheck {
     }
 
     pub(crate) fn usual(&self) -> Option<f64> {
-        (self.history_intervals >= MIN_HISTORY_INTERVALS).then(|| self.mean_logarithm.exp())
+        if self.history_intervals >= MIN_HISTORY_INTERVALS { Some(self.mean_logarithm.exp()) } else { None }
     }
 
     /// Returns the onset and the latest evidence if the target is slow.
