@@ -6,10 +6,11 @@ use png::{ColorType, Compression, Encoder};
 use serde_json::json;
 
 use super::{percent, time_axis, times};
-use crate::address::Address;
 use crate::history::Grid;
 use crate::metrics::{Aggregation, Metric};
+use crate::site::target::split_name;
 use crate::units::Unit;
+use crate::url::Url;
 use crate::widget::Group;
 
 /// The color scale from low to high (viridis, CC0). Brightness increases steadily, so it also works for
@@ -20,62 +21,99 @@ const LEVELS: u8 = 128;
 const MAX_LABELS: usize = 48;
 /// Height of a row that has a label.
 const ROW_HEIGHT_PIXELS: usize = 18;
+/// The height that the rows share if they are too many to label, as long as each gets a pixel.
+const DENSE_MAP_HEIGHT_PIXELS: usize = 600;
 /// Maximum number of outlier rows that each comparison repeats above the heat map.
 const MAX_OUTLIERS: usize = 4;
 
 /// An RGB color and the label of the value that it represents.
-pub type Level = ([u8; 3], String);
+pub(crate) type Level = ([u8; 3], String);
 /// A row's name and one level index per column. The index after the last level is transparent.
-pub type Row<'a> = (&'a str, Vec<u8>);
+pub(crate) type Row<'a> = (&'a str, Vec<u8>);
 
 #[derive(Debug, Clone, Copy)]
-pub enum Columns<'a> {
+pub(crate) enum Columns<'a> {
     Times(&'a Grid),
     Names(&'a [&'a str]),
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Map<'a> {
+pub(crate) struct Map<'a> {
     pub rows: &'a [Row<'a>],
     pub columns: Columns<'a>,
     pub levels: &'a [Level],
     /// The URL that a row links to, and the URL parameter that receives the row's name.
-    pub link: (&'a Address, &'a str),
+    pub link: (&'a Url, &'a str),
 }
 
 impl Render for Map<'_> {
     fn render(&self) -> Markup {
-        let is_named = self.rows.len() <= MAX_LABELS;
-        let height =
-            self.rows.len() * if is_named { ROW_HEIGHT_PIXELS } else { (600 / self.rows.len()).max(1) };
-        let (grid, columns) = match self.columns {
+        let (grid, column_names) = match self.columns {
             Columns::Times(grid) => (Some(grid), &[][..]),
             Columns::Names(names) => (None, names),
         };
-        let rows: Vec<_> = self.rows.iter().map(|(name, _)| name).collect();
+
+        // `live.js` needs this to describe the cell under the pointer, and to follow its link.
         let (page, parameter) = self.link;
-        let data = json!({"rows": rows, "columns": columns, "levels": self.levels, "page": page.to_string(), "parameter": parameter});
-        // If there is no space for all row labels, label only every n-th row.
-        let every =
-            (ROW_HEIGHT_PIXELS * if is_named { 1 } else { 3 } * rows.len()).div_ceil(height.max(1)).max(1);
+        let data = json!({
+            "rows": self.rows.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+            "columns": column_names,
+            "levels": self.levels,
+            "page": page.to_string(),
+            "parameter": parameter,
+        });
+
+        let cells = image(self.rows, self.levels);
         html! {
             div.heat {
-                svg.names height=(height) {
-                    @for (number, name) in rows.iter().enumerate().step_by(every) {
-                        a href=(page.with(parameter, name)) {
-                            text y=(number * height / rows.len() + 13) { (name) " " }
-                        }
+                (self.row_labels())
+                svg width="100%" height=(self.height_pixels()) aria-hidden="true" data-map=(data)
+                    data-times=[grid.map(times)] {
+                    image width="100%" height="100%" preserveAspectRatio="none" href=[cells] {}
+                }
+                @if let Some(grid) = grid { (time_axis(grid)) } @else { (column_labels(column_names)) }
+            }
+        }
+    }
+}
+
+impl Map<'_> {
+    fn has_space_for_all_labels(&self) -> bool {
+        self.rows.len() <= MAX_LABELS
+    }
+
+    fn height_pixels(&self) -> usize {
+        if self.has_space_for_all_labels() {
+            return self.rows.len() * ROW_HEIGHT_PIXELS;
+        }
+        self.rows.len() * (DENSE_MAP_HEIGHT_PIXELS / self.rows.len()).max(1)
+    }
+
+    /// If there is no space for all labels, only every n-th row has one.
+    fn row_labels(&self) -> Markup {
+        let height = self.height_pixels();
+        let label_spacing = ROW_HEIGHT_PIXELS * if self.has_space_for_all_labels() { 1 } else { 3 };
+        let rows_per_label = (label_spacing * self.rows.len()).div_ceil(height.max(1)).max(1);
+
+        let (page, parameter) = self.link;
+        html! {
+            svg.names height=(height) {
+                @for (index, (name, _)) in self.rows.iter().enumerate().step_by(rows_per_label) {
+                    a href=(page.with(parameter, name)) {
+                        text y=(index * height / self.rows.len() + 13) { (name) " " }
                     }
                 }
-                svg width="100%" height=(height) aria-hidden="true" data-map=(data) data-times=[grid.map(times)] {
-                    image width="100%" height="100%" preserveAspectRatio="none" href=[image(self.rows, self.levels)] {}
-                }
-                @if let Some(grid) = grid { (time_axis(grid)) } @else if columns.len() <= MAX_LABELS {
-                    svg.axis.upright.few[columns.len() <= 10] width="100%" height="64" {
-                        @for (number, name) in columns.iter().enumerate() {
-                            text x=(percent((number as f32 + 0.5) / columns.len() as f32)) y="5" { (name) " " }
-                        }
-                    }
+            }
+        }
+    }
+}
+
+fn column_labels(names: &[&str]) -> Markup {
+    html! {
+        @if names.len() <= MAX_LABELS {
+            svg.axis.upright.few[names.len() <= 10] width="100%" height="64" {
+                @for (index, name) in names.iter().enumerate() {
+                    text x=(percent((index as f32 + 0.5) / names.len() as f32)) y="5" { (name) " " }
                 }
             }
         }
@@ -95,6 +133,17 @@ fn image(rows: &[Row<'_>], levels: &[Level]) -> Option<String> {
     Some(format!("data:image/png;base64,{}", BASE64_STANDARD.encode(bytes)))
 }
 
+/// Interpolates the color at a position from 0 to 1 on the [`SCALE`].
+fn color_at(position: f32) -> [u8; 3] {
+    let index = position * (SCALE.len() - 1) as f32;
+    let below = SCALE[index as usize];
+    let above = SCALE[index.ceil() as usize];
+    let weight = index.fract();
+    std::array::from_fn(|channel| {
+        (f32::from(below[channel]) * (1.0 - weight) + f32::from(above[channel]) * weight) as u8
+    })
+}
+
 /// Maps values to levels by their square root, so that 1 % of the maximum is still visible.
 struct Scale {
     max: f32,
@@ -107,33 +156,22 @@ impl Scale {
     }
 
     fn rows<'a>(&self, groups: &'a [Group], values: &[Vec<f32>]) -> Vec<Row<'a>> {
-        let cell = |value: &f32| {
-            if value.is_nan() {
-                LEVELS
-            } else {
-                ((value / self.max).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8
-            }
-        };
-        groups
-            .iter()
-            .zip(values)
-            .map(|(group, values)| (&*group.name, values.iter().map(cell).collect()))
-            .collect()
+        let cells = values.iter().map(|values| values.iter().map(|value| self.level_of(*value)).collect());
+        groups.iter().map(|group| &*group.name).zip(cells).collect()
+    }
+
+    /// A missing value gets the transparent index after the last level.
+    fn level_of(&self, value: f32) -> u8 {
+        if value.is_nan() { LEVELS } else { ((value / self.max).sqrt() * f32::from(LEVELS - 1) + 0.5) as u8 }
     }
 
     fn levels(&self) -> Vec<Level> {
-        let level = |number: u8| {
-            let part = f32::from(number) / f32::from(LEVELS - 1);
-            let at = part * (SCALE.len() - 1) as f32;
-            let below = SCALE[at as usize];
-            let above = SCALE[at.ceil() as usize];
-            let mix = |channel: usize| {
-                (f32::from(below[channel]) * (1.0 - at.fract()) + f32::from(above[channel]) * at.fract())
-                    as u8
-            };
-            ([0, 1, 2].map(mix), format!("≈ {}", self.unit.show(self.max * part * part)))
-        };
-        (0..LEVELS).map(level).collect()
+        let positions = (0..LEVELS).map(|level| f32::from(level) / f32::from(LEVELS - 1));
+        positions
+            .map(|position| {
+                (color_at(position), format!("≈ {}", self.unit.show(self.max * position * position)))
+            })
+            .collect()
     }
 
     fn legend(&self, levels: &[Level]) -> Markup {
@@ -148,25 +186,27 @@ impl Scale {
 
 /// Renders a heat map with one row per group and one column per time step. With thousands of rows a single
 /// row is hardly visible, so outliers are repeated at the top.
-pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> Markup {
+pub(crate) fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Url) -> Markup {
     let values: Vec<_> = groups.iter().map(Group::total).collect();
     let scale = Scale::of(&values, unit);
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
     let map = Map { rows: &rows, columns: Columns::Times(grid), levels: &levels, link: (page, "name") };
-    let mut enlarged = Vec::new();
-    let mut notes = Vec::new();
+
     // Also compare the last twelfth of the range, because a recent change disappears in the overall average.
-    for (first, when) in [(0, ""), (grid.points - grid.points.div_ceil(12), " in the most recent data")] {
-        let mean = |values: &Vec<f32>| Aggregation::Mean.of(values[first..].iter().copied());
-        let means: Vec<_> = groups.iter().map(|group| &*group.name).zip(values.iter().map(mean)).collect();
-        for (row, median) in outliers(&means) {
-            if !enlarged.contains(&rows[row]) {
-                enlarged.push(rows[row].clone());
-                notes.push((means[row], when, median));
+    let first_recent_point = grid.points - grid.points.div_ceil(12);
+    let mut outlier_rows = Vec::new();
+    let mut notes = Vec::new();
+    for (first_point, when) in [(0, ""), (first_recent_point, " in the most recent data")] {
+        let means = means_from(first_point, groups, &values);
+        for (index, median) in outliers(&means) {
+            if !outlier_rows.contains(&rows[index]) {
+                outlier_rows.push(rows[index].clone());
+                notes.push((means[index], when, median));
             }
         }
     }
+
     html! {
         @for ((name, mean), when, median) in notes {
             p.outlier {
@@ -175,13 +215,19 @@ pub fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Address) -> M
             }
         }
         (scale.legend(&levels))
-        @if rows.len() > MAX_LABELS && !enlarged.is_empty() { (Map { rows: &enlarged, ..map }) }
+        @if rows.len() > MAX_LABELS && !outlier_rows.is_empty() { (Map { rows: &outlier_rows, ..map }) }
         div.rows { (map) }
     }
 }
 
+/// Returns the name of each group with the mean of its `values` from `first_point` on.
+fn means_from<'a>(first_point: usize, groups: &'a [Group], values: &[Vec<f32>]) -> Vec<(&'a str, f32)> {
+    let means = values.iter().map(|values| Aggregation::Mean.of(values[first_point..].iter().copied()));
+    groups.iter().map(|group| &*group.name).zip(means).collect()
+}
+
 /// Renders a heat map of averages, with one row per group and one column per metric.
-pub fn of_means(groups: &[Group], metrics: &[Metric], page: &Address) -> Markup {
+pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Markup {
     let means = |group: &Group| {
         group.values.iter().map(|values| Aggregation::Mean.of(values.iter().copied())).collect()
     };
@@ -190,29 +236,34 @@ pub fn of_means(groups: &[Group], metrics: &[Metric], page: &Address) -> Markup 
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
     let names: Vec<_> = metrics.iter().map(|metric| metric.name).collect();
+    let map = Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") };
     html! {
         (scale.legend(&levels))
-        div.rows { (Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") }) }
+        div.rows { (map) }
     }
 }
 
 /// Returns the rows whose average is at least twice or at most half the median of their file system. Each
 /// result is a row index and that median, and the largest deviation comes first.
 fn outliers(means: &[(&str, f32)]) -> Vec<(usize, f32)> {
-    let file_system = |row: &usize| crate::site::target::split_name(means[*row].0);
+    // The rows are sorted by name, so the targets of one kind and file system are next to each other.
     let known: Vec<usize> = (0..means.len()).filter(|row| !means[*row].1.is_nan()).collect();
-    let distance = |(row, median): &(usize, f32)| (means[*row].1 / median).log2().abs();
+    let peer_groups = known.chunk_by(|one, other| split_name(means[*one].0) == split_name(means[*other].0));
+
     let mut found = Vec::new();
-    for peers in
-        known.chunk_by(|one, other| file_system(one) == file_system(other)).filter(|peers| peers.len() > 2)
-    {
+    for peers in peer_groups.filter(|peers| peers.len() > 2) {
         let mut values: Vec<f32> = peers.iter().map(|row| means[*row].1).collect();
-        let median = *values.select_nth_unstable_by(peers.len() / 2, f32::total_cmp).1;
-        found.extend(peers.iter().map(|row| (*row, median)).filter(|row| distance(row) >= 1.0));
+        let (_, &mut median, _) = values.select_nth_unstable_by(peers.len() / 2, f32::total_cmp);
+        for &row in peers {
+            let doublings = (means[row].1 / median).log2().abs();
+            if doublings >= 1.0 {
+                found.push((doublings, row, median));
+            }
+        }
     }
-    found.sort_by(|one, other| distance(other).total_cmp(&distance(one)));
-    found.truncate(MAX_OUTLIERS);
-    found
+
+    found.sort_by(|(one, ..), (other, ..)| other.total_cmp(one));
+    found.into_iter().take(MAX_OUTLIERS).map(|(_, row, median)| (row, median)).collect()
 }
 
 #[cfg(test)]
@@ -223,8 +274,8 @@ mod tests {
     fn cells_are_pixels() {
         let values = [vec![0.0, 4.0, 1.0, f32::NAN]];
         let scale = Scale::of(&values, Unit::Count);
-        let address = image(&scale.rows(&[Group::default()], &values), &scale.levels()).unwrap();
-        let bytes = BASE64_STANDARD.decode(address.split_once(',').unwrap().1).unwrap();
+        let url = image(&scale.rows(&[Group::default()], &values), &scale.levels()).unwrap();
+        let bytes = BASE64_STANDARD.decode(url.split_once(',').unwrap().1).unwrap();
         let mut pixels = [0; 4];
         png::Decoder::new(std::io::Cursor::new(bytes)).read_info().unwrap().next_frame(&mut pixels).unwrap();
         assert_eq!(pixels, [0, 127, 64, LEVELS]);

@@ -154,7 +154,8 @@ pub fn errno(text: &str) -> Option<String> {
         if !ends_message && !ERRNO_LABELS.contains(&label.trim_end_matches(':')) {
             return None;
         }
-        // A request dump has `rc REQUEST/REPLY`, where a reply status of -1 only means that there is no reply.
+        // A request dump has `rc REQUEST/REPLY`, where a reply status of -1 only means that there is no
+        // reply.
         match value.split('/').next()?.strip_prefix('-')?.parse().ok()? {
             number @ 1..=MAX_ERRNO => Some(format!("-{number} is {}.", coordinatool_hsm_text::errno(number))),
             ENOTSUPP => Some(format!("-{ENOTSUPP} is ENOTSUPP: Operation is not supported.")),
@@ -170,7 +171,7 @@ pub(crate) fn first_nid(text: &str) -> Option<&str> {
         let network = text[at + 1..].split(|c: char| !c.is_ascii_alphanumeric()).next()?;
         let kind = network.trim_end_matches(|c: char| c.is_ascii_digit());
         let is_nid = !address.is_empty() && ["tcp", "o2ib", "lo", "gni", "kfi", "efa"].contains(&kind);
-        is_nid.then(|| &text[at - address.len()..at + 1 + network.len()])
+        if is_nid { Some(&text[at - address.len()..at + 1 + network.len()]) } else { None }
     })
 }
 

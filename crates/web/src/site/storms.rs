@@ -10,7 +10,7 @@ use super::activity::{KEPT_SECONDS, Window};
 use super::target::Target;
 use crate::activity::ActorKind;
 use crate::activity::ranking::Row;
-use crate::metrics::{Aggregation, Kind};
+use crate::metrics::{Aggregation, ObjectKind};
 
 /// Operations per second. A single process waits for each reply, so it would need round trips below 50 µs to
 /// reach this rate.
@@ -26,7 +26,7 @@ const MIN_OBSERVED_SECONDS: u64 = 20;
 const CLEAR_FACTOR: f32 = 0.5;
 
 #[derive(Debug, Clone)]
-pub struct Storm {
+pub(crate) struct Storm {
     pub job: Arc<str>,
     pub user: Option<u32>,
     /// Operations per second.
@@ -37,7 +37,7 @@ pub struct Storm {
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Storms {
+pub(crate) struct Storms {
     /// `storm_rate` in `web.conf`.
     pub min_rate: Option<NonZeroU32>,
     /// By server name, and then by MDT name.
@@ -53,10 +53,10 @@ struct Mdt {
 }
 
 impl Storms {
-    pub fn update(&mut self, name: &str, server: &Server) {
+    pub(crate) fn update(&mut self, name: &str, server: &Server) {
         let min_rate = self.min_rate.map_or(DEFAULT_MIN_RATE, NonZeroU32::get) as f32;
         let mut before = self.mdts.remove(name).unwrap_or_default();
-        for target in server.targets.values().filter(|target| target.kind == Kind::Mdt) {
+        for target in server.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
             let mut mdt = before.remove(target.name()).unwrap_or_default();
             mdt.rates.insert(target.read_at, target.metric("operations"));
             mdt.rates.retain(|at, rate| at + KEPT_SECONDS > target.read_at && !rate.is_nan());
@@ -66,25 +66,34 @@ impl Storms {
     }
 
     /// Returns the current storms, each with the name of its MDT.
-    pub fn all(&self) -> impl Iterator<Item = (&str, &Storm)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &Storm)> {
         self.mdts.values().flatten().filter_map(|(name, mdt)| Some((name.as_str(), mdt.storm.as_ref()?)))
     }
 }
 
 impl Mdt {
+    /// Returns the storm of the busiest job that exceeds the thresholds on this MDT, if there is one.
     fn detect(&self, target: &Target, server: &Server, min_rate: f32) -> Option<Storm> {
         let window = server.current_window(ActorKind::Job)?;
         let ranking = window.targets.get(target.name())?;
         let previous =
             server.jobs.previous(ActorKind::Job).and_then(|window| window.targets.get(target.name()));
-        let storms = ranking.rows.iter().filter_map(|job| {
+
+        let mut storms = Vec::new();
+        for job in &ranking.rows {
             let previous_rate =
                 previous.map(|ranking| ranking.row(&job.id).map_or(0.0, |row| row.rates.operations));
-            let storm = self.measure(job, previous_rate, ranking.total.operations, window)?;
+            let Some(storm) = self.measure(job, previous_rate, ranking.total.operations, window) else {
+                continue;
+            };
             let factor = if self.storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
-            (storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor).then_some(storm)
-        });
-        let storm = storms.max_by(|a, b| a.rate.total_cmp(&b.rate))?;
+            if storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor {
+                storms.push(storm);
+            }
+        }
+
+        // Only the rows of a file system have the job's user.
+        let storm = storms.into_iter().max_by(|a, b| a.rate.total_cmp(&b.rate))?;
         let user = window.file_systems.get(&target.file_system).and_then(|sums| sums.row(&storm.job)?.user);
         Some(Storm { user, ..storm })
     }
@@ -101,24 +110,31 @@ impl Mdt {
         rate_of_all_jobs: f32,
         window: &Window,
     ) -> Option<Storm> {
-        let average = job.rates.operations;
         // The MDT's own rates are NaN if they are unknown. The comparison and `max` then ignore them.
-        if Aggregation::Max.of(self.rates_in(window.time.start..u64::MAX)) < average / 2.0 {
+        let job_average = job.rates.operations;
+        let mdt_peak = Aggregation::Max.of(self.rates_in(window.time.start..u64::MAX));
+        if mdt_peak < job_average / 2.0 {
             return None;
         }
-        let total = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
-        let onset = self
-            .storm_of(job)
-            .map(|storm| storm.onset)
-            .or_else(|| self.rise(window, average))
-            .unwrap_or(window.time.start);
-        let since_onset = previous_rate.and_then(|previous| {
+        let mdt_average = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
+
+        let onset = match self.storm_of(job) {
+            Some(ongoing) => ongoing.onset,
+            None => self.rise(window, job_average).unwrap_or(window.time.start),
+        };
+
+        // The average understates a job that started within the window, so prefer its rate since the onset.
+        let mut rate = job_average;
+        if let Some(previous_rate) = previous_rate
+            && let Some(rise) = self.explained_rise(onset, &window.time, job_average - previous_rate)
+        {
             // After an earlier onset, the previous rate already contains a part of the rise.
-            let base = if onset < window.time.start { 0.0 } else { previous };
-            Some(base + self.explained_rise(onset, &window.time, average - previous)?)
-        });
-        let rate = since_onset.map_or(average, |rate| rate.max(average));
-        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (total - average + rate), onset })
+            let rate_before_onset = if onset < window.time.start { 0.0 } else { previous_rate };
+            rate = (rate_before_onset + rise).max(job_average);
+        }
+
+        let rate_of_others = mdt_average - job_average;
+        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (rate_of_others + rate), onset })
     }
 
     /// The average over a window understates a job that started within it, and the next window comes a
@@ -128,12 +144,15 @@ impl Mdt {
         // The intervals next to the onset contain a part of the rise.
         let (_, before) = self.rates.range(..onset).next_back()?;
         let after: Vec<_> = self.rates_in(onset..u64::MAX).skip(1).take(MIN_LASTING_SAMPLES).collect();
-        let rise = after.iter().copied().reduce(f32::min)? - before;
-        let added_operations =
-            rise * window.end.checked_sub(onset).filter(|seconds| *seconds >= MIN_OBSERVED_SECONDS)? as f32;
+        let observed_seconds = window.end.saturating_sub(onset);
+        if after.len() < MIN_LASTING_SAMPLES || observed_seconds < MIN_OBSERVED_SECONDS {
+            return None;
+        }
+
+        let rise = after.into_iter().reduce(f32::min)? - before;
+        let added_operations = rise * observed_seconds as f32;
         let job_operations = increase * (window.end - window.start) as f32;
-        let is_explained = job_operations >= added_operations * MIN_EXPLAINED_PART;
-        (after.len() == MIN_LASTING_SAMPLES && is_explained).then_some(rise)
+        if job_operations >= added_operations * MIN_EXPLAINED_PART { Some(rise) } else { None }
     }
 
     fn rates_in(&self, time: Range<u64>) -> impl Iterator<Item = f32> {
@@ -146,6 +165,6 @@ impl Mdt {
         let earlier = self.rates.range(..*peak_at);
         let limit = earlier.clone().map(|(_, rate)| *rate).reduce(f32::min)? + job_rate / 2.0;
         let (at, _) = earlier.rev().find(|(_, rate)| **rate < limit)?;
-        (self.rates[peak_at] >= limit).then_some(*at)
+        if self.rates[peak_at] >= limit { Some(*at) } else { None }
     }
 }
