@@ -15,10 +15,11 @@ const HA_PREFIX: &str = "coordinatool-ha-";
 const HSM_PREFIX: &str = "coordinatool-hsm-";
 
 /// Crates without I/O, clocks or threads. The simulators depend on that to be deterministic.
-const PURE_CRATES: [&str; 7] = [
+const PURE_CRATES: [&str; 8] = [
     "coordinatool-base",
     "coordinatool-ha-core",
     "coordinatool-ha-model",
+    "coordinatool-hsm-api",
     "coordinatool-hsm-core",
     "coordinatool-hsm-protocol",
     "coordinatool-policy-core",
