@@ -668,11 +668,15 @@ pub mod server {
             pub use coordinatool_hsm_daemon::security::settings::{LocalSocket, SecuritySettings};
         }
         pub mod tls_listener {
-            pub use coordinatool_hsm_daemon::security::tls_listener::{Arrival, MAX_HANDSHAKES as MOST, TlsListener};
+            pub use coordinatool_hsm_daemon::security::tls_listener::{
+                Arrival, MAX_HANDSHAKES as MOST, TlsListener,
+            };
         }
     }
     pub mod shell {
-        pub use coordinatool_hsm_daemon::shell::{FileCalls, LustreCalls, PeerMessage as Said, Shell, StoreState};
+        pub use coordinatool_hsm_daemon::shell::{
+            FileCalls, LustreCalls, PeerMessage as Said, Shell, StoreState,
+        };
     }
     pub mod space { pub use coordinatool_hsm_daemon::space::{used, watch}; }
     pub mod stores { pub use coordinatool_hsm_daemon::stores::{OpenError, Opened, open, read}; }

@@ -193,3 +193,68 @@ fn daemon_alerts(context: &Context, status: &ApiStatus) -> Vec<HsmAlert> {
     }
     found
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use coordinatool_hsm_core::{Coordinator, HsmConfig};
+    use coordinatool_system::clock::Clock;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::handle::CoreHandle;
+    use crate::reconcile::{Reconciler, Settings};
+
+    /// Starts a daemon without Lustre and without a source of listings.
+    fn start() -> Context {
+        let clock = Clock::new();
+        let coordinator = Coordinator::new(HsmConfig::default(), 1, clock.now());
+        let shell = Shell::new(coordinator, clock, "lus".to_owned(), None, None, 1 << 20);
+        let (core, calls) = CoreHandle::new();
+        tokio::task::spawn_local(calls.run(Rc::new(shell)));
+
+        Context {
+            intake: Reconciler::new("lus", None, watch::channel(Settings::default()).1),
+            core,
+            fsname: "lus".into(),
+            store: "".into(),
+            started: 0,
+            follow: Arc::default(),
+            failover: None,
+        }
+    }
+
+    async fn takeover_alert(context: &Context) -> Value {
+        let status = serde_json::to_value(gather(context).await.unwrap()).unwrap();
+        let alerts = status["alerts"].as_array().unwrap();
+        alerts.iter().find(|alert| alert["kind"] == "takeover_unreconciled").unwrap().clone()
+    }
+
+    #[test]
+    fn an_alert_has_the_common_and_the_released_fields_and_keeps_its_start() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        tokio::task::LocalSet::new().block_on(&runtime, async {
+            let context = start();
+            context.intake.predecessors().add("a", "hsm1");
+
+            let alert = takeover_alert(&context).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            assert_eq!(takeover_alert(&context).await, alert);
+
+            assert_eq!(alert["id"], "takeover_unreconciled/hsm1");
+            assert_eq!(alert["subject"], "hsm1");
+            assert_eq!(alert["about"], "hsm1");
+            assert_eq!(alert["level"], "warning");
+            assert_eq!(alert["severity"], "warning");
+            assert!(alert["started_ms"].as_i64().unwrap() > 0);
+            assert!(!alert["suggested_action"].is_null());
+            assert_eq!(
+                alert["command"],
+                "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests' | ctool hsm reconcile"
+            );
+        });
+    }
+}
