@@ -151,7 +151,7 @@ pub(crate) struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub fn new(directory: BorrowedFd<'a>, name: impl Into<Vec<u8>>) -> io::Result<Self> {
+    pub(crate) fn new(directory: BorrowedFd<'a>, name: impl Into<Vec<u8>>) -> io::Result<Self> {
         let name = name.into();
         if matches!(name.as_slice(), b"" | b"." | b"..") || name.contains(&b'/') {
             return Err(io::Error::new(
@@ -163,29 +163,29 @@ impl<'a> Place<'a> {
     }
 
     /// Queries the MDT, bypassing the client's caches.
-    pub fn info(&self) -> io::Result<FileInfo> {
+    pub(crate) fn info(&self) -> io::Result<FileInfo> {
         entry::info(self.directory, &self.name, FileInfo::parse)?
             .ok_or_else(|| unknown_format("the MDT's reply"))
     }
 
-    pub fn is_name_of(&self, fid: Fid) -> io::Result<bool> {
+    pub(crate) fn is_name_of(&self, fid: Fid) -> io::Result<bool> {
         Ok(self.info().none_on(Errno::NOENT)?.is_some_and(|info| info.fid == fid))
     }
 
-    pub fn xattr(&self, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn xattr(&self, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {
         entry::xattr(self.directory, &self.name, attribute)
     }
 
     /// Returns the names of the extended attributes, each with a final NUL.
-    pub fn xattr_names(&self) -> io::Result<Vec<u8>> {
+    pub(crate) fn xattr_names(&self) -> io::Result<Vec<u8>> {
         entry::xattr_names(self.directory, &self.name)
     }
 
-    pub fn link_target(&self) -> io::Result<Vec<u8>> {
+    pub(crate) fn link_target(&self) -> io::Result<Vec<u8>> {
         Ok(rustix::fs::readlinkat(self.directory, &self.name, Vec::new())?.into_bytes())
     }
 
-    pub fn open(&self, flags: OFlags) -> io::Result<OwnedFd> {
+    pub(crate) fn open(&self, flags: OFlags) -> io::Result<OwnedFd> {
         Ok(openat(self.directory, &self.name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?)
     }
 }

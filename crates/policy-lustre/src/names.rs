@@ -37,12 +37,12 @@ pub(crate) struct Names<'a> {
 }
 
 impl<'a> Names<'a> {
-    pub fn new(lustre: &'a Lustre) -> Self {
+    pub(crate) fn new(lustre: &'a Lustre) -> Self {
         Self { lustre, parents: Mutex::new(HashMap::from([(lustre.root, Some(lustre.root))])) }
     }
 
     /// Returns a current name, whose parent is not a stripe. Returns `None` for an internal file.
-    pub fn of(&self, file: &FileInfo) -> io::Result<Option<Link>> {
+    pub(crate) fn of(&self, file: &FileInfo) -> io::Result<Option<Link>> {
         if file.fid == self.lustre.root {
             return Ok(Some(Link::default()));
         }
@@ -81,7 +81,7 @@ impl<'a> Names<'a> {
     }
 
     /// `fid` is a parent from a changelog record, and can be that of a stripe.
-    pub fn locate(&self, fid: Fid) -> io::Result<Directory> {
+    pub(crate) fn locate(&self, fid: Fid) -> io::Result<Directory> {
         let mdt = MdtIndex(self.lustre.mount.mdt_of(fid)?);
         if fid == self.lustre.root {
             return Ok(Directory { mdt, location: Location::Root });

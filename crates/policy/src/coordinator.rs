@@ -23,14 +23,14 @@ use tokio::runtime::Runtime;
 
 /// A blocking client. It must be neither used nor dropped in asynchronous code.
 #[derive(Debug)]
-pub struct DaemonClient {
+pub(crate) struct DaemonClient {
     api: Api,
     runtime: Runtime,
     fsname: String,
     configured_mdt_limit: Option<u64>,
 }
 
-pub fn tls_paths(config: &Config) -> error::Result<Paths> {
+pub(crate) fn tls_paths(config: &Config) -> error::Result<Paths> {
     let files = config.tls.clone().ok_or("TLS needs `tls_ca`, `tls_cert` and `tls_key`")?;
     Ok(Paths { authority: files.ca, certificate: files.cert, key: files.key })
 }
@@ -46,7 +46,7 @@ fn remote_daemon(config: &Config, hosts: &[String]) -> error::Result<Remote> {
 
 impl DaemonClient {
     /// Does not connect yet.
-    pub fn new(config: &Config, fsname: &str) -> error::Result<Self> {
+    pub(crate) fn new(config: &Config, fsname: &str) -> error::Result<Self> {
         let certificate = config.tls.as_ref().map(|files| files.cert.clone());
         let api = match &config.hsm_daemon {
             None => Api::hsm(Some(usual_socket(fsname)), None, certificate),

@@ -19,7 +19,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub fn load() -> Result<Self> {
+    pub(super) fn load() -> Result<Self> {
         let custom_path = std::env::var_os(CONF_ENV).map(PathBuf::from);
         let path = custom_path.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
         let is_optional = custom_path.is_none() && !path.is_symlink();

@@ -21,7 +21,7 @@ use super::site::Site;
 use super::{Exit, Result, freshness};
 use crate::archives::Destinations;
 
-pub fn run(options: &AuditOptions) -> Result<Exit> {
+pub(super) fn run(options: &AuditOptions) -> Result<Exit> {
     let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;
     let archives = Destinations::open(&site.config.mount)?;
     let auditor = Auditor { site: &site, archives: &archives, selected_ids: &options.archive };

@@ -21,7 +21,7 @@ use super::{Exit, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends a command for one rule or for the whole engine.
-pub fn send(verb: &str, rule: Option<&str>, options: &EngineOptions) -> Result<Exit> {
+pub(super) fn send(verb: &str, rule: Option<&str>, options: &EngineOptions) -> Result<Exit> {
     let engine = Engine::new(options)?;
     let reply = match rule {
         Some(name) => engine.send(verb, Some(find_rule(&engine.active_status()?, name)?), &json!({}))?,
@@ -31,7 +31,7 @@ pub fn send(verb: &str, rule: Option<&str>, options: &EngineOptions) -> Result<E
     Ok(Exit::Success)
 }
 
-pub fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) -> Result<Exit> {
+pub(super) fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) -> Result<Exit> {
     let engine = Engine::new(options)?;
     let status = engine.active_status()?;
     let running = find_rule(&status, name)?;
@@ -53,7 +53,7 @@ pub fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) -> Resu
     Ok(Exit::Success)
 }
 
-pub fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Exit> {
+pub(super) fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Exit> {
     let engine = Engine::new(options)?;
     let reply = engine.send("scan", None, &json!({}))?;
     show(options, &reply, &reply.message);
@@ -78,7 +78,7 @@ pub fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Ex
 }
 
 /// Requests a run of one rule or of all, and with `--wait` waits for their results.
-pub fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Result<Exit> {
+pub(super) fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Result<Exit> {
     let options = &selection.engine;
     let engine = Engine::new(options)?;
     let status = engine.active_status()?;

@@ -50,7 +50,7 @@ struct Row {
     usage: Usage,
 }
 
-pub fn run(options: &DuOptions) -> Result<Exit> {
+pub(super) fn run(options: &DuOptions) -> Result<Exit> {
     let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let query = Query::new(&site, &options.search)?;
 

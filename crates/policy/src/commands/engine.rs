@@ -18,20 +18,20 @@ use tokio::runtime::Runtime;
 use super::site::{load_settings, policy_path};
 use super::{Error, Exit, Result};
 
-pub struct Engine {
+pub(super) struct Engine {
     api: Api,
     runtime: Runtime,
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct Reply {
+pub(super) struct Reply {
     pub message: String,
     /// Identifies a requested run or scan in the status.
     pub request: Option<u64>,
 }
 
 impl Engine {
-    pub fn new(options: &EngineOptions) -> Result<Self> {
+    pub(super) fn new(options: &EngineOptions) -> Result<Self> {
         let api = match (options.remote.open(sockets::POLICY_PORT)?, &options.socket) {
             (Some(remote), _) => Api::remote(remote),
             (None, Some(socket)) => Api::new(socket),
@@ -42,12 +42,12 @@ impl Engine {
         Ok(Self { api, runtime })
     }
 
-    pub fn status<T: DeserializeOwned>(&self) -> Result<T> {
+    pub(super) fn status<T: DeserializeOwned>(&self) -> Result<T> {
         Ok(self.runtime.block_on(self.api.get("/api/v1/policy/status"))?)
     }
 
     /// Fails unless the engine is active, because only then does its status have the rules.
-    pub fn active_status(&self) -> Result<Status> {
+    pub(super) fn active_status(&self) -> Result<Status> {
         let status: Status = self.status()?;
         match (&status.index, &status.engine.standby) {
             (Some(_), _) => Ok(status),
@@ -58,13 +58,13 @@ impl Engine {
         }
     }
 
-    pub fn send(&self, verb: &str, rule: Option<&RuleStatus>, body: &Value) -> Result<Reply> {
+    pub(super) fn send(&self, verb: &str, rule: Option<&RuleStatus>, body: &Value) -> Result<Reply> {
         let scope = rule.map(|rule| format!("rules/{}/", rule.name)).unwrap_or_default();
         Ok(self.runtime.block_on(self.api.post(&format!("/api/v1/policy/{scope}{verb}"), body))?)
     }
 }
 
-pub fn find_rule<'a>(status: &'a Status, name: &str) -> Result<&'a RuleStatus> {
+pub(super) fn find_rule<'a>(status: &'a Status, name: &str) -> Result<&'a RuleStatus> {
     status.rules.iter().find(|rule| rule.name == name).ok_or_else(|| {
         let hint = did_you_mean(name, status.rules.iter().map(|rule| rule.name.as_str()));
         Exit::NoMatch.because(format!("the running policy has no rule {name:?}{hint}"))

@@ -13,7 +13,7 @@ use super::search::{Match, Query};
 use super::site::Site;
 use super::{Exit, Result};
 
-pub fn run(options: &FindOptions) -> Result<Exit> {
+pub(super) fn run(options: &FindOptions) -> Result<Exit> {
     let format = if options.search.common.json {
         Format::Json
     } else if options.long {
@@ -31,7 +31,7 @@ pub fn run(options: &FindOptions) -> Result<Exit> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub enum Format {
+pub(super) enum Format {
     Path,
     Null,
     Long,
@@ -39,7 +39,7 @@ pub enum Format {
 }
 
 /// Prints one line per file.
-pub struct Listing<'a> {
+pub(super) struct Listing<'a> {
     site: &'a Site,
     format: Format,
     names: Names,
@@ -47,13 +47,13 @@ pub struct Listing<'a> {
 }
 
 impl<'a> Listing<'a> {
-    pub fn new(site: &'a Site, format: Format) -> Self {
+    pub(super) fn new(site: &'a Site, format: Format) -> Self {
         let out = io::stdout();
         let out = if out.is_terminal() { BufWriter::with_capacity(0, out) } else { BufWriter::new(out) };
         Self { site, format, names: Names::default(), out }
     }
 
-    pub fn add(&mut self, file: &Match<'_>) {
+    pub(super) fn add(&mut self, file: &Match<'_>) {
         let path = self.site.path_or_fid(file.path, file.fid);
         exit_on_error(match self.format {
             Format::Path => writeln!(self.out, "{path}"),
@@ -63,7 +63,7 @@ impl<'a> Listing<'a> {
         });
     }
 
-    pub fn finish(mut self) {
+    pub(super) fn finish(mut self) {
         exit_on_error(self.out.flush());
     }
 }

@@ -18,7 +18,7 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Warns if the index is stale or incomplete. Returns whether it is complete.
-pub fn check(site: &Site) -> Result<bool> {
+pub(super) fn check(site: &Site) -> Result<bool> {
     let indexer = site.indexer()?;
     let Some(scan) = &indexer.completed_scan else {
         warn("the index is incomplete, because the first scan has not finished");
@@ -66,7 +66,7 @@ fn staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
 }
 
 /// Waits until the index has all deletions from before this call, with their final paths.
-pub fn wait_until_settled(site: &Site) -> Result<()> {
+pub(super) fn wait_until_settled(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());
     }

@@ -22,7 +22,7 @@ impl Sources for SystemSources {
     }
 }
 
-pub fn run(options: &ImportOptions) -> Result<Exit> {
+pub(super) fn run(options: &ImportOptions) -> Result<Exit> {
     let import = robinhood::import(&options.file, &SystemSources, &SystemAccounts)
         .map_err(|error| error.to_string())?;
     print(&import.yaml);

@@ -87,7 +87,7 @@ impl From<ports::Error> for Error {
 type Result<T> = std::result::Result<T, Error>;
 
 /// Runs a command if the program's first argument names one.
-pub fn run_if_requested() -> Option<ExitCode> {
+pub(crate) fn run_if_requested() -> Option<ExitCode> {
     if !Command::has_subcommand(std::env::args_os().nth(1)?.to_str()?) {
         return None;
     }

@@ -20,10 +20,10 @@ const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
 /// A path that is safe to print. In JSON it is the field `path`, and also `path_bytes` if it is not UTF-8.
 #[derive(Debug, Clone)]
-pub struct FilePath(pub PathBuf);
+pub(super) struct FilePath(pub PathBuf);
 
 impl FilePath {
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(super) fn as_bytes(&self) -> &[u8] {
         self.0.as_os_str().as_bytes()
     }
 }
@@ -47,29 +47,29 @@ impl Serialize for FilePath {
 
 /// Caches the names of users and groups. An id without a name is shown as a number.
 #[derive(Default)]
-pub struct Names {
+pub(super) struct Names {
     users: HashMap<u32, String>,
     groups: HashMap<u32, String>,
 }
 
 impl Names {
-    pub fn user(&mut self, uid: u32) -> String {
+    pub(super) fn user(&mut self, uid: u32) -> String {
         let look_up = || SystemAccounts.user_name(uid).unwrap_or_else(|| uid.to_string());
         self.users.entry(uid).or_insert_with(look_up).clone()
     }
 
-    pub fn group(&mut self, gid: u32) -> String {
+    pub(super) fn group(&mut self, gid: u32) -> String {
         let look_up = || SystemAccounts.group_name(gid).unwrap_or_else(|| gid.to_string());
         self.groups.entry(gid).or_insert_with(look_up).clone()
     }
 }
 
-pub fn warn(message: &str) {
+pub(super) fn warn(message: &str) {
     print_error(&format!("warning: {message}"));
 }
 
 /// Also escapes the control characters that JSON allows, because some terminals interpret them.
-pub fn json(value: &impl Serialize) -> String {
+pub(super) fn json(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -82,11 +82,11 @@ pub fn json(value: &impl Serialize) -> String {
     escaped
 }
 
-pub fn print_json(value: &impl Serialize) {
+pub(super) fn print_json(value: &impl Serialize) {
     say(&json(value));
 }
 
-pub fn print_table(table: &Table) {
+pub(super) fn print_table(table: &Table) {
     if !table.is_empty() {
         let mut text = String::new();
         table.print(columns(), &mut text);
@@ -94,18 +94,18 @@ pub fn print_table(table: &Table) {
     }
 }
 
-pub fn time(at: Timestamp) -> String {
+pub(super) fn time(at: Timestamp) -> String {
     at.0.checked_mul(NANOSECONDS_PER_SECOND).map_or_else(|| format!("@{}", at.0), moment)
 }
 
-pub fn amount(amount: Amount) -> String {
+pub(super) fn amount(amount: Amount) -> String {
     match amount.files {
         0 => "0 files".to_owned(),
         files => format!("{} ({})", count(files, "file"), size(amount.bytes)),
     }
 }
 
-pub fn mode_name(mode: Mode) -> &'static str {
+pub(super) fn mode_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Active => "active",
         Mode::DryRun => "dry run",
@@ -114,11 +114,11 @@ pub fn mode_name(mode: Mode) -> &'static str {
 }
 
 /// Returns `None` unless the file is a regular one.
-pub fn state_name(file: &Attributes) -> Option<&'static str> {
+pub(super) fn state_name(file: &Attributes) -> Option<&'static str> {
     if file.file_type == FileType::File { Some(file.hsm.state().name()) } else { None }
 }
 
-pub fn copy_name(file: &Deleted) -> &'static str {
+pub(super) fn copy_name(file: &Deleted) -> &'static str {
     match file.copy {
         CopyState::Absent => "none",
         CopyState::Kept => "kept",

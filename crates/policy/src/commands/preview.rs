@@ -45,7 +45,7 @@ struct ListedFile<'a> {
     size: u64,
 }
 
-pub fn run(options: &PreviewOptions) -> Result<Exit> {
+pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
     let common = &options.source.common;
     let site = Site::open(options.source.file.as_deref().or(common.policy.as_deref()))?;
     let rules = selected_rules(&site, options.rule.as_deref())?;

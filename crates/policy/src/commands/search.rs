@@ -21,7 +21,7 @@ use crate::setup::SystemAccounts;
 const MAX_WARNINGS: u64 = 20;
 const UNKNOWN_ATTRIBUTE: &str = "its path, or an attribute that the condition tests, is unknown";
 
-pub struct Match<'a> {
+pub(super) struct Match<'a> {
     pub fid: Fid,
     /// Only the path of a deleted file can be unknown.
     pub path: Option<&'a [u8]>,
@@ -35,14 +35,14 @@ impl<'a> From<&'a Deleted> for Match<'a> {
     }
 }
 
-pub struct Query {
+pub(super) struct Query {
     pub top: Vec<u8>,
     condition: Condition,
     deleted: bool,
 }
 
 impl Query {
-    pub fn new(site: &Site, options: &SearchOptions) -> Result<Self> {
+    pub(super) fn new(site: &Site, options: &SearchOptions) -> Result<Self> {
         let context = Context { mount: &site.config.mount, accounts: &SystemAccounts };
         let (path, condition) = match (options.path.as_deref(), options.condition.as_deref()) {
             (Some(only), None) if is_condition(only, &context) => (None, only.to_str()),
@@ -56,7 +56,7 @@ impl Query {
     }
 
     /// Passes each matching file to `sink` once. Returns whether the result is complete.
-    pub fn run(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
+    pub(super) fn run(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
         let is_complete = freshness::check(site)?;
         let mut search = Search { site, query: self, sink, paths: Paths::default(), undecided: 0 };
         match (self.deleted, self.top.is_empty()) {

@@ -22,7 +22,7 @@ use super::output::FilePath;
 use super::{Exit, Result};
 use crate::setup;
 
-pub struct Site {
+pub(super) struct Site {
     pub config: Config,
     pub lustre: Lustre,
     pub index: Database,
@@ -30,27 +30,27 @@ pub struct Site {
     pub now: Timestamp,
 }
 
-pub fn policy_path(given: Option<&Path>) -> PathBuf {
+pub(super) fn policy_path(given: Option<&Path>) -> PathBuf {
     given
         .map_or_else(|| std::env::var_os(PATH_ENV).map_or(DEFAULT_PATH.into(), PathBuf::from), Path::to_owned)
 }
 
-pub fn load_policy(given: Option<&Path>) -> Result<Config> {
+pub(super) fn load_policy(given: Option<&Path>) -> Result<Config> {
     setup::load(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
 }
 
-pub fn load_settings(given: Option<&Path>) -> Result<Config> {
+pub(super) fn load_settings(given: Option<&Path>) -> Result<Config> {
     setup::load_without_rules(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
 }
 
 impl Site {
     /// Fails if the index belongs to another file system.
-    pub fn open(policy: Option<&Path>) -> Result<Self> {
+    pub(super) fn open(policy: Option<&Path>) -> Result<Self> {
         Self::with_config(load_policy(policy)?)
     }
 
     /// For the commands that do not use the rules, and must work whatever is wrong with them.
-    pub fn open_ignoring_rules(policy: Option<&Path>) -> Result<Self> {
+    pub(super) fn open_ignoring_rules(policy: Option<&Path>) -> Result<Self> {
         Self::with_config(load_settings(policy)?)
     }
 
@@ -61,42 +61,42 @@ impl Site {
     }
 
     /// Converts an argument, which need not exist, to a path relative to the root of the file system.
-    pub fn relative(&self, path: &Path) -> Result<Vec<u8>> {
+    pub(super) fn relative(&self, path: &Path) -> Result<Vec<u8>> {
         relative_to(&self.config.mount, path)
             .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
     }
 
-    pub fn absolute(&self, path: &[u8]) -> FilePath {
+    pub(super) fn absolute(&self, path: &[u8]) -> FilePath {
         let mount = &self.config.mount;
         FilePath(if path.is_empty() { mount.clone() } else { mount.join(OsStr::from_bytes(path)) })
     }
 
     /// Names a file whose path is unknown by its FID.
-    pub fn path_or_fid(&self, path: Option<&[u8]>, fid: Fid) -> FilePath {
+    pub(super) fn path_or_fid(&self, path: Option<&[u8]>, fid: Fid) -> FilePath {
         path.map_or_else(|| FilePath(fid.to_string().into()), |path| self.absolute(path))
     }
 
-    pub fn indexer(&self) -> ports::Result<IndexerState> {
+    pub(super) fn indexer(&self) -> ports::Result<IndexerState> {
         documents::load(&self.index, IndexerState::KEY)
     }
 
     /// Returns `None` if the engine has not loaded this definition of the rule.
-    pub fn rule_state(&self, rule: &Rule) -> ports::Result<Option<RuleState>> {
+    pub(super) fn rule_state(&self, rule: &Rule) -> ports::Result<Option<RuleState>> {
         let state: RuleState = documents::load(&self.index, &RuleState::key(&rule.name))?;
         Ok(if state.definition == self.config.policy.definition(rule) { Some(state) } else { None })
     }
 
-    pub fn mode(&self, rule: &Rule) -> ports::Result<Mode> {
+    pub(super) fn mode(&self, rule: &Rule) -> ports::Result<Mode> {
         Ok(documents::load::<Controls>(&self.index, Controls::KEY)?.mode(&self.config.policy, rule))
     }
 
-    pub fn inspect(&self, fid: Fid, xattrs: &[String]) -> ports::Result<Lookup<Details>> {
+    pub(super) fn inspect(&self, fid: Fid, xattrs: &[String]) -> ports::Result<Lookup<Details>> {
         let result = self.lustre.inspect(&[fid], xattrs).pop();
         result.unwrap_or_else(|| Err(ports::Error::Lustre(format!("cannot inspect {fid}"))))
     }
 
     /// Passes all rows to `each`, in pages.
-    pub fn each_page(&self, mut each: impl FnMut(&[Row]) -> Result<()>) -> Result<()> {
+    pub(super) fn each_page(&self, mut each: impl FnMut(&[Row]) -> Result<()>) -> Result<()> {
         let mut page = Vec::new();
         self.index.rows_after(Fid::default(), &mut page)?;
         while let Some(last) = page.last().map(|row| row.entry.fid) {
@@ -107,17 +107,17 @@ impl Site {
     }
 
     /// Returns the deleted files at or below `path`, ordered by path.
-    pub fn deleted_below(&self, path: &[u8]) -> impl Iterator<Item = ports::Result<Deleted>> {
+    pub(super) fn deleted_below(&self, path: &[u8]) -> impl Iterator<Item = ports::Result<Deleted>> {
         deleted_files(move |last| self.index.deleted_below(path, last))
     }
 
     /// Returns all deleted files, including those whose path is unknown.
-    pub fn all_deleted(&self) -> impl Iterator<Item = ports::Result<Deleted>> {
+    pub(super) fn all_deleted(&self) -> impl Iterator<Item = ports::Result<Deleted>> {
         deleted_files(|last| self.index.deleted_after(last.map(|file| file.fid).unwrap_or_default()))
     }
 
     /// Returns the file that was deleted last at exactly this path.
-    pub fn deleted_at(&self, path: &[u8]) -> ports::Result<Option<Deleted>> {
+    pub(super) fn deleted_at(&self, path: &[u8]) -> ports::Result<Option<Deleted>> {
         let mut newest: Option<Deleted> = None;
         for file in self.deleted_below(path) {
             let file = file?;
@@ -132,7 +132,7 @@ impl Site {
 
 /// Orders the deleted versions of a path. One whose undelete was interrupted comes last, so that it is
 /// completed.
-pub fn recency(file: &Deleted) -> impl Ord + use<> {
+pub(super) fn recency(file: &Deleted) -> impl Ord + use<> {
     let is_interrupted = matches!(file.copy, CopyState::Undeleting(_));
     (
         is_interrupted,
@@ -159,12 +159,12 @@ fn deleted_files(
         })
 }
 
-pub fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
+pub(super) fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
     directory.is_empty() || matches!(path.strip_prefix(directory), Some([] | [b'/', ..]))
 }
 
 /// Returns the part of `path` below `directory`, which must contain it.
-pub fn below<'a>(path: &'a [u8], directory: &[u8]) -> &'a [u8] {
+pub(super) fn below<'a>(path: &'a [u8], directory: &[u8]) -> &'a [u8] {
     let rest = path.strip_prefix(directory).unwrap_or(path);
     rest.strip_prefix(b"/").unwrap_or(rest)
 }

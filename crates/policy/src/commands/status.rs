@@ -18,7 +18,7 @@ use super::{Exit, Result};
 
 const LABEL_WIDTH: usize = 10;
 
-pub fn run(options: &EngineOptions) -> Result<Exit> {
+pub(super) fn run(options: &EngineOptions) -> Result<Exit> {
     let engine = Engine::new(options)?;
     if options.common.json {
         print_json(&engine.status::<Value>()?);
@@ -72,7 +72,7 @@ fn labeled_lines(status: &Status) -> Vec<(&'static str, String)> {
     lines
 }
 
-pub fn describe_index(index: &IndexStatus, now: Timestamp) -> String {
+pub(super) fn describe_index(index: &IndexStatus, now: Timestamp) -> String {
     let state = if index.complete { "complete" } else { "INCOMPLETE" };
     match (&index.running_scan, &index.completed_scan) {
         (Some(scan), _) => {
@@ -117,7 +117,7 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
     }
 }
 
-pub fn describe_run(run: &RunReport) -> String {
+pub(super) fn describe_run(run: &RunReport) -> String {
     let mut text = match run.end {
         None => format!("running: {} of {} done", run.done.files, amount(run.selected)),
         Some(end @ RunEnd::DryRun) => format!("{end}: would take up to {}", amount(run.selected)),

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::site::Site;
 
 #[derive(Debug, Serialize)]
-pub struct WatermarkLevel {
+pub(super) struct WatermarkLevel {
     pub reached: bool,
     /// Of the fullest OST, if the watermark applies to each OST.
     used_percent: f64,
@@ -24,7 +24,7 @@ pub struct WatermarkLevel {
 
 impl WatermarkLevel {
     /// Returns `None` for a rule without a watermark.
-    pub fn measure(site: &Site, rule: &Rule) -> Result<Option<Self>> {
+    pub(super) fn measure(site: &Site, rule: &Rule) -> Result<Option<Self>> {
         let Some(watermark) = rule.action.watermark() else { return Ok(None) };
         let Watermark { high_percent, low_percent, .. } = *watermark;
         let osts = site.lustre.osts()?;
@@ -40,7 +40,7 @@ impl WatermarkLevel {
         Ok(Some(Self { reached, used_percent, high_percent, low_percent, pressure }))
     }
 
-    pub fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let Self { used_percent, high_percent, low_percent, .. } = self;
         if self.reached {
             format!("usage is {used_percent:.1}%, and runs free space down to {low_percent}%")

@@ -26,7 +26,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(7);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub enum Role {
+pub(super) enum Role {
     /// The engine is starting, or cannot become active.
     Inactive,
     /// The text names the active engine.
@@ -34,7 +34,7 @@ pub enum Role {
     Active(Weak<Term>),
 }
 
-pub struct Engine {
+pub(super) struct Engine {
     pub policy_path: PathBuf,
     pub lustre: Lustre,
     pub clock: SystemClock,
@@ -57,7 +57,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    pub fn new(policy_path: PathBuf, config: Config, lustre: Lustre, clients: Clients) -> Self {
+    pub(super) fn new(policy_path: PathBuf, config: Config, lustre: Lustre, clients: Clients) -> Self {
         let clock = SystemClock::default();
         Self {
             policy_path,
@@ -78,19 +78,19 @@ impl Engine {
         }
     }
 
-    pub fn role(&self) -> Role {
+    pub(super) fn role(&self) -> Role {
         self.role.lock().clone()
     }
 
-    pub fn config(&self) -> Arc<Config> {
+    pub(super) fn config(&self) -> Arc<Config> {
         Arc::clone(&self.config.lock())
     }
 
-    pub fn clients(&self) -> Arc<Clients> {
+    pub(super) fn clients(&self) -> Arc<Clients> {
         Arc::clone(&self.clients.lock())
     }
 
-    pub fn reconfigure(&self, config: Config, clients: Clients) {
+    pub(super) fn reconfigure(&self, config: Config, clients: Clients) {
         *self.config.lock() = Arc::new(config);
         *self.clients.lock() = Arc::new(clients);
     }
@@ -98,7 +98,7 @@ impl Engine {
 
 /// Gives asynchronous code access to the index. Calls run one at a time, so a database that hangs occupies
 /// only one thread.
-pub struct IndexCalls {
+pub(super) struct IndexCalls {
     turn: Arc<tokio::sync::Mutex<()>>,
     timeout: Duration,
 }
@@ -109,7 +109,7 @@ impl IndexCalls {
     }
 
     /// A call that has started continues after the timeout.
-    pub async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &self,
         term: Weak<Term>,
         call: impl FnOnce(&Term) -> Result<T, Error> + Send + 'static,

@@ -29,10 +29,10 @@ impl Entry {
 }
 
 #[derive(Debug, Default)]
-pub struct Health(Mutex<BTreeMap<String, Entry>>);
+pub(super) struct Health(Mutex<BTreeMap<String, Entry>>);
 
 impl Health {
-    pub fn watch<T>(&self, name: &str, max_time: Duration, step: impl FnOnce() -> T) -> T {
+    pub(super) fn watch<T>(&self, name: &str, max_time: Duration, step: impl FnOnce() -> T) -> T {
         self.0.lock().entry(name.to_owned()).or_default().step = Some((Instant::now(), max_time));
         let result = step();
         self.0.lock().entry(name.to_owned()).or_default().step = None;
@@ -40,7 +40,7 @@ impl Health {
     }
 
     /// Logs an error unless it repeats the previous one.
-    pub fn set_error(&self, name: &str, error: Option<String>) {
+    pub(super) fn set_error(&self, name: &str, error: Option<String>) {
         let mut entries = self.0.lock();
         let entry = entries.entry(name.to_owned()).or_default();
         if error != entry.error
@@ -51,11 +51,11 @@ impl Health {
         entry.error = error;
     }
 
-    pub fn remove(&self, name: &str) {
+    pub(super) fn remove(&self, name: &str) {
         self.0.lock().remove(name);
     }
 
-    pub fn problems(&self, now: Instant) -> Vec<Problem> {
+    pub(super) fn problems(&self, now: Instant) -> Vec<Problem> {
         self.0.lock().iter().filter_map(|(name, entry)| entry.problem(name, now)).collect()
     }
 }

@@ -32,7 +32,7 @@ const MAX_COPY_TIME: Duration = Duration::from_secs(6 * 3600);
 
 /// A worker with all its settings. The worker is replaced when they change.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Job {
+pub(super) enum Job {
     Indexer {
         mdts: Vec<MdtIndex>,
         scan_interval: Option<Duration>,
@@ -66,7 +66,7 @@ pub enum Job {
 type Stepper<'a> = Box<dyn FnMut() -> Result<Duration> + 'a>;
 
 impl Job {
-    pub fn all(config: &Arc<Config>, term: &Term) -> Vec<Self> {
+    pub(super) fn all(config: &Arc<Config>, term: &Term) -> Vec<Self> {
         let mdts = term.changelogs(config);
         let policy = Arc::new(config.policy.clone());
         let mut jobs = Vec::new();
@@ -90,7 +90,7 @@ impl Job {
         jobs
     }
 
-    pub fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         match self {
             Self::Indexer { .. } => "indexer".to_owned(),
             Self::Reader { mdt, .. } => format!("changelog MDT{:04x}", mdt.0),
@@ -101,7 +101,7 @@ impl Job {
         }
     }
 
-    pub fn max_step_time(&self) -> Duration {
+    pub(super) fn max_step_time(&self) -> Duration {
         let Self::Runner { rule, .. } = self else { return MAX_STEP_TIME };
         match rule.action {
             Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => MAX_COPY_TIME,
@@ -110,7 +110,7 @@ impl Job {
     }
 
     /// Creates the worker from its stored state, and returns the function that runs its steps.
-    pub fn start<'a>(&'a self, engine: &'a Engine, term: &'a Term) -> Result<Stepper<'a>> {
+    pub(super) fn start<'a>(&'a self, engine: &'a Engine, term: &'a Term) -> Result<Stepper<'a>> {
         match self {
             Self::Indexer { mdts, scan_interval } => start_indexer(engine, term, mdts, *scan_interval),
             Self::Reader { mdt, user } => start_reader(engine, term, *mdt, user.clone()?),

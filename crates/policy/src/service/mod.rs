@@ -35,7 +35,7 @@ use crate::setup;
 /// How long workers may take to finish their steps at exit. Abandoning a step is as safe as a crash.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub fn run(options: &Options) -> Result<(), Failure> {
+pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     raise_file_limit();
     let (config, rules_error) = settings::load_at_start(&options.policy).map_err(user_failure)?;
     // The file system may not be mounted yet, so systemd must try again.

@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval after a probe that has found a fault, or could not be made.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-pub struct Probe {
+pub(super) struct Probe {
     mdt: MdtIndex,
     /// The first value of [`Cursor::drained`].
     drained_at_start: Uptime,
@@ -22,12 +22,12 @@ pub struct Probe {
 }
 
 impl Probe {
-    pub fn new(mdt: MdtIndex, index: &dyn Index) -> Result<Self> {
+    pub(super) fn new(mdt: MdtIndex, index: &dyn Index) -> Result<Self> {
         let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
         Ok(Self { mdt, drained_at_start: cursor.drained, next_probe: Instant::now(), last_error: None })
     }
 
-    pub fn step(&mut self, engine: &Engine, index: &dyn Index) -> Result<()> {
+    pub(super) fn step(&mut self, engine: &Engine, index: &dyn Index) -> Result<()> {
         if Instant::now() < self.next_probe {
             return Ok(());
         }
@@ -71,7 +71,7 @@ impl Probe {
 
 /// The first record of a changelog makes the engine scan again. Causing records before the first read spares
 /// a new engine that second scan.
-pub fn prepare_first_read(engine: &Engine, index: &dyn Index, mdt: MdtIndex) -> Result<()> {
+pub(super) fn prepare_first_read(engine: &Engine, index: &dyn Index, mdt: MdtIndex) -> Result<()> {
     let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
     if cursor.user.is_empty()
         && let Err(error) = engine.lustre.cause_records(mdt, Prober::FirstRead)

@@ -14,13 +14,13 @@ use crate::coordinator::DaemonClient;
 use crate::setup;
 
 /// The ports that a reload replaces without interrupting a run.
-pub struct Clients {
+pub(super) struct Clients {
     pub daemon: DaemonClient,
     pub archives: Destinations,
 }
 
 impl Clients {
-    pub fn open(config: &Config, lustre: &Lustre) -> Result<Self> {
+    pub(super) fn open(config: &Config, lustre: &Lustre) -> Result<Self> {
         let mut archives = Destinations::open(&config.mount)?;
         archives.verifies_checksums = config.verify_checksums;
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
@@ -35,7 +35,7 @@ impl Clients {
 }
 
 /// Also returns why the rules are missing, if they are. An engine without rules still drains the changelogs.
-pub fn load_at_start(path: &Path) -> Result<(Config, Option<String>)> {
+pub(super) fn load_at_start(path: &Path) -> Result<(Config, Option<String>)> {
     let error = match load(path) {
         Ok(config) => return Ok((config, None)),
         Err(error) => error,
@@ -47,7 +47,7 @@ pub fn load_at_start(path: &Path) -> Result<(Config, Option<String>)> {
 }
 
 /// The error of a policy file has one line per problem, but the status and the log need a single line.
-pub fn single_line(error: &Error) -> String {
+pub(super) fn single_line(error: &Error) -> String {
     error.to_string().replace('\n', "; ")
 }
 
@@ -60,7 +60,7 @@ fn load(path: &Path) -> Result<Config> {
 }
 
 /// Applies the whole policy file, or nothing of it.
-pub fn reload(engine: &Engine) -> Result<()> {
+pub(super) fn reload(engine: &Engine) -> Result<()> {
     let config = load(&engine.policy_path)?;
     if let Some(key) = key_that_needs_restart(&engine.config(), &config) {
         return Err(format!("a change of `{key}` needs a restart of the engine").into());

@@ -17,7 +17,7 @@ use super::term::Term;
 const ALERT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns the current status. An index that fails or hangs results in an alert, not in an error.
-pub async fn gather(engine: &Engine) -> Status {
+pub(super) async fn gather(engine: &Engine) -> Status {
     let now = engine.clock.now().into();
     let mut engine_status = engine_status(engine);
 
@@ -84,7 +84,7 @@ async fn query_index(
 }
 
 /// Logs each alert once when it is raised, and once when it clears.
-pub async fn log_alerts(engine: Arc<Engine>) {
+pub(super) async fn log_alerts(engine: Arc<Engine>) {
     let mut raised: Vec<PolicyAlert> = Vec::new();
     loop {
         tokio::time::sleep(ALERT_INTERVAL).await;

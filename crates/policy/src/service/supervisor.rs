@@ -24,7 +24,7 @@ const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
 /// itself.
 const RULES_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-pub struct Reload;
+pub(super) struct Reload;
 
 struct Active {
     term: Arc<Term>,
@@ -39,7 +39,7 @@ struct Supervisor {
 }
 
 /// The thread stops all workers and ends when the sender of `reloads` is dropped.
-pub fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinHandle<()>> {
+pub(super) fn spawn(engine: Arc<Engine>, reloads: Receiver<Reload>) -> io::Result<JoinHandle<()>> {
     coordinatool_system::threads::spawn("supervisor", move || {
         let mut supervisor = Supervisor {
             engine: Arc::clone(&engine),

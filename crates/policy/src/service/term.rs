@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use super::engine::Engine;
 
 /// Each worker holds a reference, so the locks are released only after the last step has ended.
-pub struct Term {
+pub(super) struct Term {
     pub journal: Journal,
     pub index: Database,
     pub claim: Claim,
@@ -25,7 +25,7 @@ pub struct Term {
     has_ended: AtomicBool,
 }
 
-pub enum StartOutcome {
+pub(super) enum StartOutcome {
     Started(Arc<Term>),
     /// The text names the active engine.
     Standby(String),
@@ -34,7 +34,7 @@ pub enum StartOutcome {
 impl Term {
     /// The claim comes first, so that a standby cannot take the index from an engine that is reconnecting to
     /// it.
-    pub fn try_start(engine: &Engine) -> Result<StartOutcome> {
+    pub(super) fn try_start(engine: &Engine) -> Result<StartOutcome> {
         let config = engine.config();
         let lustre = &engine.lustre;
         let claim = match lustre.try_claim()? {
@@ -58,12 +58,12 @@ impl Term {
         Ok(StartOutcome::Started(Arc::new(term)))
     }
 
-    pub fn add_mdts(&self, mdts: Vec<MdtIndex>) {
+    pub(super) fn add_mdts(&self, mdts: Vec<MdtIndex>) {
         self.mdts.lock().extend(mdts);
     }
 
     /// Returns the MDTs whose changelogs must be read.
-    pub fn changelogs(&self, config: &Config) -> Vec<MdtIndex> {
+    pub(super) fn changelogs(&self, config: &Config) -> Vec<MdtIndex> {
         match config.changelog_user {
             ChangelogUser::None => Vec::new(),
             _ => self.mdts.lock().iter().copied().collect(),
@@ -71,13 +71,13 @@ impl Term {
     }
 
     /// No worker starts a step after this call.
-    pub fn end(&self, reason: impl std::fmt::Display) {
+    pub(super) fn end(&self, reason: impl std::fmt::Display) {
         if !self.has_ended.swap(true, Ordering::SeqCst) {
             tracing::warn!("this engine is no longer active: {reason}");
         }
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::SeqCst)
     }
 }

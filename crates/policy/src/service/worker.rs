@@ -16,7 +16,7 @@ use super::job::Job;
 use super::term::Term;
 
 /// A longer step is reported as a hang. The recovery of a Lustre server usually takes less time.
-pub const MAX_STEP_TIME: Duration = Duration::from_secs(600);
+pub(super) const MAX_STEP_TIME: Duration = Duration::from_secs(600);
 const MIN_RESTART_DELAY: Duration = Duration::from_secs(1);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 /// An error stays in the status until the new worker has run for this long, so that its alert does not flap.
@@ -31,18 +31,18 @@ struct Handle {
 
 /// The threads, by the names of their jobs.
 #[derive(Default)]
-pub struct Workers(BTreeMap<String, Handle>);
+pub(super) struct Workers(BTreeMap<String, Handle>);
 
 impl Workers {
     /// Does not wait for the threads.
-    pub fn stop_others(&mut self, jobs: &[Job]) {
+    pub(super) fn stop_others(&mut self, jobs: &[Job]) {
         for handle in self.0.values_mut().filter(|handle| !jobs.contains(&handle.job)) {
             handle.keep_running = None;
         }
     }
 
     /// Skips a job whose predecessor is still running, because both would write the same document.
-    pub fn start_missing(
+    pub(super) fn start_missing(
         &mut self,
         jobs: Vec<Job>,
         engine: &Arc<Engine>,
@@ -60,7 +60,7 @@ impl Workers {
         Ok(())
     }
 
-    pub fn stop_all(&mut self) {
+    pub(super) fn stop_all(&mut self) {
         self.stop_others(&[]);
         for handle in std::mem::take(&mut self.0).into_values() {
             // A panic has already ended the process.

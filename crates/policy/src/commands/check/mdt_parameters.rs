@@ -27,7 +27,7 @@ pub(super) struct MdtParameters {
 
 impl MdtParameters {
     /// Returns `None` if the MDT is not on this host.
-    pub fn read(mdt: &str) -> Option<Self> {
+    pub(super) fn read(mdt: &str) -> Option<Self> {
         Some(Self {
             remove_archive_on_last_unlink: get(&format!("mdt.{mdt}.hsm.remove_archive_on_last_unlink"))?,
             migrate_hsm_allowed: get(&format!("mdt.{mdt}.migrate_hsm_allowed")),
@@ -38,7 +38,7 @@ impl MdtParameters {
         })
     }
 
-    pub fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+    pub(super) fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
         let has_grace_period =
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
         if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {

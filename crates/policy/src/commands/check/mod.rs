@@ -36,7 +36,7 @@ impl Findings<'_> {
     }
 }
 
-pub fn run(options: &PolicyFileOptions) -> Result<Exit> {
+pub(super) fn run(options: &PolicyFileOptions) -> Result<Exit> {
     let path = policy_path(options.file.as_deref().or(options.common.policy.as_deref()));
     let text = setup::read_text(&path).map_err(|error| Exit::InvalidPolicy.because(error))?;
 

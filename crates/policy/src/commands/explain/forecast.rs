@@ -8,7 +8,11 @@ use coordinatool_policy_core::time::Timestamp;
 
 /// Returns the present verdict, except that [`Verdict::NotBefore`] is the first time at which the file is
 /// due, for whatever reason. `decide` returns the verdict at the time of its argument.
-pub fn forecast(decider: Decider<'_>, file: &Attributes, decide: impl Fn(Decider<'_>) -> Verdict) -> Verdict {
+pub(super) fn forecast(
+    decider: Decider<'_>,
+    file: &Attributes,
+    decide: impl Fn(Decider<'_>) -> Verdict,
+) -> Verdict {
     let Decider { policy, now, .. } = decider;
     let conditions = policy.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]);
     let mut times: BTreeSet<Timestamp> =

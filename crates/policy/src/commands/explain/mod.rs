@@ -50,7 +50,7 @@ struct Decision<'a> {
     notes: Vec<String>,
 }
 
-pub fn run(options: &ExplainOptions) -> Result<Exit> {
+pub(super) fn run(options: &ExplainOptions) -> Result<Exit> {
     let site = Site::open(options.common.policy.as_deref())?;
     freshness::check(&site)?;
     let Some(subject) = Subject::find(&site, &options.file)? else {

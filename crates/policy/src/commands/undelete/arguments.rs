@@ -14,7 +14,7 @@ const STICKY: u32 = 0o1000;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub(super) enum Error {
     #[error("{0}; give an absolute path")]
     Io(#[from] std::io::Error),
     #[error("it has too many symbolic links")]
@@ -27,7 +27,7 @@ pub enum Error {
 }
 
 /// Returns the path relative to the root of the file system. A user's link stays in it as a plain name.
-pub fn relative_to(mount: &Path, path: &Path) -> Result<Vec<u8>, Error> {
+pub(super) fn relative_to(mount: &Path, path: &Path) -> Result<Vec<u8>, Error> {
     let root = mount.canonicalize()?;
     let absolute = std::path::absolute(path)?;
 

@@ -22,7 +22,7 @@ use crate::commands::site::Site;
 const ROOT_UID: u32 = 0;
 const PRIVATE_MODE: u16 = 0o700;
 
-pub struct Directories<'a> {
+pub(super) struct Directories<'a> {
     site: &'a Site,
     /// The path that was given with `--to`. The administrator vouches for its parent.
     chosen_path: Option<&'a [u8]>,
@@ -55,13 +55,13 @@ impl From<Deleted> for Original {
 }
 
 impl<'a> Directories<'a> {
-    pub fn new(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -> Self {
+    pub(super) fn new(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -> Self {
         let chosen_path = if options.to.is_some() { Some(top) } else { None };
         Self { site, chosen_path, dry_run: options.dry_run, open: BTreeMap::new(), names: Names::default() }
     }
 
     /// Provides the directories above an item, and the item itself if it is a directory.
-    pub fn prepare(&mut self, item: &Item, report: &mut Report<'_>) -> Result<()> {
+    pub(super) fn prepare(&mut self, item: &Item, report: &mut Report<'_>) -> Result<()> {
         let Item { file, target, .. } = item;
         let owner = safe_attributes(file, None).uid;
         if file.attributes.file_type == FileType::Directory {
@@ -224,7 +224,7 @@ impl<'a> Directories<'a> {
 
     /// Finishes the directories that no path after `position` can be in, or all if it is `None`. Returns the
     /// errors.
-    pub fn finish_before(&mut self, position: Option<&[u8]>) -> Vec<ports::Error> {
+    pub(super) fn finish_before(&mut self, position: Option<&[u8]>) -> Vec<ports::Error> {
         let mut errors = Vec::new();
         for (path, directory) in std::mem::take(&mut self.open).into_iter().rev() {
             // Not only ancestors stay open: `a.txt` sorts between `a` and `a/b`.

@@ -12,7 +12,7 @@ use super::report::{Outcome, Recreated, Shortcoming};
 use crate::archives::{Destinations, stored_copy};
 use crate::commands::site::Site;
 
-pub struct Files<'a> {
+pub(super) struct Files<'a> {
     pub site: &'a Site,
     pub archives: &'a Destinations,
     pub options: &'a UndeleteOptions,
@@ -27,7 +27,7 @@ enum VersionOutcome {
 
 impl Files<'_> {
     /// Brings back the newest version of a path that has a copy.
-    pub fn recreate(&self, item: &Item) -> Result<Outcome> {
+    pub(super) fn recreate(&self, item: &Item) -> Result<Outcome> {
         let mut attempt = self.attempt(&item.file, &item.target)?;
 
         // Editors save a file by replacing it. The last version with a copy is then another file.

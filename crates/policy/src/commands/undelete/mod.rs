@@ -47,7 +47,7 @@ impl Item {
     }
 }
 
-pub fn run(options: &UndeleteOptions) -> Result<Exit> {
+pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
     let parsed_fid = options.fid.as_deref().map(str::parse::<Fid>).transpose();
     let fid = parsed_fid.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))?;
     let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;

@@ -17,13 +17,13 @@ use crate::commands::output::{FilePath, amount, print_json, warn};
 use crate::commands::site::Site;
 
 #[derive(Debug)]
-pub enum Outcome {
+pub(super) enum Outcome {
     Recreated(Recreated),
     Failed(String),
 }
 
 #[derive(Debug, Default)]
-pub struct Recreated {
+pub(super) struct Recreated {
     pub size: u64,
     pub shortcomings: BTreeSet<Shortcoming>,
 }
@@ -31,7 +31,7 @@ pub struct Recreated {
 /// A way in which a recreated file differs from the deleted one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Shortcoming {
+pub(super) enum Shortcoming {
     #[error("comes back from a copy that may differ from its last version")]
     OlderVersion,
     #[error("comes back empty; it may have received data that was never archived")]
@@ -45,7 +45,7 @@ pub enum Shortcoming {
 }
 
 impl Shortcoming {
-    pub fn of_attributes(file: &Deleted) -> BTreeSet<Self> {
+    pub(super) fn of_attributes(file: &Deleted) -> BTreeSet<Self> {
         let mut shortcomings = BTreeSet::new();
         match file.accuracy {
             Accuracy::Current => {}
@@ -122,7 +122,7 @@ impl Summary {
     }
 }
 
-pub struct Report<'a> {
+pub(super) struct Report<'a> {
     site: &'a Site,
     options: &'a UndeleteOptions,
     bar: Option<Bar>,
@@ -130,11 +130,11 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub fn new(site: &'a Site, options: &'a UndeleteOptions) -> Self {
+    pub(super) fn new(site: &'a Site, options: &'a UndeleteOptions) -> Self {
         Self { site, options, bar: Bar::start(), summary: Summary::default() }
     }
 
-    pub fn add_item(&mut self, item: &Item, outcome: &Outcome) {
+    pub(super) fn add_item(&mut self, item: &Item, outcome: &Outcome) {
         let outcome = match outcome {
             Outcome::Failed(cause) if !item.older.is_empty() => &Outcome::Failed(format!(
                 "{cause} (--list shows {})",
@@ -145,7 +145,7 @@ impl<'a> Report<'a> {
         self.add(&item.target, item.file.attributes.file_type, outcome);
     }
 
-    pub fn add(&mut self, path: &[u8], file_type: FileType, outcome: &Outcome) {
+    pub(super) fn add(&mut self, path: &[u8], file_type: FileType, outcome: &Outcome) {
         self.summary.add(file_type, outcome);
 
         let path = self.site.absolute(path);
@@ -168,7 +168,7 @@ impl<'a> Report<'a> {
     }
 
     /// Counts an error that concerns no single item.
-    pub fn mark_incomplete(&mut self) {
+    pub(super) fn mark_incomplete(&mut self) {
         self.summary.failed += 1;
     }
 
@@ -189,7 +189,7 @@ impl<'a> Report<'a> {
         text
     }
 
-    pub fn finish(self) -> Exit {
+    pub(super) fn finish(self) -> Exit {
         if self.summary == Summary::default() {
             return Exit::NoMatch;
         }

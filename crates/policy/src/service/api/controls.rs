@@ -8,7 +8,7 @@ use coordinatool_policy_core::policy::{Policy, Rule};
 use serde::Serialize;
 
 #[derive(Debug)]
-pub enum Command {
+pub(super) enum Command {
     Pause,
     Resume,
     Scan,
@@ -16,7 +16,7 @@ pub enum Command {
 }
 
 #[derive(Debug)]
-pub enum RuleCommand {
+pub(super) enum RuleCommand {
     Run,
     Pause,
     Resume,
@@ -26,7 +26,7 @@ pub enum RuleCommand {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Reply {
+pub(super) struct Reply {
     pub message: String,
     /// The number with which a client recognizes the requested run or scan in the status.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,7 +56,7 @@ enum Conflict<'a> {
 }
 
 impl Command {
-    pub fn apply(self, policy: &Policy, controls: &mut Controls) -> Result<Reply, Problem> {
+    pub(super) fn apply(self, policy: &Policy, controls: &mut Controls) -> Result<Reply, Problem> {
         match self {
             Self::Pause => {
                 controls.paused = true;

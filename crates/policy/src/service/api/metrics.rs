@@ -15,7 +15,7 @@ use coordinatool_policy_core::survey::Headline;
 use crate::service::engine::Engine;
 use crate::service::status::gather;
 
-pub async fn metrics(State(engine): State<Arc<Engine>>) -> impl IntoResponse {
+pub(super) async fn metrics(State(engine): State<Arc<Engine>>) -> impl IntoResponse {
     let status = gather(&engine).await;
     let mut page = Page::default();
     add_engine(&mut page, &status);

@@ -22,7 +22,7 @@ use coordinatool_policy_core::survey::Usage;
 use serde::Deserialize;
 
 use self::controls::{Command, RuleCommand};
-pub use self::sockets::start;
+pub(super) use self::sockets::start;
 use super::engine::{Engine, Role};
 use super::term::Term;
 

@@ -20,7 +20,7 @@ use crate::coordinator::tls_paths;
 use crate::service::engine::Engine;
 
 /// Removes the Unix socket when it is dropped.
-pub struct SocketFile(PathBuf);
+pub(crate) struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
@@ -29,7 +29,7 @@ impl Drop for SocketFile {
 }
 
 /// Binds all configured sockets, and serves them in local tasks.
-pub fn start(engine: &Arc<Engine>) -> io::Result<SocketFile> {
+pub(crate) fn start(engine: &Arc<Engine>) -> io::Result<SocketFile> {
     let config = engine.config();
 
     // On the Unix socket, the caller's groups decide its role.
