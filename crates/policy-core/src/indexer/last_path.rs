@@ -130,7 +130,7 @@ impl Resolver<'_> {
                     // A directory outlives its entries, even if the clock of its MDT is behind.
                     Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => &last.lost.link,
                     Some(_) => return Ok(Resolution::Unknown),
-                    // Only a stripe is deleted without any record.
+                    // A directory that is gone without any record may have been a stripe.
                     None => {
                         let Some(striped) = self.owner_of_deleted_stripe(child, &link)? else {
                             return Ok(Resolution::Unknown);

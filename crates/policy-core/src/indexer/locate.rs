@@ -73,7 +73,7 @@ impl Indexer {
             return Ok(None);
         }
 
-        // A full group may leave earlier deletions in the queue, so it does not advance `located`.
+        // After a full group, the queue can have further deletions, so `located` must not advance.
         let completes = if fids.len() < GROUP_FILES { self.state.settled } else { self.state.located };
         fids.sort_unstable();
         fids.dedup();
