@@ -119,6 +119,7 @@ pub(crate) fn peek(
     queue: QueueNumber,
     min_changes: usize,
 ) -> Result<Vec<Batch>> {
+    // Find the batch at which there are enough changes. This reads only the counts, and none of the data.
     let mut last_id = 0;
     let mut changes = 0;
     while changes < min_changes {
@@ -131,10 +132,12 @@ pub(crate) fn peek(
             }
             Ok(())
         })?;
+        // The queue has no further batch.
         if last_id == previous_id {
             break;
         }
     }
+
     let sql = "SELECT id, data FROM batches WHERE queue = $1 AND id <= $2 ORDER BY id";
     collect(connection, sql, &[Integer(queue.0), Integer(last_id)], |columns| {
         Ok(Batch { id: BatchId(columns.integer(0)?), changes: encoding::decode_changes(columns.bytes(1)?)? })

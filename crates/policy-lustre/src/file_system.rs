@@ -153,12 +153,15 @@ impl Lustre {
         })
     }
 
+    /// Reads everything that a rule can test: all paths, the exact attributes, and the named xattrs.
     fn details(&self, info: FileInfo, xattr_names: &[String]) -> io::Result<Lookup<Details>> {
         let fid = info.fid;
         let paths = self.paths(&info)?;
         if paths.iter().flatten().any(|path| is_internal(path)) {
             return Ok(Lookup::Internal);
         }
+
+        // The MDT's size and times can be outdated, so they are completed from the OSTs.
         let place = self.by_fid(fid)?;
         let info = self.make_exact(info)?;
         let allocated_bytes = info.allocated_bytes;
@@ -167,6 +170,7 @@ impl Lustre {
             // An unknown project only affects the rules that test it.
             attributes.project = self.mount.project_of(fid).ok();
         }
+
         let mut xattrs = Vec::new();
         for name in xattr_names {
             // An unreadable attribute must not count as absent: it may be the one that protects the file.
