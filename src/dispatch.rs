@@ -26,6 +26,7 @@ pub fn main() -> ExitCode {
         Some("web") if !Path::new("web/.lustre").exists() => return web(),
         _ => {}
     }
+
     let options = match options::parse(std::env::args_os()) {
         Command::Run(options) => *options,
         Command::Print(text) => {
@@ -37,6 +38,7 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     if options.is_ha_only() {
         let arguments = options.ha_arguments().unwrap_or_default();
         return ha_manager(std::iter::once("coordinatool".into()).chain(arguments));

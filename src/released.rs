@@ -533,7 +533,7 @@ pub mod ops {
         Alert, AtMdt, Attempt, ByteCount, CancelReport, ClassLoad, Cookie, Counters, Counts, Data, DeadLetter,
         Ended, ErrorCount, Event, EventKind, Explanation, Facts, FidText, FileReport, History, Load, Lock,
         MdtLoad, Mover, NamedLoad, OwnerLoad, PausedArchive, Position, Reason, Request, Select, Severity,
-        Status, Store, Stranded, TagLoad, Top, action, store_alerts,
+        Status, Store, Stranded, TagLoad, Top, action, alerts, store_alerts,
     };
     pub use coordinatool_hsm_protocol::reconcile::Reconciled;
     pub mod alerts {

@@ -201,13 +201,13 @@ impl Engine {
     /// progress.
     fn read_socket(&mut self, handle: &'static Handle) -> bool {
         let Some(socket) = &mut self.socket else { return false };
-        let result = socket.read(&mut self.buffer, |event| {
+        let result = socket.receive(&mut self.buffer, |event| {
             self.shim.handle(clock::now(), event, &mut self.effects);
             let is_closed = self.effects.iter().any(|effect| matches!(effect, Effect::Close { .. }));
             if is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        result.unwrap_or_else(|reason| {
-            self.disconnect(handle, &reason);
+        result.unwrap_or_else(|error| {
+            self.disconnect(handle, &error.to_string());
             true
         })
     }
@@ -280,12 +280,11 @@ impl Engine {
     }
 
     fn connect(&mut self, handle: &'static Handle, conn: u64, server: usize) {
-        let attempt = self.servers.connect(conn, server).and_then(|socket| {
+        let attempt = self.servers.start_connection(conn, server).and_then(|socket| {
             // The socket becomes writable when the connection attempt succeeds or fails.
             let epoll = handle.fds().epoll.get();
             watch(epoll, libc::EPOLL_CTL_ADD, socket.fd, libc::EPOLLIN | libc::EPOLLOUT)
-                .inspect_err(|_| net::close(socket.fd))
-                .map_err(|error| error.to_string())?;
+                .inspect_err(|_| net::close(socket.fd))?;
             Ok(socket)
         });
         match attempt {
@@ -294,25 +293,25 @@ impl Engine {
                 self.watching_writable = true;
                 self.socket = Some(socket);
             }
-            Err(reason) => self.handle_event(Event::Disconnected { conn, reason: &reason }),
+            Err(error) => self.handle_event(Event::Disconnected { conn, reason: &error.to_string() }),
         }
     }
 
     /// Writes as much pending output as the socket accepts, and watches for writability if some remains.
     fn flush(&mut self, handle: &'static Handle) {
         let Some(socket) = &mut self.socket else { return };
-        let mut failure = socket.flush().err();
+        let mut failure = socket.send_queued().err();
         let wants_write = socket.wants_write();
         if wants_write != self.watching_writable {
             let events = if wants_write { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
             let epoll = handle.fds().epoll.get();
             match watch(epoll, libc::EPOLL_CTL_MOD, socket.fd, events) {
                 Ok(()) => self.watching_writable = wants_write,
-                Err(error) => failure = Some(error.to_string()),
+                Err(error) => failure = Some(error.into()),
             }
         }
         if let Some(failure) = failure {
-            self.disconnect(handle, &failure);
+            self.disconnect(handle, &failure.to_string());
             self.apply_effects(handle, false);
         }
     }

@@ -546,7 +546,7 @@ fn load_config() -> error::Result<(Config, Servers)> {
 
     let config = Config::load(env, log::line)?;
     log::set_verbosity(config.verbosity);
-    let servers = Servers::new(&config, log::line)?;
+    let servers = Servers::from_config(&config, log::line)?;
     Ok((config, servers))
 }
 

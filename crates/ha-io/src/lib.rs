@@ -8,4 +8,4 @@
 pub mod config_files;
 pub mod framed;
 
-pub use coordinatool_notify::{self as notify, process_tree, secret_file};
+pub use coordinatool_notify::{process_tree, secret_file};

@@ -51,11 +51,6 @@ impl Hold {
         }
         alert::new(Severity::Warning, AlertKind::Held, &self.name, text, action)
     }
-
-    /// Returns [`Self::hsm_alert`] in the released format.
-    pub fn alert(&self, now: i64) -> Alert {
-        Alert::from(&self.hsm_alert(now))
-    }
 }
 
 /// The use of [`STOP_HOLD`] by clients. A daemon that predates holds is locked instead.

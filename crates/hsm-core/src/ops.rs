@@ -14,7 +14,7 @@ pub use coordinatool_hsm_api::{
 
 pub use crate::alerts::Facts;
 use crate::feed::{Happening, MoverChange, RequestChange, Subject};
-pub use crate::released::{alerts, store_alerts, unconfirmed_copies_alert, unresponsive_mover_alert};
+pub use crate::released::{alerts, store_alerts};
 use crate::{NoEligibleMover, mover_views, views};
 
 impl From<&mover_views::MoverView> for Mover {

@@ -14,7 +14,6 @@ mod error;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
 mod servers;
-mod text_errors;
 
 pub use config::{Config, Setting};
 pub use connection::Connection;
