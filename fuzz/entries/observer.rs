@@ -11,10 +11,10 @@ use coordinatool_observer::plugins;
 use coordinatool_observer::ranking::{Baseline, Ranker};
 use coordinatool_web::activity::ranking::Selection;
 use coordinatool_web::activity::record::Record;
-use coordinatool_web::url::Url;
 use coordinatool_web::config::Config;
 use coordinatool_web::logs::explain;
 use coordinatool_web::site::Server;
+use coordinatool_web::url::Url;
 use coordinatool_web::widget::Widget;
 
 static FOUND: Family = Family::counter("found_total", "Values found in the fuzz input");

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::alert::AlertId;
 use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::status::AlertKind;
@@ -43,17 +44,24 @@ fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert 
 
 /// Converts the alerts in the status of the manager at the address `at`.
 pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) -> Vec<Alert> {
+    // The alerts of an older manager have only their kind and their object as an id.
+    let mut all_reported = status.alerts.clone();
+    DetailedAlert::make_ids_unique(&mut all_reported);
+
     let mut found = Vec::new();
     let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
-    for reported in &status.alerts {
+    for reported in &all_reported {
         // Alerts of one kind and object are numbered, so that muting one fence device does not hide a second
         // one.
         let number = counts.entry((reported.object.as_str(), reported.kind)).or_default();
         *number += 1;
 
-        let alert = with_stored_keys(&status.cluster, reported, *number)
+        let mut alert = with_stored_keys(&status.cluster, reported, *number)
             .with_since(seconds(reported.since))
             .with_action(suggested_action(at, status, reported));
+        // Unlike that number, the manager's id stays the same when another alert clears.
+        let id = AlertId::new(&alert.kind.name(), &alert.subject);
+        alert.common.id = id.with_detail(&status.cluster).with_detail(reported.id.as_str());
         found.push(with_involved_objects(alert, site, status));
     }
     found

@@ -103,6 +103,17 @@ mod tests {
     }
 
     #[test]
+    fn a_manager_alert_keeps_its_id_when_a_similar_one_clears() {
+        let alert = |id: &str| {
+            json!({"id": id, "kind": "fence_device_failing", "severity": "warning", "object": "oss1",
+                "text": "", "since": 0})
+        };
+        let both = manager_alerts(json!([alert("ipmi"), alert("pdu")]));
+        assert_ne!(both[0].id, both[1].id);
+        assert_eq!(manager_alerts(json!([alert("pdu")]))[0].id, both[1].id);
+    }
+
+    #[test]
     fn a_button_depends_on_the_suggested_action_and_not_on_the_command_line() {
         let has_button = |fields: serde_json::Value| {
             let mut alert = json!({"kind": "superseded", "severity": "critical", "object": "cluster",

@@ -1,4 +1,4 @@
-//! Tests the path from Lustre's files, through the observer, to verdicts, partial sums, quotas and
+//! Tests the path from Lustre's files, through the observer, to target states, partial sums, quotas and
 //! histograms.
 
 use coordinatool_web::time::now;
@@ -22,7 +22,7 @@ fn start(parameters: &[(&str, &str)]) -> (harness::Process, WebUi) {
 }
 
 #[test]
-fn the_verdicts_of_lustre_are_shown_on_their_targets() {
+fn the_states_that_lustre_reports_are_shown_on_their_targets() {
     let (_observer, page) = start(&[
         ("mdt/project-MDT0000/readonly", "1"),
         ("mdd/project-MDT0000/changelog_users", "current_index: 3000007\ncl1 7 (4000)\ncl2 7 (1)"),

@@ -206,7 +206,7 @@ fn eviction_storms_and_lnet_errors_raise_one_alert_each() {
 }
 
 #[test]
-fn a_verdict_survives_a_short_gap_in_the_readings() {
+fn a_reported_state_survives_a_short_gap_in_the_readings() {
     let mut scenario = Scenario::new(1);
     scenario.ost(0)["flags"] = json!({"degraded": true});
     scenario.read(&["targets"]);
