@@ -4,7 +4,7 @@ use coordinatool_base::alert::Severity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{Alert, AlertKind, HsmAlert, Lock, StatusWith, SuggestedAction, alert};
+use crate::{AlertKind, HsmAlert, Lock, StatusWith, SuggestedAction, alert};
 
 /// The hold that `ctool` and the web UI set before they stop a file system. It does not expire.
 pub const STOP_HOLD: &str = "stop";
