@@ -428,8 +428,8 @@ pub mod ha {
 pub mod hsm {
     pub use coordinatool_base::time::{Mono, Now, Wall};
     pub use coordinatool_hsm_core::{
-        AskId, Attributes, CancelReport, ConnId, Coordinator, Counters, Effect, Effects, Event, HsmConfig,
-        Located, Location, NoEligibleMover, OperatorReply, Order, Sought, Stranded, TopWalk, Wanted,
+        OperatorCommandId as AskId, Attributes, CancelReport, ConnId, Coordinator, Counters, Effect, Effects, Event, HsmConfig,
+        Located, Location, NoEligibleMover, OperatorReply, OperatorCommand as Order, LocateRequest as Sought, Stranded, TopWalk, WantedAttributes as Wanted,
     };
     pub use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
     pub use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
@@ -463,7 +463,7 @@ pub mod hsm {
     pub mod missing { pub use coordinatool_hsm_core::missing::MissingCopies; }
     pub use crate::hsm::views::mover_views;
     pub mod operator {
-        pub use coordinatool_hsm_core::operator::{AskId, CancelReport, OperatorReply, Order};
+        pub use coordinatool_hsm_core::operator::{OperatorCommandId as AskId, CancelReport, OperatorReply, OperatorCommand as Order};
     }
     pub use crate::hsm::views::overview;
     pub mod paused { pub use coordinatool_hsm_core::paused::PausedArchive; }
@@ -485,7 +485,7 @@ pub mod hsm {
             Select, TopWalk,
         };
         pub mod feed {
-            pub use coordinatool_hsm_core::views::feed::{Happening, MoverChange, RequestChange, Subject};
+            pub use coordinatool_hsm_core::views::feed::{FeedEvent as Happening, MoverChange, RequestChange, Subject};
         }
         pub mod listing {
             pub use coordinatool_hsm_core::views::listing::{BySequence, ListCursor, ListPart};

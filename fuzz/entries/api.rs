@@ -38,9 +38,9 @@ impl LustreCalls for MockBackend {
 }
 
 impl FileCalls for MockBackend {
-    fn look_up(&self, _keys: Vec<RequestKey>, _wanted: coordinatool_hsm_core::Wanted) {}
+    fn look_up(&self, _keys: Vec<RequestKey>, _wanted: coordinatool_hsm_core::WantedAttributes) {}
 
-    fn locate(&self, _sought: Vec<coordinatool_hsm_core::Sought>) {}
+    fn locate(&self, _sought: Vec<coordinatool_hsm_core::LocateRequest>) {}
 }
 
 /// Serves the API until the process exits, and sends the socket path to `ready` once it is listening.

@@ -7,7 +7,10 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping, Priorities};
 use coordinatool_hsm_core::effect::{Effect, Effects};
 use coordinatool_hsm_core::ops::Select;
-use coordinatool_hsm_core::{AskId, ConnId, Coordinator, Event, HsmConfig, Located, Location, Order, Sought};
+use coordinatool_hsm_core::{
+    ConnId, Coordinator, Event, HsmConfig, LocateRequest, Located, Location, OperatorCommand,
+    OperatorCommandId,
+};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -52,7 +55,7 @@ struct World {
     calls: Vec<LustreCall>,
     endings: Vec<RequestKey>,
     lookups: Vec<RequestKey>,
-    sought: Vec<Sought>,
+    sought: Vec<LocateRequest>,
 }
 
 impl World {
@@ -151,9 +154,9 @@ impl World {
         self.event(Event::Located(located.map(|sought| (sought.key, place.clone())).collect()));
     }
 
-    fn ask(&mut self) -> AskId {
+    fn ask(&mut self) -> OperatorCommandId {
         self.last += 1;
-        AskId(self.last)
+        OperatorCommandId(self.last)
     }
 
     fn line(&mut self, line: &[u8]) {
@@ -192,7 +195,7 @@ impl World {
                 let Ok(select) = select.to_core() else { return };
                 let ask = self.ask();
                 let who = "uid 0".to_owned();
-                let order = Order::Cancel { select, preview: false, examples: 3 };
+                let order = OperatorCommand::Cancel { select, preview: false, examples: 3 };
                 self.event(Event::Operator { ask, who, order });
             }
             b'*' => {

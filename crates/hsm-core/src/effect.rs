@@ -6,8 +6,8 @@ use coordinatool_hsm_protocol::message::{Reply, StatusCursor, WorkList};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::event::ConnId;
-use super::lookup::{Sought, Wanted};
-use super::operator::{AskId, OperatorReply};
+use super::lookup::{LocateRequest, WantedAttributes};
+use super::operator::{OperatorCommandId, OperatorReply};
 
 /// The output of one call of [`super::Coordinator::handle`].
 ///
@@ -106,15 +106,15 @@ pub enum Effect {
         /// The requests whose files are to be looked up.
         keys: Vec<RequestKey>,
         /// The attributes that are needed in addition to user and group.
-        wanted: Wanted,
+        wanted: WantedAttributes,
     },
     /// Query the locator for the locations of these requests. [`super::Event::Located`] always follows within
     /// a bounded time.
-    Locate(Vec<Sought>),
+    Locate(Vec<LocateRequest>),
     /// Reply to an operator's command.
     Operator {
         /// The id of the command.
-        ask: AskId,
+        ask: OperatorCommandId,
         /// The result of the command.
         reply: OperatorReply,
     },

@@ -7,7 +7,7 @@ use coordinatool_hsm_protocol::reconcile::Reconcile;
 
 use super::config::HsmConfig;
 use super::lookup::{Attributes, Located};
-use super::operator::{AskId, Order};
+use super::operator::{OperatorCommand, OperatorCommandId};
 
 /// Identifies a TCP connection. The shell never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,11 +75,11 @@ pub enum Event {
     /// An operator issued a command; [`super::Effect::Operator`] follows.
     Operator {
         /// A unique id that the shell assigns to the command.
-        ask: AskId,
+        ask: OperatorCommandId,
         /// The user or role that issued the command, for the history and logs.
         who: String,
         /// The command.
-        order: Order,
+        order: OperatorCommand,
     },
     /// Results of [`super::Effect::LookUp`], with `None` for a failed lookup. Every key gets a result,
     /// possibly in a later event.
@@ -92,7 +92,7 @@ pub enum Event {
     /// last step.
     Reconcile {
         /// A unique id that the shell assigns to the listing.
-        ask: AskId,
+        ask: OperatorCommandId,
         /// The step to process.
         step: Reconcile,
     },

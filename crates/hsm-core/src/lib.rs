@@ -58,8 +58,8 @@ pub use dispatch::movers::UnresponsiveMover;
 pub use dispatch::{NoEligibleMover, NoEligibleMover as Stranded};
 pub use effect::{Effect, Effects};
 pub use event::{ConnId, Event};
-pub use lookup::{Attributes, Located, Location, Sought, Wanted};
-pub use operator::{AskId, CancelReport, OperatorReply, Order};
+pub use lookup::{Attributes, LocateRequest, Located, Location, WantedAttributes};
+pub use operator::{CancelReport, OperatorCommand, OperatorCommandId, OperatorReply};
 pub use views::TopWalk;
 
 pub use crate::views::{feed, listing, mover_views, overview, reason};

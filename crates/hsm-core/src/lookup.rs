@@ -20,7 +20,7 @@ pub struct Attributes {
 
 /// Selects the optional attributes, which are more expensive to look up than user and group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Wanted {
+pub struct WantedAttributes {
     /// Look up the project id.
     pub project: bool,
     /// Look up the job name.
@@ -29,7 +29,7 @@ pub struct Wanted {
 
 /// A request that the locator is to locate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sought {
+pub struct LocateRequest {
     /// The request's cookie and FID.
     pub key: RequestKey,
     /// The request's action.

@@ -8,11 +8,11 @@ use coordinatool_hsm_protocol::reconcile::Reconciled;
 
 /// Identifies an operator command. The shell never reuses an id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct AskId(pub u64);
+pub struct OperatorCommandId(pub u64);
 
 /// A command from an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Order {
+pub enum OperatorCommand {
     /// Lock or unlock dispatch, like `lock` in the mover protocol.
     Lock(coordinatool_hsm_protocol::message::Lock),
     /// Set or renew a hold, which suspends dispatch without changing the lock. Survives restarts.
@@ -86,9 +86,9 @@ pub enum OperatorReply {
     Refused(String),
     /// The result of a reconciliation.
     Reconciled(Box<Reconciled>),
-    /// The result of [`Order::Cancel`].
+    /// The result of [`OperatorCommand::Cancel`].
     Cancel(CancelReport),
-    /// The number of failed requests that [`Order::Retry`] or [`Order::Forget`] affected.
+    /// The number of failed requests that [`OperatorCommand::Retry`] or [`OperatorCommand::Forget`] affected.
     Letters(u64),
 }
 

@@ -13,7 +13,7 @@ pub use coordinatool_hsm_api::{
 };
 
 pub use crate::alerts::Facts;
-use crate::feed::{Happening, MoverChange, RequestChange, Subject};
+use crate::feed::{FeedEvent, MoverChange, RequestChange, Subject};
 pub use crate::released::{alerts, store_alerts};
 use crate::{NoEligibleMover, mover_views, views};
 
@@ -167,8 +167,8 @@ impl From<&views::Ended> for Ended {
     }
 }
 
-impl<A> From<&Happening> for EventWith<A> {
-    fn from(change: &Happening) -> Self {
+impl<A> From<&FeedEvent> for EventWith<A> {
+    fn from(change: &FeedEvent) -> Self {
         let event = Self { at: change.at.0, ..Self::default() };
 
         match &change.subject {

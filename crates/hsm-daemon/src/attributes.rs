@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use coordinatool_hsm_core::{Attributes, Wanted};
+use coordinatool_hsm_core::{Attributes, WantedAttributes};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::by_fid;
@@ -44,7 +44,7 @@ impl Lookups {
     }
 
     /// Queues lookups without blocking. Every key gets a result within a bounded time.
-    pub fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted) {
+    pub fn look_up(&self, keys: Vec<RequestKey>, wanted: WantedAttributes) {
         self.0.look_up(keys.into_iter().map(|key| (key, wanted)).collect());
     }
 }
@@ -52,7 +52,7 @@ impl Lookups {
 struct AttributeResolver(CurrentMount);
 
 impl Resolver for AttributeResolver {
-    type Query = (RequestKey, Wanted);
+    type Query = (RequestKey, WantedAttributes);
     type Value = Attributes;
     const TIMEOUT_MESSAGE: &'static str =
         "file owner lookup timed out; treating the owners of these requests as unknown";
@@ -79,7 +79,7 @@ impl Resolver for AttributeResolver {
     }
 }
 
-fn attributes_of(mount: &CurrentMount, key: RequestKey, wanted: Wanted) -> io::Result<Attributes> {
+fn attributes_of(mount: &CurrentMount, key: RequestKey, wanted: WantedAttributes) -> io::Result<Attributes> {
     let mount = mount.get();
     let path = by_fid(key.fid);
     let stat = rustix::fs::statat(mount.root(), path.as_str(), AtFlags::SYMLINK_NOFOLLOW)?;

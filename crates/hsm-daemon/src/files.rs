@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use coordinatool_hsm_core::{Event, Located, Sought, Wanted};
+use coordinatool_hsm_core::{Event, LocateRequest, Located, WantedAttributes};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_lustre::link::CurrentMount;
 
@@ -65,14 +65,14 @@ impl Files {
 }
 
 impl FileCalls for Files {
-    fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted) {
+    fn look_up(&self, keys: Vec<RequestKey>, wanted: WantedAttributes) {
         match &self.lookups {
             Some(lookups) => lookups.look_up(keys, wanted),
             None => (self.send_event)(Event::LookedUp(keys.into_iter().map(|key| (key, None)).collect())),
         }
     }
 
-    fn locate(&self, requests: Vec<Sought>) {
+    fn locate(&self, requests: Vec<LocateRequest>) {
         match &self.locator {
             Some(locator) => locator.locate(requests),
             None => {

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use coordinatool_base::time::Now;
-use coordinatool_hsm_core::{Coordinator, OperatorReply, Order};
+use coordinatool_hsm_core::{Coordinator, OperatorCommand, OperatorReply};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::shell::Shell;
@@ -84,7 +84,7 @@ impl CoreHandle {
     ///
     /// # Errors
     /// See [`CoreHandle::with`].
-    pub async fn execute(&self, who: String, command: Order) -> Result<OperatorReply, Stopping> {
+    pub async fn execute(&self, who: String, command: OperatorCommand) -> Result<OperatorReply, Stopping> {
         let reply = self.with(move |shell| shell.operator(who, command)).await?;
         reply.await.map_err(|_| Stopping)
     }

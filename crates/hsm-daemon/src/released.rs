@@ -3,7 +3,7 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::config::Limits;
-use coordinatool_hsm_core::{ConnId, Coordinator, OperatorReply, Order};
+use coordinatool_hsm_core::{ConnId, Coordinator, OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::message::Message;
 use coordinatool_http::access::Access;
 
@@ -36,7 +36,7 @@ impl CoreHandle {
     }
 
     /// The released name of [`Self::execute`].
-    pub async fn order(&self, who: String, command: Order) -> Result<OperatorReply, Stopping> {
+    pub async fn order(&self, who: String, command: OperatorCommand) -> Result<OperatorReply, Stopping> {
         self.execute(who, command).await
     }
 }

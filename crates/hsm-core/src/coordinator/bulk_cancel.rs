@@ -7,7 +7,7 @@ use super::Coordinator;
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
-use crate::operator::{AskId, CancelReport, CommandError, OperatorReply};
+use crate::operator::{CancelReport, CommandError, OperatorCommandId, OperatorReply};
 use crate::outcome::CancelledBy;
 use crate::table::{CANCELLING, Cursor, State};
 use crate::views::ReportLine;
@@ -66,7 +66,7 @@ impl Coordinator {
     /// Starts a cancel command. Returns the reply, or `None` if the reply is sent later.
     pub(super) fn start_bulk_cancel(
         &mut self,
-        ask: AskId,
+        ask: OperatorCommandId,
         mut cancel: BulkCancel,
         effects: &mut Effects,
     ) -> Result<Option<OperatorReply>, CommandError> {
@@ -187,7 +187,7 @@ impl Coordinator {
     }
 
     /// Returns the cancel commands in progress, with their results so far.
-    pub fn orders(&self) -> Vec<(AskId, CancelReport)> {
+    pub fn orders(&self) -> Vec<(OperatorCommandId, CancelReport)> {
         self.bulk_cancels.iter().map(|(&ask, cancel)| (ask, cancel.report.clone())).collect()
     }
 }

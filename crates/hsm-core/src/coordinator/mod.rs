@@ -44,7 +44,7 @@ use crate::effect::Effects;
 use crate::errno::EINVAL;
 use crate::event::{ConnId, Event};
 use crate::mdt::Mdt;
-use crate::operator::AskId;
+use crate::operator::OperatorCommandId;
 use crate::views::Views;
 
 /// The HSM coordinator: decides which request goes to which mover, and when.
@@ -60,7 +60,7 @@ pub struct Coordinator {
     listed_movers: ListedMovers,
     archive_usage: ArchiveUsage,
     /// Operators' cancel commands that are in progress.
-    bulk_cancels: BTreeMap<AskId, BulkCancel>,
+    bulk_cancels: BTreeMap<OperatorCommandId, BulkCancel>,
     holds: holds::Holds,
     /// A mover became available or unavailable in this step.
     availability_changed: bool,

@@ -8,14 +8,20 @@ use crate::dispatch::movers::MoverChange;
 use crate::effect::{Effect, Effects};
 use crate::errno::EINVAL;
 use crate::event::ConnId;
-use crate::operator::{AskId, CommandError, OperatorReply, Order};
+use crate::operator::{CommandError, OperatorCommand, OperatorCommandId, OperatorReply};
 
 /// The name of the store record that exists while dispatch is locked.
 pub(super) const LOCKED: &str = "locked";
 
 impl Coordinator {
-    pub(super) fn handle_command(&mut self, ask: AskId, who: &str, order: Order, effects: &mut Effects) {
-        if matches!(&order, Order::Hold { name, .. } if self.holds.contains_key(name)) {
+    pub(super) fn handle_command(
+        &mut self,
+        ask: OperatorCommandId,
+        who: &str,
+        order: OperatorCommand,
+        effects: &mut Effects,
+    ) {
+        if matches!(&order, OperatorCommand::Hold { name, .. } if self.holds.contains_key(name)) {
             tracing::debug!(who, ?order, "renewing a hold");
         } else {
             tracing::info!(who, ?order, "received an operator command");
@@ -29,46 +35,52 @@ impl Coordinator {
     /// Executes a command. Returns its reply, or `None` if the reply is sent later.
     fn execute_command(
         &mut self,
-        ask: AskId,
-        order: Order,
+        ask: OperatorCommandId,
+        order: OperatorCommand,
         effects: &mut Effects,
     ) -> Result<Option<OperatorReply>, CommandError> {
         let mut reply = OperatorReply::Done;
         match order {
             // The lock and the holds.
-            Order::Lock(lock) => self.set_lock_to(lock, effects),
-            Order::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
-            Order::EndHold { name } => self.end_holds(|other| other == name, effects),
+            OperatorCommand::Lock(lock) => self.set_lock_to(lock, effects),
+            OperatorCommand::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
+            OperatorCommand::EndHold { name } => self.end_holds(|other| other == name, effects),
 
             // Requests.
-            Order::Cancel { select, preview, examples } => {
+            OperatorCommand::Cancel { select, preview, examples } => {
                 let cancel = BulkCancel::new(&self.cx, select, preview, examples)?;
                 return self.start_bulk_cancel(ask, cancel, effects);
             }
 
             // Failed requests. They are neither waiting nor running, and their owners are not recorded.
-            Order::Retry { select } | Order::Forget { select } if select.running.is_some() => {
+            OperatorCommand::Retry { select } | OperatorCommand::Forget { select }
+                if select.running.is_some() =>
+            {
                 return Err(CommandError::FailedByState);
             }
-            Order::Retry { select } | Order::Forget { select } if select.user.is_some() => {
+            OperatorCommand::Retry { select } | OperatorCommand::Forget { select }
+                if select.user.is_some() =>
+            {
                 return Err(CommandError::FailedByUser);
             }
-            Order::Retry { select } => {
+            OperatorCommand::Retry { select } => {
                 reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
             }
-            Order::Forget { select } => {
+            OperatorCommand::Forget { select } => {
                 reply = OperatorReply::Letters(self.mdt.forget_failed(&self.cx, &select, effects))
             }
 
             // Movers and archives.
-            Order::Drain { mover, on } => {
+            OperatorCommand::Drain { mover, on } => {
                 self.change_mover_policy(&mover, MoverChange::Drained(on), effects)?
             }
-            Order::Limit { mover, most } => {
+            OperatorCommand::Limit { mover, most } => {
                 self.change_mover_policy(&mover, MoverChange::Limited(most), effects)?
             }
-            Order::Release { mover } => self.change_mover_policy(&mover, MoverChange::Released, effects)?,
-            Order::Resume { archive_id } => {
+            OperatorCommand::Release { mover } => {
+                self.change_mover_policy(&mover, MoverChange::Released, effects)?
+            }
+            OperatorCommand::Resume { archive_id } => {
                 self.dispatch.resume(&mut self.cx, archive_id)?;
                 self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
             }

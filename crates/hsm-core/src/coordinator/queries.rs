@@ -15,7 +15,7 @@ use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
 use crate::dispatch::movers::{RefusedMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies};
-use crate::views::feed::Happening;
+use crate::views::feed::FeedEvent;
 use crate::views::listing::{BySequence, ListCursor, ListPart};
 use crate::views::mover_views::Flow;
 use crate::views::overview::Overview;
@@ -157,7 +157,7 @@ impl Coordinator {
     }
 
     /// Drains the event feed.
-    pub fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
+    pub fn take_happened(&mut self) -> std::vec::Drain<'_, FeedEvent> {
         self.views.take_happened()
     }
 

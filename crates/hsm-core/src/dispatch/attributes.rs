@@ -15,7 +15,7 @@ use super::queues::ClassKey;
 use crate::config::ShareBy;
 use crate::context::{Context, SLICE_SIZE};
 use crate::ids::Handle;
-use crate::lookup::{Attributes, Wanted};
+use crate::lookup::{Attributes, WantedAttributes};
 use crate::table::State;
 
 /// The maximum number of lookups in progress.
@@ -50,7 +50,7 @@ impl Dispatch {
     }
 
     /// Returns the next requests whose files should be looked up, and the attributes that are needed.
-    pub(crate) fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, Wanted)> {
+    pub(crate) fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, WantedAttributes)> {
         if self.lookups.waiting.is_empty() {
             return None;
         }
@@ -81,8 +81,10 @@ impl Dispatch {
         self.lookups.in_progress += keys.len();
 
         let share_by = cx.config.fair_share.as_ref();
-        let wanted =
-            Wanted { project: share_by == Some(&ShareBy::Project), job: share_by == Some(&ShareBy::Job) };
+        let wanted = WantedAttributes {
+            project: share_by == Some(&ShareBy::Project),
+            job: share_by == Some(&ShareBy::Job),
+        };
         (!keys.is_empty()).then_some((keys, wanted))
     }
 

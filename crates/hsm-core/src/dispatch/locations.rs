@@ -17,7 +17,7 @@ use super::{Dispatch, Overdue};
 use crate::config::HostRule;
 use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, HostId, MoverId, TapeId};
-use crate::lookup::{Located, Location, Sought};
+use crate::lookup::{LocateRequest, Located, Location};
 use crate::table::{Place, State};
 
 /// The maximum number of locator queries in progress.
@@ -119,7 +119,7 @@ impl Dispatch {
     }
 
     /// Returns the next requests to send to the locator.
-    pub(crate) fn locate(&mut self, cx: &mut Context) -> Option<Vec<Sought>> {
+    pub(crate) fn locate(&mut self, cx: &mut Context) -> Option<Vec<LocateRequest>> {
         let mut sought = Vec::new();
         let mut budget = SLICE_SIZE;
         while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && budget > 0 {
@@ -133,7 +133,7 @@ impl Dispatch {
             if request.generation != generation || !self.locations.is_pending(handle) {
                 continue;
             }
-            sought.push(Sought {
+            sought.push(LocateRequest {
                 key: request.key(),
                 action: request.kind.action(),
                 archive_id: self.classes.at(request.class).key.archive_id,
@@ -264,7 +264,7 @@ fn valid_name(name: &Option<String>) -> Option<&str> {
 }
 
 /// Sets the preferred host of each query to a random one of the least loaded movers.
-fn set_preferred_hosts(cx: &mut Context, movers: &Movers, sought: &mut [Sought]) {
+fn set_preferred_hosts(cx: &mut Context, movers: &Movers, sought: &mut [LocateRequest]) {
     if sought.is_empty() {
         return;
     }

@@ -20,7 +20,7 @@ use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::{Handle, Id};
-use crate::operator::{AskId, CommandError, OperatorReply};
+use crate::operator::{CommandError, OperatorCommandId, OperatorReply};
 use crate::table::{Cursor, State};
 
 /// The maximum number of differences that one reconciliation handles. The rest are left to the next one.
@@ -54,7 +54,7 @@ enum Difference {
 
 #[derive(Debug)]
 pub(crate) struct Reconciliation {
-    ask: AskId,
+    ask: OperatorCommandId,
     listing: Listing,
     phase: Phase,
     /// Requests with a later timestamp are not expected in the listing.
@@ -119,7 +119,13 @@ impl Reconciliation {
 
 impl Mdt {
     /// Handles one step of reading a listing.
-    pub(crate) fn reconcile(&mut self, cx: &Context, ask: AskId, step: Reconcile, effects: &mut Effects) {
+    pub(crate) fn reconcile(
+        &mut self,
+        cx: &Context,
+        ask: OperatorCommandId,
+        step: Reconcile,
+        effects: &mut Effects,
+    ) {
         if let Reconcile::Begin(listing) = step {
             return self.begin_reconciling(cx, ask, listing, effects);
         }
@@ -152,7 +158,13 @@ impl Mdt {
         self.reconciling = Some(run);
     }
 
-    fn begin_reconciling(&mut self, cx: &Context, ask: AskId, listing: Listing, effects: &mut Effects) {
+    fn begin_reconciling(
+        &mut self,
+        cx: &Context,
+        ask: OperatorCommandId,
+        listing: Listing,
+        effects: &mut Effects,
+    ) {
         match self.reconciling.take() {
             Some(run) if run.phase != Phase::Reading => {
                 refuse(ask, CommandError::ListingInProgress(run.listing.source.clone()), effects);
@@ -344,7 +356,7 @@ fn resolve_unknown_at_mdt(
     }
 }
 
-fn refuse(ask: AskId, error: CommandError, effects: &mut Effects) {
+fn refuse(ask: OperatorCommandId, error: CommandError, effects: &mut Effects) {
     effects.visible.push(Effect::Operator { ask, reply: error.into() });
 }
 

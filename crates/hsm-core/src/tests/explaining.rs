@@ -84,9 +84,11 @@ fn removing_the_reported_obstacle_lets_the_request_run() {
 
     let mut s = Session::with_mover(config());
     s.recv(1, ANY);
-    s.order(Order::Drain { mover: "m0".into(), on: true });
+    s.order(OperatorCommand::Drain { mover: "m0".into(), on: true });
     s.lustre(vec![archive(1, "")]);
-    assert_blocked_only_by(s, "draining", |s| s.order(Order::Drain { mover: "m0".into(), on: false }).1);
+    assert_blocked_only_by(s, "draining", |s| {
+        s.order(OperatorCommand::Drain { mover: "m0".into(), on: false }).1
+    });
 
     let mut s = Session::with_mover(HsmConfig { batch: batch(10, Some(20), 1), ..config() });
     s.runs(archive(8, "tag=a"));

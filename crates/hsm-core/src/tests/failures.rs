@@ -100,7 +100,7 @@ fn success_cancel_and_file_deletion_clear_a_failure() {
                 answer(&mut s, key(1), 22);
                 assert_eq!(s.core.dead_letters()[0].refused, Some(22));
                 let select = Select { fids: vec![fid(1)], ..Select::default() };
-                assert_eq!(s.order(Order::Forget { select }).0, OperatorReply::Letters(1));
+                assert_eq!(s.order(OperatorCommand::Forget { select }).0, OperatorReply::Letters(1));
             }
             _ => {
                 answer(&mut s, key(1), 0);
@@ -165,7 +165,7 @@ fn an_operator_can_retry_and_forget_failed_requests() {
         fail(&mut s, archive(oid, if oid <= 90 { "tag=a" } else { "tag=b" }), EIO);
     }
     let select = Select { hint: Some("tag=a".into()), ..Select::default() };
-    let (reply, effects) = s.order(Order::Retry { select });
+    let (reply, effects) = s.order(OperatorCommand::Retry { select });
     assert_eq!(reply, OperatorReply::Letters(90));
     let first = resubmitted_cookies(&effects);
     assert_eq!(first, (1..=64).collect::<Vec<_>>(), "at most 64 resubmissions may be in progress");
@@ -180,7 +180,7 @@ fn an_operator_can_retry_and_forget_failed_requests() {
     }
     assert_eq!(s.core.dead_letters().len(), 10);
     let select = Select { mover: Some("m0".into()), ..Select::default() };
-    assert_eq!(s.order(Order::Forget { select }).0, OperatorReply::Letters(10));
+    assert_eq!(s.order(OperatorCommand::Forget { select }).0, OperatorReply::Letters(10));
     assert_eq!(s.core.dead_letters().len(), 0);
 }
 
@@ -321,7 +321,7 @@ fn a_request_without_an_eligible_mover_can_be_retried() {
     assert_eq!((letters.len(), &*letters[0].mover, letters[0].retry), (1, "", None));
     let ended = s.core.history(&HistoryQuery::default());
     assert_eq!((ended[0].outcome, ended[0].status), (Outcome::Dropped, 110));
-    let (reply, effects) = s.order(Order::Retry { select: Select::default() });
+    let (reply, effects) = s.order(OperatorCommand::Retry { select: Select::default() });
     assert_eq!((reply, resubmitted_cookies(&effects)), (OperatorReply::Letters(1), vec![1]));
 }
 
@@ -347,14 +347,14 @@ fn failed_requests_are_listed_in_parts_and_counted() {
     assert_eq!(*errors, [(EIO, 600)]);
     // Retry one request, and let the MDT accept the resubmission.
     let select = Select { fids: vec![fid(7)], ..Select::default() };
-    s.order(Order::Retry { select: select.clone() });
+    s.order(OperatorCommand::Retry { select: select.clone() });
     assert_eq!(s.core.letter_counts(), (599, 600));
     answer(&mut s, key(7), 0);
     assert_eq!(s.core.letter_counts(), (599, 599));
     assert!(s.core.letters_part(0, &select, false).0.is_empty());
     let (tried, _) = s.core.letters_part(0, &select, true);
     assert!(tried.len() == 1 && tried[0].trying, "{tried:?}");
-    s.order(Order::Forget { select: Select::default() });
+    s.order(OperatorCommand::Forget { select: Select::default() });
     assert_eq!(s.core.letter_counts(), (0, 0));
 }
 

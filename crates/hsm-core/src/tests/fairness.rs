@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::config::{Priorities, ShareBy};
-use crate::{Attributes, Wanted};
+use crate::{Attributes, WantedAttributes};
 
 fn by_hint(weights: &[(&str, u32)]) -> HsmConfig {
     let share_weights = weights.iter().map(|&(name, weight)| (name.to_owned(), weight)).collect();
@@ -131,7 +131,7 @@ fn users_are_looked_up_and_never_waited_for() {
         Effect::LookUp { wanted, .. } => Some(*wanted),
         _ => None,
     });
-    assert_eq!(wanted, Some(Wanted::default()), "sharing by user needs no optional attributes");
+    assert_eq!(wanted, Some(WantedAttributes::default()), "sharing by user needs no optional attributes");
     // Dispatch does not wait for the lookups.
     assert_eq!(take(&mut s, 1), [1]);
     let found = vec![(key(1), owned(7)), (key(2), owned(7)), (key(3), owned(8))];

@@ -1,12 +1,12 @@
 //! The feed of request and mover events.
 
-use super::super::views::feed::{Happening, MoverChange, RequestChange, Subject};
+use super::super::views::feed::{FeedEvent, MoverChange, RequestChange, Subject};
 use super::*;
 use crate::config::QuarantineConfig;
 
 /// Drains the feed and formats each event as a short string.
 fn happened(s: &mut Session) -> Vec<String> {
-    let words = |Happening { subject, .. }: Happening| match subject {
+    let words = |FeedEvent { subject, .. }: FeedEvent| match subject {
         Subject::Request { key, mover, change, .. } => {
             let mover = mover.map(|mover| format!(" {mover}")).unwrap_or_default();
             match change {
@@ -46,9 +46,9 @@ fn the_feed_reports_every_change_once() {
     s.done(3, 2, 2, 5);
     assert_eq!(happened(&mut s), ["m2 Quarantined", "2 done 5 m2"]);
     s.pass(900);
-    s.order(Order::Release { mover: "m2".into() });
-    s.order(Order::Drain { mover: "m2".into(), on: true });
-    s.order(Order::Limit { mover: "m1".into(), most: Some(3) });
+    s.order(OperatorCommand::Release { mover: "m2".into() });
+    s.order(OperatorCommand::Drain { mover: "m2".into(), on: true });
+    s.order(OperatorCommand::Limit { mover: "m1".into(), most: Some(3) });
     let want = ["m2 Trial", "m2 Released", "m2 Drained(true)", "m1 Limited(Some(3))"];
     assert_eq!(happened(&mut s), want);
     s.lustre(vec![archive(4, ""), cancel(4)]);

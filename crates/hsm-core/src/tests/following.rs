@@ -239,18 +239,18 @@ impl World {
                 self.play(|s| s.lock(1, if *on { Lock::Locked } else { Lock::Unlocked }));
             }
             Step::Drain(mover, on) => {
-                let order = Order::Drain { mover: format!("m{mover}"), on: *on };
+                let order = OperatorCommand::Drain { mover: format!("m{mover}"), on: *on };
                 self.play(|s| s.order(order).1);
             }
             Step::Operator(what) => {
                 let mover = Some(format!("m{what}"));
-                let cancel = |select| Order::Cancel { select, preview: false, examples: 1 };
+                let cancel = |select| OperatorCommand::Cancel { select, preview: false, examples: 1 };
                 let order = match what {
                     0..=1 => cancel(Select { mover, ..Select::default() }),
                     2 => cancel(Select { hint: Some("p=a".into()), ..Select::default() }),
-                    3 => Order::Retry { select: Select::default() },
-                    4 => Order::Forget { select: Select { mover, ..Select::default() } },
-                    _ => Order::Release { mover: "m0".into() },
+                    3 => OperatorCommand::Retry { select: Select::default() },
+                    4 => OperatorCommand::Forget { select: Select { mover, ..Select::default() } },
+                    _ => OperatorCommand::Release { mover: "m0".into() },
                 };
                 self.play(|s| s.order(order).1);
             }
@@ -320,7 +320,7 @@ impl World {
             },
             Reason::ArchivePaused(paused) => {
                 // Simulate an administrator who has freed space in the archive.
-                self.play(|s| s.run_order(Order::Resume { archive_id: paused.archive_id }));
+                self.play(|s| s.run_order(OperatorCommand::Resume { archive_id: paused.archive_id }));
             }
             Reason::Settling { until } | Reason::Quarantined { until, .. } => self.until(*until),
             Reason::TooLarge { .. } => {

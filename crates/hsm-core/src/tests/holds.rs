@@ -4,11 +4,11 @@ use super::*;
 
 fn hold(s: &mut Session, name: &str, seconds: Option<u64>) -> Vec<Effect> {
     let duration = seconds.map(Duration::from_secs);
-    s.run_order(Order::Hold { name: name.into(), reason: "test".into(), duration })
+    s.run_order(OperatorCommand::Hold { name: name.into(), reason: "test".into(), duration })
 }
 
 fn end(s: &mut Session, name: &str) -> Vec<Effect> {
-    s.run_order(Order::EndHold { name: name.into() })
+    s.run_order(OperatorCommand::EndHold { name: name.into() })
 }
 
 /// Starts a coordinator with these store records, a waiting mover and one request.
@@ -103,7 +103,7 @@ fn stored_holds_last_no_longer_than_requested() {
 fn the_number_of_holds_is_limited() {
     let mut s = Session::new(config());
     (0..64).for_each(|number| drop(hold(&mut s, &number.to_string(), None)));
-    let another = Order::Hold { name: "x".into(), reason: String::new(), duration: None };
+    let another = OperatorCommand::Hold { name: "x".into(), reason: String::new(), duration: None };
     assert!(matches!(s.order(another).0, OperatorReply::Refused(_)));
     hold(&mut s, "0", Some(1));
 }

@@ -42,7 +42,7 @@ fn lost_and_unconfirmed(s: &Session) -> (u64, u64) {
 }
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
-    s.run_order(Order::Drain { mover: mover.into(), on })
+    s.run_order(OperatorCommand::Drain { mover: mover.into(), on })
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_mover_that_misses_three_copies_is_put_into_quarantine() {
     assert_eq!(taker(&mut s, &effects), 2);
 
     // Misses that the mover reported before its quarantine ended do not count against it.
-    s.run_order(Order::Release { mover: "m1".into() });
+    s.run_order(OperatorCommand::Release { mover: "m1".into() });
     (4..=6).for_each(|oid| drop(s.done(2, oid.into(), oid, 0)));
     assert_eq!(s.core.counters().quarantines, 1);
 }

@@ -23,9 +23,9 @@ mod missing_copies;
 mod mover_policy;
 mod movers;
 mod no_eligible_mover;
-mod orders;
+mod operator_commands;
 mod paused_archives;
-mod pending_ends;
+mod pending_completions;
 mod queueing;
 mod reconcile;
 mod recovery;
@@ -40,7 +40,7 @@ mod status;
 mod takeover;
 mod tapes;
 mod top;
-mod unacknowledged_ends;
+mod unacknowledged_completions;
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ use mdt::{
 use super::config::{BatchConfig, HostChoice, HostMapping, HsmConfig};
 use super::effect::{Effect, Effects};
 use super::event::{ConnId, Event};
-use super::operator::{AskId, CancelReport, OperatorReply, Order};
+use super::operator::{CancelReport, OperatorCommand, OperatorCommandId, OperatorReply};
 use super::views::{Find, HistoryQuery, Outcome, Select};
 use super::{Coordinator, TopWalk};
 
@@ -283,9 +283,9 @@ impl Session {
     }
 
     /// Executes an operator command. Returns its reply and all effects up to that reply.
-    pub(super) fn order(&mut self, order: Order) -> (OperatorReply, Vec<Effect>) {
+    pub(super) fn order(&mut self, order: OperatorCommand) -> (OperatorReply, Vec<Effect>) {
         self.asks += 1;
-        let ask = AskId(self.asks);
+        let ask = OperatorCommandId(self.asks);
         let mut all = self.event(Event::Operator { ask, who: "test".into(), order });
         for _ in 0..1000 {
             let reply = all.iter().find_map(|effect| match effect {
@@ -301,7 +301,7 @@ impl Session {
     }
 
     /// Executes an operator command that must succeed, and returns its effects.
-    fn run_order(&mut self, order: Order) -> Vec<Effect> {
+    fn run_order(&mut self, order: OperatorCommand) -> Vec<Effect> {
         let (reply, effects) = self.order(order);
         assert_eq!(reply, OperatorReply::Done);
         effects
@@ -309,7 +309,7 @@ impl Session {
 
     /// Executes a cancel command. Returns its report and its effects.
     pub(super) fn cancel(&mut self, select: Select, preview: bool) -> (CancelReport, Vec<Effect>) {
-        match self.order(Order::Cancel { select, preview, examples: 3 }) {
+        match self.order(OperatorCommand::Cancel { select, preview, examples: 3 }) {
             (OperatorReply::Cancel(report), effects) => (report, effects),
             (other, _) => panic!("{other:?}"),
         }

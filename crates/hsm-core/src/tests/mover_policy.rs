@@ -4,7 +4,7 @@ use super::*;
 use crate::config::{Limit, Limits, QuarantineConfig, Rate};
 
 fn drain(s: &mut Session, mover: &str, on: bool) -> Vec<Effect> {
-    s.run_order(Order::Drain { mover: mover.into(), on })
+    s.run_order(OperatorCommand::Drain { mover: mover.into(), on })
 }
 
 fn view(s: &Session, id: &str) -> crate::views::mover_views::MoverView {
@@ -206,7 +206,7 @@ fn a_quarantine_ends_when_the_mover_is_needed_or_on_command() {
         let effects = match how {
             "disconnect" => s.disconnect(2),
             "drain" => drain(&mut s, "m1", true),
-            _ => s.order(Order::Release { mover: "m0".into() }).1,
+            _ => s.order(OperatorCommand::Release { mover: "m0".into() }).1,
         };
         assert_eq!(cookies(&effects, 1), [9], "{how}");
     }
@@ -257,7 +257,7 @@ fn a_recovered_quarantine_ends_if_no_other_mover_connects() {
 
 #[test]
 fn a_mover_limit_set_by_an_operator_survives_a_restart() {
-    let limit = |s: &mut Session, most| s.run_order(Order::Limit { mover: "m0".into(), most });
+    let limit = |s: &mut Session, most| s.run_order(OperatorCommand::Limit { mover: "m0".into(), most });
     let mut s = Session::new(config());
     limit(&mut s, Some(2));
     let stored = records(&s);
@@ -272,7 +272,7 @@ fn a_mover_limit_set_by_an_operator_survives_a_restart() {
     assert!(view(&s, "m0").limited);
     assert_eq!(cookies(&limit(&mut s, None), 1), [3, 4, 5]);
     assert!(records(&s).is_empty());
-    let (reply, _) = s.order(Order::Limit { mover: String::new(), most: Some(1) });
+    let (reply, _) = s.order(OperatorCommand::Limit { mover: String::new(), most: Some(1) });
     assert!(matches!(reply, OperatorReply::Refused(_)));
 }
 

@@ -242,10 +242,10 @@ fn an_operator_resumes_and_a_pause_outlasts_a_restart() {
     assert_eq!(next.work(1, ANY), [8]);
 
     assert_eq!(s.work(1, EACH), [0; 0]);
-    let (reply, effects) = s.order(Order::Resume { archive_id: 1 });
+    let (reply, effects) = s.order(OperatorCommand::Resume { archive_id: 1 });
     assert_eq!((reply, cookies(&effects, 1)), (OperatorReply::Done, vec![2]));
     assert!(!notes(&s).contains_key("paused/1"));
-    assert!(matches!(s.order(Order::Resume { archive_id: 1 }).0, OperatorReply::Refused(_)));
+    assert!(matches!(s.order(OperatorCommand::Resume { archive_id: 1 }).0, OperatorReply::Refused(_)));
 }
 
 /// Without pauses, every request fails in turn, as in the C version.
@@ -270,7 +270,7 @@ fn failures_beyond_the_list_are_counted() {
         s.done(1, oid.into(), oid, 5);
     }
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((3, 3), 7));
-    s.order(Order::Forget { select: Select::default() });
+    s.order(OperatorCommand::Forget { select: Select::default() });
     assert_eq!((s.core.letter_counts(), s.core.counters().letters_unlisted), ((0, 0), 0));
 }
 
@@ -321,5 +321,5 @@ fn resume_resubmits_the_failed_requests_of_the_archive_immediately() {
         s.done(1, oid.into(), oid, ENOSPC);
     }
     assert_eq!(resubmitted_cookies(&s.pass(15)), [0; 0]);
-    assert_eq!(resubmitted_cookies(&s.run_order(Order::Resume { archive_id: 1 })), [1]);
+    assert_eq!(resubmitted_cookies(&s.run_order(OperatorCommand::Resume { archive_id: 1 })), [1]);
 }

@@ -11,7 +11,7 @@ fn listed(item: ActionItem, status: ListedStatus) -> Listed {
 
 impl Session {
     fn step(&mut self, ask: u64, step: Reconcile) -> Vec<Effect> {
-        self.event(Event::Reconcile { ask: AskId(ask), step })
+        self.event(Event::Reconcile { ask: OperatorCommandId(ask), step })
     }
 
     fn begin(&mut self, all_mdts: bool, adopt: Adopt) {

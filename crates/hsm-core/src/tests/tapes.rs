@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::{HostRule, Locating, ShareBy, TapeRules};
-use crate::{Located, Location, Sought};
+use crate::{LocateRequest, Located, Location};
 
 /// Returns rules with no collecting time and one tape per mover.
 fn rules() -> TapeRules {
@@ -17,7 +17,7 @@ fn with_rules(tapes: TapeRules) -> HsmConfig {
     locating(Locating { tapes, ..Locating::default() })
 }
 
-fn sought(effects: &[Effect]) -> Vec<Sought> {
+fn sought(effects: &[Effect]) -> Vec<LocateRequest> {
     let sought = |effect: &Effect| match effect {
         Effect::Locate(sought) => Some(sought.clone()),
         _ => None,
@@ -62,7 +62,7 @@ fn one_by_one(s: &mut Session, times: usize, recv: Recv) -> Vec<u64> {
 fn a_restore_is_not_dispatched_before_it_is_located() {
     let mut s = Session::with_mover(with_rules(rules()));
     let asked = sought(&s.lustre(vec![restore(1, "x"), archive(2, "")]));
-    let want = Sought {
+    let want = LocateRequest {
         key: key(1),
         action: Action::Restore,
         archive_id: 1,
@@ -364,7 +364,7 @@ fn tape_delays_are_explained() {
     // Once the tape's mover is drained and idle, the other mover may take the tape.
     finish(&mut s, conn, &[1]);
     let drained = if conn == 1 { "m0" } else { "m1" };
-    let (_, effects) = s.order(Order::Drain { mover: drained.into(), on: true });
+    let (_, effects) = s.order(OperatorCommand::Drain { mover: drained.into(), on: true });
     assert_eq!(cookies(&effects, other), [2]);
 }
 

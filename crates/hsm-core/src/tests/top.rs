@@ -76,7 +76,7 @@ fn load_by_owner_follows_the_shares() {
 #[test]
 fn drained_movers_are_shown_before_they_connect() {
     let mut s = Session::with_mover(config());
-    s.order(Order::Drain { mover: "m9".into(), on: true });
+    s.order(OperatorCommand::Drain { mover: "m9".into(), on: true });
     let shown = |s: &Session| -> Vec<(String, bool, bool)> {
         let movers = s.walk(0).0.movers;
         movers.iter().map(|mover| (mover.id.clone(), mover.connected, mover.drained)).collect()

@@ -61,7 +61,7 @@ pub enum Subject {
 
 /// An entry of the event feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct FeedEvent {
     /// The time of the change.
     pub at: Wall,
     /// The request or mover that changed.
@@ -72,7 +72,7 @@ pub struct Happening {
 #[derive(Debug, Default)]
 pub(super) struct Feed {
     on: bool,
-    happened: Vec<Happening>,
+    happened: Vec<FeedEvent>,
 }
 
 impl Views {
@@ -83,7 +83,7 @@ impl Views {
         }
     }
 
-    pub(crate) fn take_happened(&mut self) -> std::vec::Drain<'_, Happening> {
+    pub(crate) fn take_happened(&mut self) -> std::vec::Drain<'_, FeedEvent> {
         self.feed.happened.drain(..)
     }
 
@@ -113,14 +113,14 @@ impl Views {
             mover: mover.cloned(),
             change,
         };
-        self.feed.happened.push(Happening { at: cx.now.wall, subject });
+        self.feed.happened.push(FeedEvent { at: cx.now.wall, subject });
     }
 
     /// Adds a change of a mover to the feed.
     pub(crate) fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
         if self.feed.on {
             let subject = Subject::Mover { id: id.into(), change };
-            self.feed.happened.push(Happening { at: cx.now.wall, subject });
+            self.feed.happened.push(FeedEvent { at: cx.now.wall, subject });
         }
     }
 }

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
-use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
 use serde::Deserialize;
@@ -21,7 +21,7 @@ const MAX_EXAMPLES: usize = 1000;
 const MAX_MOVER_ID_BYTES: usize = 255;
 
 /// Executes a command and converts its result to a response.
-async fn execute((context, ConnectInfo(caller)): &Operator, command: Order) -> ApiResult {
+async fn execute((context, ConnectInfo(caller)): &Operator, command: OperatorCommand) -> ApiResult {
     let reply = context.core.execute(caller.to_string(), command).await?;
     let now = context.core.query(|_, now| now.wall).await?;
     respond(reply, now)
@@ -47,7 +47,7 @@ struct LockBody {
 /// `POST /api/v1/hsm/lock`: `{"lock": "unlocked"|"locked"|"quit"}`.
 pub(super) async fn lock(operator: Operator, bytes: Bytes) -> ApiResult {
     let lock = body::parse::<LockBody>(&bytes)?.lock;
-    execute(&operator, Order::Lock(lock.into())).await
+    execute(&operator, OperatorCommand::Lock(lock.into())).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -63,7 +63,7 @@ pub(super) async fn cancel(operator: Operator, bytes: Bytes) -> ApiResult {
     let body: CancelBody = body::parse(&bytes)?;
     let select = selection(&body.select, body.preview)?;
     let examples = body.examples.unwrap_or(DEFAULT_EXAMPLES).min(MAX_EXAMPLES);
-    execute(&operator, Order::Cancel { select, preview: body.preview, examples }).await
+    execute(&operator, OperatorCommand::Cancel { select, preview: body.preview, examples }).await
 }
 
 /// Validates and converts a selection. An empty selection matches all requests, so it requires `all` unless
@@ -104,10 +104,10 @@ pub(super) async fn mover(
     }
 
     let command = match verb.as_str() {
-        "drain" => Order::Drain { mover, on: true },
-        "undrain" => Order::Drain { mover, on: false },
-        "limit" => Order::Limit { mover, most },
-        "release" => Order::Release { mover },
+        "drain" => OperatorCommand::Drain { mover, on: true },
+        "undrain" => OperatorCommand::Drain { mover, on: false },
+        "limit" => OperatorCommand::Limit { mover, most },
+        "release" => OperatorCommand::Release { mover },
         other => return Err(no_such_verb(other, "drain, undrain, limit, release")),
     };
     execute(&operator, command).await
@@ -116,7 +116,7 @@ pub(super) async fn mover(
 /// `POST /api/v1/hsm/archives/{id}/resume`
 pub(super) async fn resume(operator: Operator, Path(archive_id): Path<u32>, bytes: Bytes) -> ApiResult {
     body::nothing(&bytes)?;
-    execute(&operator, Order::Resume { archive_id }).await
+    execute(&operator, OperatorCommand::Resume { archive_id }).await
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -130,8 +130,8 @@ pub(super) async fn dead_letters(operator: Operator, Path(verb): Path<String>, b
     let body: DeadLettersBody = body::parse(&bytes)?;
     let select = selection(&body.select, false)?;
     let command = match verb.as_str() {
-        "retry" => Order::Retry { select },
-        "forget" => Order::Forget { select },
+        "retry" => OperatorCommand::Retry { select },
+        "forget" => OperatorCommand::Forget { select },
         other => return Err(no_such_verb(other, "retry, forget")),
     };
     execute(&operator, command).await

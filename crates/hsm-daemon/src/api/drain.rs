@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use axum::extract::ConnectInfo;
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good};
 use serde::Deserialize;
@@ -56,7 +56,8 @@ pub(super) async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes
     }
 
     let deadline = Instant::now() + Duration::from_secs(wait.min(MAX_WAIT_SECONDS));
-    let hold = Order::Hold { name: name.clone(), reason, duration: seconds.map(Duration::from_secs) };
+    let hold =
+        OperatorCommand::Hold { name: name.clone(), reason, duration: seconds.map(Duration::from_secs) };
     if let OperatorReply::Refused(why) = context.core.execute(caller.to_string(), hold).await? {
         return Err(Problem::new(ErrorKind::Conflict, why));
     }
@@ -80,7 +81,7 @@ pub(super) async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Byt
     let UndrainBody { name, fsname } = body::parse(&bytes)?;
     check_hold_request(&context, &name, fsname.as_deref())?;
     if let OperatorReply::Refused(why) =
-        context.core.execute(caller.to_string(), Order::EndHold { name }).await?
+        context.core.execute(caller.to_string(), OperatorCommand::EndHold { name }).await?
     {
         return Err(Problem::new(ErrorKind::Conflict, why));
     }

@@ -12,7 +12,7 @@ use coordinatool_base::alert::AlertId;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_api::alert::StartTimes;
 use coordinatool_hsm_api::{ApiAlert, ApiEvent, EventKind, FidText, HsmAlert};
-use coordinatool_hsm_core::feed::Happening;
+use coordinatool_hsm_core::feed::FeedEvent;
 use coordinatool_http::envelope::Problem;
 use coordinatool_http::stream::{Follower, Followers};
 use coordinatool_system::clock::Clock;
@@ -169,7 +169,7 @@ impl Subscription {
     async fn stream(
         mut self,
         context: &Context,
-        mut core_events: broadcast::Receiver<Happening>,
+        mut core_events: broadcast::Receiver<FeedEvent>,
         mut alerts: watch::Receiver<(i64, Vec<ApiAlert>)>,
     ) -> Result<(), Ended> {
         // Query the status directly, because the alerts published for other subscribers may be stale.

@@ -8,7 +8,7 @@ use axum::extract::{ConnectInfo, Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::time::Wall;
-use coordinatool_hsm_core::{AskId, Event, OperatorReply};
+use coordinatool_hsm_core::{Event, OperatorCommandId, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
 use coordinatool_http::body;
 use coordinatool_http::caller::Caller;
@@ -170,7 +170,7 @@ async fn process_upload(
     Ok(reply)
 }
 
-async fn send_steps(core: &CoreHandle, id: AskId, steps: Vec<Reconcile>) -> Result<(), Stopping> {
+async fn send_steps(core: &CoreHandle, id: OperatorCommandId, steps: Vec<Reconcile>) -> Result<(), Stopping> {
     for step in steps {
         core.with(move |shell| shell.reconcile_step(id, step)).await?;
     }

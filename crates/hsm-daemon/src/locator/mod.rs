@@ -13,7 +13,7 @@ pub mod settings;
 use std::io;
 use std::time::Duration;
 
-use coordinatool_hsm_core::{Located, Location, Sought};
+use coordinatool_hsm_core::{LocateRequest, Located, Location};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::by_fid;
@@ -61,7 +61,7 @@ impl Locator {
 
     /// Queues queries without blocking. Every request gets a result. The pool does not limit the time spent
     /// waiting for a free thread; the core has its own timeout for that.
-    pub fn locate(&self, requests: Vec<Sought>) {
+    pub fn locate(&self, requests: Vec<LocateRequest>) {
         self.0.look_up(requests);
     }
 }
@@ -73,12 +73,12 @@ struct LocationResolver {
 }
 
 impl Resolver for LocationResolver {
-    type Query = Sought;
+    type Query = LocateRequest;
     type Value = Located;
     const TIMEOUT_MESSAGE: &'static str =
         "the tape locator is not responding; the locations of these restores are treated as unknown";
 
-    fn key(request: &Sought) -> RequestKey {
+    fn key(request: &LocateRequest) -> RequestKey {
         request.key
     }
 
@@ -86,7 +86,7 @@ impl Resolver for LocationResolver {
         matches!(answer, Located::At(_))
     }
 
-    fn resolve(&self, batch: &[Sought]) -> Locations {
+    fn resolve(&self, batch: &[LocateRequest]) -> Locations {
         let queries: Vec<LocateQuery> = batch.iter().map(|request| self.query_for(request)).collect();
         let (locations, errors) = match self.call_locator(&queries) {
             Ok(response) => response,
@@ -112,7 +112,7 @@ impl Resolver for LocationResolver {
 }
 
 impl LocationResolver {
-    fn query_for(&self, request: &Sought) -> LocateQuery {
+    fn query_for(&self, request: &LocateRequest) -> LocateQuery {
         let oid = match (&self.settings.xattr, &self.mount) {
             (Some(name), Some(mount)) => oid_of(mount, request.key.fid, name),
             _ => None,

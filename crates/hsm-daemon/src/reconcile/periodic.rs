@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_core::{AskId, Event, OperatorReply};
+use coordinatool_hsm_core::{Event, OperatorCommandId, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Reconcile, Reconciled};
 use coordinatool_lustre::tunables::Tunables;
 use tokio::time::timeout;
@@ -317,7 +317,7 @@ impl Periodic {
         }
     }
 
-    async fn send_steps(&self, id: AskId, steps: Vec<Reconcile>) {
+    async fn send_steps(&self, id: OperatorCommandId, steps: Vec<Reconcile>) {
         for step in steps {
             self.shell.reconcile_step(id, step);
             // Let other tasks run between steps.

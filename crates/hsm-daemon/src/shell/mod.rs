@@ -16,9 +16,10 @@ use std::time::Instant;
 
 use coordinatool_base::commit::Gate;
 use coordinatool_base::time::Now;
-use coordinatool_hsm_core::feed::Happening;
+use coordinatool_hsm_core::feed::FeedEvent;
 use coordinatool_hsm_core::{
-    AskId, ConnId, Coordinator, Effect, Effects, Event, OperatorReply, Order, Sought, Wanted,
+    ConnId, Coordinator, Effect, Effects, Event, LocateRequest, OperatorCommand, OperatorCommandId,
+    OperatorReply, WantedAttributes,
 };
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -60,10 +61,10 @@ pub trait LustreCalls {
 /// The core's file lookups. The methods must not block.
 pub trait FileCalls {
     /// Starts looking up the attributes of these files. [`Event::LookedUp`] must follow.
-    fn look_up(&self, keys: Vec<RequestKey>, wanted: Wanted);
+    fn look_up(&self, keys: Vec<RequestKey>, wanted: WantedAttributes);
 
     /// Starts a locator query. [`Event::Located`] must follow.
-    fn locate(&self, sought: Vec<Sought>);
+    fn locate(&self, sought: Vec<LocateRequest>);
 }
 
 /// Owns the core and connects its effects to the store, the peers and Lustre.
@@ -102,7 +103,7 @@ struct Inner {
     /// `None` until the mount is ready.
     mount: Option<(Rc<dyn LustreCalls>, Rc<dyn FileCalls>)>,
     /// Reply channels of the operator commands in progress.
-    operators: BTreeMap<AskId, oneshot::Sender<OperatorReply>>,
+    operators: BTreeMap<OperatorCommandId, oneshot::Sender<OperatorReply>>,
     last_query_id: u64,
     reporting: Option<Reporting>,
     record: Option<Record>,
@@ -112,7 +113,7 @@ struct Inner {
     snapshot_complete: bool,
     store_health: Health,
     /// Broadcasts events while there are subscribers.
-    subscribers: Option<broadcast::Sender<Happening>>,
+    subscribers: Option<broadcast::Sender<FeedEvent>>,
 }
 
 impl std::fmt::Debug for Shell {
@@ -257,21 +258,21 @@ impl Shell {
     }
 
     /// Passes an operator command to the core. The reply arrives once the command's effects are durable.
-    pub fn operator(&self, who: String, command: Order) -> oneshot::Receiver<OperatorReply> {
+    pub fn operator(&self, who: String, command: OperatorCommand) -> oneshot::Receiver<OperatorReply> {
         let (ask, reply) = self.inner.borrow_mut().new_reply_channel();
         self.handle(Event::Operator { ask, who, order: command });
         reply
     }
 
     /// Starts a reconciliation with an MDT listing. The reply arrives some time after the last step.
-    pub fn reconcile(&self, listing: Listing) -> (AskId, oneshot::Receiver<OperatorReply>) {
+    pub fn reconcile(&self, listing: Listing) -> (OperatorCommandId, oneshot::Receiver<OperatorReply>) {
         let (ask, reply) = self.inner.borrow_mut().new_reply_channel();
         self.reconcile_step(ask, Reconcile::Begin(listing));
         (ask, reply)
     }
 
     /// Passes the next step of a reconciliation to the core.
-    pub fn reconcile_step(&self, ask: AskId, step: Reconcile) {
+    pub fn reconcile_step(&self, ask: OperatorCommandId, step: Reconcile) {
         self.handle(Event::Reconcile { ask, step });
     }
 
@@ -283,7 +284,7 @@ impl Shell {
 
     /// Subscribes to future events. A subscriber that reads too slowly misses events and receives their count
     /// instead.
-    pub fn follow(&self) -> broadcast::Receiver<Happening> {
+    pub fn follow(&self) -> broadcast::Receiver<FeedEvent> {
         let mut inner = self.inner.borrow_mut();
         inner.core.watch(true);
         inner.subscribers.get_or_insert_with(|| broadcast::channel(EVENT_BUFFER_CAPACITY).0).subscribe()
@@ -369,10 +370,10 @@ impl Shell {
 }
 
 impl Inner {
-    fn new_reply_channel(&mut self) -> (AskId, oneshot::Receiver<OperatorReply>) {
+    fn new_reply_channel(&mut self) -> (OperatorCommandId, oneshot::Receiver<OperatorReply>) {
         let (send, reply) = oneshot::channel();
         self.last_query_id += 1;
-        let ask = AskId(self.last_query_id);
+        let ask = OperatorCommandId(self.last_query_id);
         self.operators.insert(ask, send);
         (ask, reply)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_hsm_core::{AskId, Effect, Event};
+use coordinatool_hsm_core::{Effect, Event, OperatorCommandId};
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
 use coordinatool_lustre::feed::Feed;
@@ -220,7 +220,7 @@ impl World {
             }
         }
 
-        let ask = AskId(self.now);
+        let ask = OperatorCommandId(self.now);
         steps.into_iter().try_for_each(|step| self.feed(node, Event::Reconcile { ask, step }))
     }
 

@@ -6,7 +6,9 @@ use coordinatool_base::commit::Gate;
 use coordinatool_base::error::{Context, Result};
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::commit::Peers;
-use coordinatool_hsm_core::{AskId, ConnId, Coordinator, Effect, Effects, Event, HsmConfig, Order};
+use coordinatool_hsm_core::{
+    ConnId, Coordinator, Effect, Effects, Event, HsmConfig, OperatorCommand, OperatorCommandId,
+};
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::message::Message;
 use coordinatool_hsm_protocol::reconcile::Reconcile;
@@ -289,16 +291,16 @@ impl Daemon {
     }
 
     /// Handles an operator command.
-    pub fn order(&mut self, now: Now, order: Order) -> Result {
+    pub fn order(&mut self, now: Now, order: OperatorCommand) -> Result {
         self.asks += 1;
-        let ask = AskId(self.asks);
+        let ask = OperatorCommandId(self.asks);
         self.feed(now, Event::Operator { ask, who: "operator".to_owned(), order })
     }
 
     /// Reconciles the queue with a listing from the MDTs.
     pub fn reconcile(&mut self, now: Now, steps: Vec<Reconcile>) -> Result {
         self.asks += 1;
-        let ask = AskId(self.asks);
+        let ask = OperatorCommandId(self.asks);
         for step in steps {
             self.feed(now, Event::Reconcile { ask, step })?;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
-use coordinatool_hsm_core::{OperatorReply, Order};
+use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use lustre_sim::mdt::LedgerEntry;
 
@@ -109,16 +109,16 @@ impl World {
         // A filter by state is rejected for failed requests.
         let failed = Select { running: None, ..select.clone() };
         let order = match self.order_rng.below(10) {
-            0..=2 => Order::Drain { mover, on: true },
-            3..=4 => Order::Drain { mover, on: false },
-            5 => Order::Release { mover },
-            6 => Order::Retry { select: failed },
-            7 => Order::Forget { select: failed },
-            8 => Order::Cancel { select, preview: true, examples: 3 },
+            0..=2 => OperatorCommand::Drain { mover, on: true },
+            3..=4 => OperatorCommand::Drain { mover, on: false },
+            5 => OperatorCommand::Release { mover },
+            6 => OperatorCommand::Retry { select: failed },
+            7 => OperatorCommand::Forget { select: failed },
+            8 => OperatorCommand::Cancel { select, preview: true, examples: 3 },
             // Set `examples` high enough that the reply lists every cancelled request.
             _ => {
                 self.record_cancel(&select);
-                Order::Cancel { select, preview: false, examples: 1000 }
+                OperatorCommand::Cancel { select, preview: false, examples: 1000 }
             }
         };
         self.order(order)
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    fn order(&mut self, order: Order) -> Result {
+    fn order(&mut self, order: OperatorCommand) -> Result {
         let clock = self.clock();
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         self.report.orders += 1;
@@ -172,7 +172,7 @@ impl World {
     pub(super) fn undo_orders(&mut self) -> Result {
         let drained = self.daemon.as_ref().map(|daemon| daemon.core.drained()).unwrap_or_default();
         for mover in drained {
-            self.order(Order::Drain { mover, on: false })?;
+            self.order(OperatorCommand::Drain { mover, on: false })?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
-use coordinatool_hsm_core::{Attributes, Event, Located, Location, Sought, Wanted};
+use coordinatool_hsm_core::{Attributes, Event, LocateRequest, Located, Location, WantedAttributes};
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
@@ -67,7 +67,7 @@ fn tape_of(fid: Fid) -> Option<u32> {
 
 impl World {
     /// Answers the daemon's owner lookups. Some replies are late, reordered or failures.
-    pub(super) fn look_up(&mut self, boot: u64, keys: Vec<RequestKey>, wanted: Wanted) {
+    pub(super) fn look_up(&mut self, boot: u64, keys: Vec<RequestKey>, wanted: WantedAttributes) {
         for key in keys {
             let fails = self.fs.file(key.fid).is_none() || self.site_rng.one_in(8);
             let found = (!fails).then(|| Attributes {
@@ -84,8 +84,8 @@ impl World {
     }
 
     /// Answers the daemon's queries for tape locations.
-    pub(super) fn locate(&mut self, boot: u64, sought: Vec<Sought>) {
-        for Sought { key, focus, .. } in sought {
+    pub(super) fn locate(&mut self, boot: u64, sought: Vec<LocateRequest>) {
+        for LocateRequest { key, focus, .. } in sought {
             // After the last fault the locator always succeeds, so that every request can complete.
             let located = if !self.faults_over && self.site_rng.one_in(5) {
                 self.report.locator_failures += 1;

@@ -99,18 +99,18 @@ fn a_cancel_affects_exactly_the_selected_requests() {
 #[test]
 fn invalid_commands_are_refused() {
     let mut s = busy();
-    let refused = |s: &mut Session, order: Order| match s.order(order) {
+    let refused = |s: &mut Session, order: OperatorCommand| match s.order(order) {
         (OperatorReply::Refused(why), _) => why,
         (other, _) => panic!("{other:?}"),
     };
-    let cancel = |select| Order::Cancel { select, preview: false, examples: 0 };
+    let cancel = |select| OperatorCommand::Cancel { select, preview: false, examples: 0 };
     refused(&mut s, cancel(of(|s| s.hint = Some(String::new()))));
     refused(&mut s, cancel(of(|s| s.mover = Some(String::new()))));
     assert_eq!(refused(&mut s, cancel(of(|s| s.user = Some(0)))), CommandError::OwnersUnknown.to_string());
-    refused(&mut s, Order::Retry { select: of(|s| s.running = Some(true)) });
-    refused(&mut s, Order::Forget { select: of(|s| s.user = Some(1)) });
-    refused(&mut s, Order::Drain { mover: String::new(), on: true });
-    refused(&mut s, Order::Release { mover: "m0".into() });
+    refused(&mut s, OperatorCommand::Retry { select: of(|s| s.running = Some(true)) });
+    refused(&mut s, OperatorCommand::Forget { select: of(|s| s.user = Some(1)) });
+    refused(&mut s, OperatorCommand::Drain { mover: String::new(), on: true });
+    refused(&mut s, OperatorCommand::Release { mover: "m0".into() });
     assert_eq!(s.waiting(), 6);
 }
 
@@ -121,12 +121,16 @@ fn a_large_cancel_runs_in_slices_and_spares_new_requests() {
     s.lustre((1..=20_000).map(|oid| archive(oid, if oid % 2 == 0 { "tag=a" } else { "" })).collect());
     let select = of(|select| select.hint = Some("tag=a".into()));
     let mut effects = Effects::default();
-    let order = Order::Cancel { select, preview: false, examples: 2 };
-    s.core.handle(s.now, Event::Operator { ask: AskId(9), who: "me".into(), order }, &mut effects);
+    let order = OperatorCommand::Cancel { select, preview: false, examples: 2 };
+    s.core.handle(
+        s.now,
+        Event::Operator { ask: OperatorCommandId(9), who: "me".into(), order },
+        &mut effects,
+    );
     let first = completions(&effects.visible).len();
     assert!(first < 10_000, "one step must cancel only some of the requests, but cancelled {first}");
     let progress = s.core.orders();
-    assert_eq!((progress.len(), progress[0].0), (1, AskId(9)));
+    assert_eq!((progress.len(), progress[0].0), (1, OperatorCommandId(9)));
     assert_eq!(progress[0].1.waiting, first as u64);
     // These requests reuse the table entries of cancelled ones, either before or after the scan's cursor.
     s.now.wall = s.now.wall_at(s.now.mono + Duration::from_secs(1));
@@ -137,7 +141,7 @@ fn a_large_cancel_runs_in_slices_and_spares_new_requests() {
     }
     s.core.check();
     let report = effects.visible.iter().find_map(|effect| match effect {
-        Effect::Operator { ask: AskId(9), reply: OperatorReply::Cancel(report) } => Some(report),
+        Effect::Operator { ask: OperatorCommandId(9), reply: OperatorReply::Cancel(report) } => Some(report),
         _ => None,
     });
     let report = report.unwrap();
