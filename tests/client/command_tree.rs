@@ -33,7 +33,7 @@ fn is_recognized(line: &str) -> bool {
             }
             result => result.err().map(|error| error.kind()),
         },
-        "halo" => by::<coordinatool_cli_ha::halo::options::Options>(&words),
+        "halo" => by::<coordinatool_cli_ha::options::halo::Options>(&words),
         "coordinatool" => by::<coordinatool_hsm_daemon::options::Options>(&words),
         "coordinatool-agent" => by::<coordinatool_ha_agent::options::Options>(&words),
         "coordinatool-observer" => by::<coordinatool_observer::options::Options>(&words),

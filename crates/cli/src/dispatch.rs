@@ -27,12 +27,12 @@ pub(crate) fn run(command: Command) -> ExitCode {
         #[cfg(feature = "ha")]
         Command::Ha(options) => ha::run(options, complete::script),
         #[cfg(feature = "ha")]
-        Command::Fs(args) => args.run(ha::fs::run_subcommand),
+        Command::Fs(args) => args.run(ha::commands::fs::run_subcommand),
         #[cfg(feature = "ha")]
-        Command::Job(args) => args.run(ha::jobs::run_subcommand),
+        Command::Job(args) => args.run(ha::commands::job::run_subcommand),
         #[cfg(feature = "ha")]
-        Command::Site(args) => args.run(ha::fs::commands::site),
+        Command::Site(args) => args.run(ha::commands::fs::changes::site),
         #[cfg(feature = "ha")]
-        Command::Cert(command) => ha::ca::run(&command).into(),
+        Command::Cert(command) => ha::commands::cert::run(&command).into(),
     }
 }

@@ -53,7 +53,7 @@ pub fn halo_main(args: impl Iterator<Item = OsString>) -> ExitCode {
     if args.peek().is_some_and(|word| word == complete::ASK) {
         return complete::answer(complete::halo(), args.skip(1));
     }
-    coordinatool_cli_ha::halo::main(name.into_iter().chain(args))
+    coordinatool_cli_ha::commands::halo::main(name.into_iter().chain(args))
 }
 
 /// Runs `args`, which exclude the program name.

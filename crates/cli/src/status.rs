@@ -219,7 +219,7 @@ impl Report {
         }
         #[cfg(feature = "ha")]
         if let Some(status) = &self.ha {
-            match coordinatool_cli_ha::status::render_json(status) {
+            match coordinatool_cli_ha::commands::status::render_json(status) {
                 Ok(text) => sections.push(format!("== HA ==\n{text}")),
                 Err(error) => self.errors.push(error.to_string()),
             }

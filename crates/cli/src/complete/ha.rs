@@ -5,14 +5,15 @@ use std::path::PathBuf;
 
 use clap::CommandFactory;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_ha::{halo, manager_socket, validate};
+use coordinatool_cli_ha::commands::validate;
+use coordinatool_cli_ha::{manager_socket, options};
 use coordinatool_ha_model::status::Status;
 
 use super::lookup::{Given, Kind, with_timeout};
 
 /// Returns the command tree of `halo`.
 pub fn halo() -> clap::Command {
-    let mut halo = halo::options::Options::command();
+    let mut halo = options::halo::Options::command();
     halo.build();
     halo
 }

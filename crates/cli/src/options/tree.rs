@@ -12,7 +12,7 @@ use coordinatool_cli_common::console::examples;
 use coordinatool_cli_common::copy::CopyCommand;
 use coordinatool_cli_common::policy::{AuditCommand, DataCommand};
 #[cfg(feature = "ha")]
-use coordinatool_cli_ha::{self as ha, WithManager};
+use coordinatool_cli_ha::options::{self as ha, WithManager};
 
 use super::common::{DaemonOptions, PolicyEngineOptions, WithDaemon};
 use super::doctor::DoctorOptions;
@@ -99,7 +99,7 @@ pub enum Command {
         ("Move all targets off a server", "ctool ha deactivate oss3 --reason 'new controller'"),
         ("Bring them back", "ctool ha activate oss3 && ctool ha failback --onto oss3"),
     ]))]
-    Ha(ha::options::Options),
+    Ha(ha::Options),
 
     /// Create, start, stop and tune Lustre file systems
     #[cfg(feature = "ha")]
@@ -108,7 +108,7 @@ pub enum Command {
         ("Format and start it, after reviewing the draft", "ctool fs create scratch"),
         ("Set a parameter on all targets", "ctool fs param set max_dirty_mb=512"),
     ]))]
-    Fs(WithManager<ha::fs::FsSubcommand>),
+    Fs(WithManager<ha::FsSubcommand>),
 
     /// Follow, pause and retry commands on the HA manager
     #[cfg(feature = "ha")]
@@ -117,7 +117,7 @@ pub enum Command {
         ("Read the output of that step", "ctool job output 12 3"),
         ("Continue after fixing the cause", "ctool job retry 12"),
     ]))]
-    Job(WithManager<ha::jobs::JobCommand>),
+    Job(WithManager<ha::JobCommand>),
 
     /// Shut down or start all servers
     #[cfg(feature = "ha")]
@@ -125,7 +125,7 @@ pub enum Command {
         ("Preview a shutdown", "ctool site shutdown --dry-run"),
         ("Start everything after the power is back", "ctool site start"),
     ]))]
-    Site(WithManager<ha::fs::commands::SiteOrder>),
+    Site(WithManager<ha::SiteCommand>),
 
     /// Create a certificate authority and issue certificates
     #[cfg(feature = "ha")]
@@ -133,7 +133,7 @@ pub enum Command {
         ("Create the certificate authority", "ctool cert init --name lustre"),
         ("Issue certificates for the agents", "ctool cert issue 'oss[1-4]' mds1 mds2"),
     ]))]
-    Cert(ha::ca::CaCommand),
+    Cert(ha::CertCommand),
 
     /// Create and check pre-shared keys for TLS
     #[command(subcommand)]

@@ -179,9 +179,9 @@ fn last_power_status(host: &HostStatus, now: SystemTime) -> Finding {
         let reported = SystemTime::UNIX_EPOCH + Duration::from_nanos(power.at.try_into().unwrap_or(0));
         now.duration_since(reported).unwrap_or_default() <= MAX_POWER_STATUS_AGE
     });
-    match recent.map(|power| power.said.as_str()) {
-        Some("on" | "off") => check.ok("reported the power state within the last hour"),
-        Some(result) => check.failed(format!("the last power operation failed: {result}"), QUERY_POWER),
+    match recent {
+        Some(power) if power.is_on().is_some() => check.ok("reported the power state within the last hour"),
+        Some(power) => check.failed(format!("the last power operation failed: {}", power.said), QUERY_POWER),
         None => check
             .not_checked("no fence device has reported the power state within the last hour", QUERY_POWER),
     }
