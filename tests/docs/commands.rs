@@ -56,7 +56,7 @@ pub fn parse_command(words: &[String]) -> Result<(), String> {
     }
     let second = words.get(1).map_or("", String::as_str);
     match (words[0].as_str(), second) {
-        ("halo", _) => parse_with::<coordinatool_cli_ha::halo::options::Options>(words),
+        ("halo", _) => parse_with::<coordinatool_cli_ha::options::halo::Options>(words),
         ("coordinatool", "ha-manager") => {
             parse_with::<coordinatool_ha_manager::options::Options>(&words[1..])
         }

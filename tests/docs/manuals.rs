@@ -27,7 +27,7 @@ fn read_page(name: &str) -> String {
 fn definition(program: &str) -> clap::Command {
     match program {
         "ctool" => tree::command(Program::Ctool),
-        "halo" => coordinatool_cli_ha::halo::options::Options::command(),
+        "halo" => coordinatool_cli_ha::options::halo::Options::command(),
         "coordinatool" => coordinatool_hsm_daemon::options::Options::command(),
         "ha-manager" => coordinatool_ha_manager::options::Options::command(),
         "coordinatool-agent" => coordinatool_ha_agent::options::Options::command(),

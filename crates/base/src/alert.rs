@@ -63,6 +63,4 @@ pub enum Severity {
     Critical,
     /// The service is degraded, or will fail unless somebody acts.
     Warning,
-    /// Worth knowing, but nothing needs to be done.
-    Info,
 }

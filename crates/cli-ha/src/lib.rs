@@ -19,10 +19,8 @@ pub mod import;
 pub mod options;
 mod outcome;
 pub mod output;
-mod released;
 
 pub use commands::ha::{CompletionScript, run};
 pub use commands::manager::{configured_manager, manager_socket};
 pub use options::WithManager;
 pub use outcome::{Completion, Outcome};
-pub use released::*;

@@ -53,7 +53,7 @@ impl From<common::Severity> for Severity {
     fn from(severity: common::Severity) -> Self {
         match severity {
             common::Severity::Critical => Self::Critical,
-            common::Severity::Warning | common::Severity::Info => Self::Warning,
+            common::Severity::Warning => Self::Warning,
         }
     }
 }

@@ -100,7 +100,7 @@ fn announcement(Incident { record, alerts }: &Incident) -> DetailedAlert {
     let mut announcement = DetailedAlert::from(status::Alert {
         severity: match alerts.severity() {
             Severity::Critical => status::Severity::Critical,
-            Severity::Warning | Severity::Info => status::Severity::Warning,
+            Severity::Warning => status::Severity::Warning,
         },
         object: cause.subject.clone(),
         text: format!("{text} {}", cause.advice).trim_end().to_owned(),

@@ -22,11 +22,6 @@ pub fn parse_listen_address(value: &str) -> Result<Option<String>, InvalidListen
     Ok(Some(value.to_owned()))
 }
 
-/// Like [`parse_listen_address`], with the error as text.
-pub fn listen_address(value: &str) -> Result<Option<String>, String> {
-    parse_listen_address(value).map_err(|error| error.to_string())
-}
-
 /// Returns whether `value` is `HOST:PORT`, or `[ADDRESS]:PORT` for IPv6.
 pub fn is_host_and_port(value: &str) -> bool {
     value.rsplit_once(':').is_some_and(|(host, port)| {

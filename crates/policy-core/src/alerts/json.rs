@@ -49,7 +49,7 @@ impl From<Level> for Severity {
     fn from(level: Level) -> Self {
         match level {
             Level::Critical => Self::Error,
-            Level::Warning | Level::Info => Self::Warning,
+            Level::Warning => Self::Warning,
         }
     }
 }

@@ -61,11 +61,6 @@ impl Facts {
     pub fn parse(_certificate: &[u8]) -> Result<Self, CertificateParseError> {
         Err(CertificateParseError::Unsupported)
     }
-
-    /// Like [`Self::parse`], with the error as text.
-    pub fn of(certificate: &[u8]) -> Result<Self, String> {
-        Self::parse(certificate).map_err(|error| error.to_string())
-    }
 }
 
 /// The reason why a validly signed certificate is not accepted. `holder` lists the names in the certificate.
