@@ -111,7 +111,7 @@ fn log_raised(alert: &PolicyAlert) {
     let line = format!("alert {} raised: {}", alert.kind, one_line(&alert.text));
     match alert.severity {
         Severity::Critical => tracing::error!("{line}"),
-        Severity::Warning | Severity::Info => tracing::warn!("{line}"),
+        Severity::Warning => tracing::warn!("{line}"),
     }
 }
 
