@@ -6,7 +6,7 @@ use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::{FenceAction, Record};
 use coordinatool_ha_model::status::AlertKind;
 
 use super::{Attempt, Intent};
@@ -119,22 +119,27 @@ impl World {
     /// Observes a record that a manager appends to its journal.
     pub fn observe_record(&mut self, manager: usize, commit: u64, record: &Record) {
         match record {
-            Record::FenceIntent { id, host, action, until, automatic, reason, .. } if action != "confirm" => {
+            Record::FenceIntent { id, host, action, until, automatic, reason, .. } => {
+                let action = match FenceAction::from_name(action) {
+                    Some(FenceAction::Confirm) => return,
+                    Some(action) => action,
+                    None => {
+                        return self.fail(format!("the intent for {host} has the unknown action {action:?}"));
+                    }
+                };
+
                 // Convert the wall-clock deadline to a duration, because the wall clock may be stepped later.
                 let lasts = until - self.managers[manager].clock.now(self.now).wall.0;
                 let until = self.now + u64::try_from(lasts).unwrap_or(0);
 
                 let facts = &mut self.checker.managers[manager];
-                let origin =
-                    if action == "off" { Some(facts.step.origin_of_fence(host, *automatic)) } else { None };
-                facts.unsynced.push(Intent {
-                    id: *id,
-                    commit,
-                    host: host.clone(),
-                    action: action.clone(),
-                    until,
-                });
-                facts.open.insert(*id, Attempt { host: host.clone(), action: action.clone(), origin, until });
+                let origin = if action == FenceAction::Off {
+                    Some(facts.step.origin_of_fence(host, *automatic))
+                } else {
+                    None
+                };
+                facts.unsynced.push(Intent { id: *id, commit, host: host.clone(), action, until });
+                facts.open.insert(*id, Attempt { host: host.clone(), action, origin, until });
 
                 match origin {
                     Some(FenceOrigin::Automatic) => {
@@ -154,7 +159,7 @@ impl World {
                 let facts = &mut self.checker.managers[manager];
                 if let Some(attempt) = facts.open.get_mut(id) {
                     attempt.until = until;
-                    let action = attempt.action.clone();
+                    let action = attempt.action;
                     facts.unsynced.push(Intent { id: *id, commit, host: host.clone(), action, until });
                 }
             }
@@ -294,11 +299,12 @@ impl World {
 
     /// Checks that a manager may switch the power of a host.
     pub fn check_device_call(&mut self, manager: usize, host: &HostId, action: DeviceAction) {
-        let word = match action {
-            DeviceAction::Off => "off",
-            DeviceAction::On => "on",
+        let action = match action {
+            DeviceAction::Off => FenceAction::Off,
+            DeviceAction::On => FenceAction::On,
             _ => return,
         };
+        let word = action.as_str();
         self.report.power_calls += 1;
 
         let earlier = self.checker.managers[manager].earlier.iter().filter(|attempt| attempt.host == *host);
@@ -318,7 +324,7 @@ impl World {
 
         Check::PowerChangeHasDurableIntent.reached();
         let is_matching =
-            |intent: &Intent| intent.host == *host && intent.action == word && intent.until >= self.now;
+            |intent: &Intent| intent.host == *host && intent.action == action && intent.until >= self.now;
         if !self.checker.managers[manager].intents.iter().any(is_matching) {
             self.fail(format!("{host} is powered {word} without a durable intent"));
         }

@@ -18,6 +18,7 @@ use coordinatool_ha_model::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
+use coordinatool_ha_model::state::FenceAction;
 
 use self::fencing::{FenceOrigin, StepFacts};
 use self::multi_mount::RefusalFacts;
@@ -140,7 +141,7 @@ fn changes_a_host(effect: &Effect) -> bool {
 #[derive(Debug, Clone)]
 struct Attempt {
     host: HostId,
-    action: String,
+    action: FenceAction,
     /// `None` unless the attempt powers the host off.
     origin: Option<FenceOrigin>,
     /// The simulation time at which the last fence call of the attempt ends.
@@ -152,7 +153,7 @@ struct Intent {
     id: FenceId,
     commit: u64,
     host: HostId,
-    action: String,
+    action: FenceAction,
     /// The simulation time at which the intent expires.
     until: u64,
 }
@@ -504,7 +505,7 @@ impl World {
                 facts.intents.iter().any(|intent| intent.id == *id)
                     || stored().any(|attempt| attempt.id == *id)
             });
-            if stored().any(|attempt| attempt.action == "off" && attempt.result.is_none()) {
+            if stored().any(|attempt| attempt.is(FenceAction::Off) && attempt.is_open()) {
                 times.pop();
             }
         }
