@@ -339,10 +339,12 @@ impl World {
         });
         let Some(host) = ends.map(|ends| self.hosts[ends.host].id.clone()) else { return };
 
+        // A new kind of step must not escape this rule just because the checker does not know it.
+        let Some(writes_to_disk) = step_writes_to_disk(operation) else {
+            return self.fail(format!("{host} receives a step that the checker cannot parse: {operation:?}"));
+        };
+
         let deactivated = &self.checker.managers[manager].decided.deactivated;
-        let task = operation.resource.parameters.get(TASK).map_or("", String::as_str);
-        let writes_to_disk = serde_json::from_str(task).is_ok_and(|change: Change| change.device().is_some())
-            || matches!(serde_json::from_str(task), Ok(PoolChange::CreatePool(_)));
         let is_being_activated =
             self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }));
         if deactivated.is_empty() || !writes_to_disk || is_being_activated {
@@ -409,5 +411,37 @@ impl World {
             }
         });
         missing.chain(self.remaining_work()).collect()
+    }
+}
+
+/// Returns whether a job step writes to a disk, or `None` if its task cannot be parsed.
+fn step_writes_to_disk(operation: &Operation) -> Option<bool> {
+    let task = operation.resource.parameters.get(TASK)?;
+    if let Ok(change) = serde_json::from_str::<Change>(task) {
+        return Some(change.device().is_some());
+    }
+
+    match serde_json::from_str(task).ok()? {
+        PoolChange::CreatePool(_) => Some(true),
+        PoolChange::RereadPartitions(_) => Some(false),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_ha_model::jobs::task::Secrets;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_step_does_not_count_as_harmless() {
+        let mut operation = Change::PowerOff.operation("job", &Secrets::new());
+        assert_eq!(step_writes_to_disk(&operation), Some(false));
+
+        operation.resource.parameters.insert(TASK.to_owned(), r#"{"erase": {}}"#.to_owned());
+        assert_eq!(step_writes_to_disk(&operation), None);
+
+        operation.resource.parameters.clear();
+        assert_eq!(step_writes_to_disk(&operation), None);
     }
 }
