@@ -278,7 +278,7 @@ impl View<'_> {
     fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
         // Such a group is down just like one that has failed on all of its hosts.
         if matches!(group.phase, Phase::Planned | Phase::Starting)
-            && let Some((resource, failure)) = self.failure_on_remaining_hosts(now, id)
+            && let Some((resource, failure)) = self.failure_on_available_hosts(now, id)
         {
             let text = format!(
                 "{resource} failed on every available host (last failure: {} on {}: {})",

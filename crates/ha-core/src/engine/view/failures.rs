@@ -67,29 +67,47 @@ impl View<'_> {
     }
 
     /// Returns true if a resource's failures rule out every host of its group. The resource is still retried.
+    ///
+    /// This is the rule for decisions: it sets the phase [`Failed`](coordinatool_ha_model::status::Phase::Failed),
+    /// and releases the resources that wait for this one. It counts unavailable hosts too, on which the resource
+    /// may never have been tried.
+    /// not failed is unavailable. [`Self::failure_on_available_hosts`] covers that case, for the alert only.
     pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
-        self.state.failures.contains_key(resource)
-            && group.hosts().all(|host| self.exhaustion(now, resource, host).is_some())
+        self.state.failures.contains_key(resource) && self.has_failed_on_all(now, resource, group.hosts())
     }
 
-    /// Returns a member of a group that is not running and has failed too often on every available host, with
-    /// its last failure. This is what a failover looks like if the surviving host cannot start the group.
-    pub fn failure_on_remaining_hosts(&self, now: Now, id: &GroupId) -> Option<(&ResourceId, &Failure)> {
+    /// Like [`Self::has_failed_everywhere`], but ignores the hosts that are unavailable. This is what a failover
+    /// looks like if the surviving host cannot start the group. Returns the first such member of a group, with
+    /// its last failure.
+    ///
+    /// It raises the alert for a failed group, but changes no decision and not the phase.
+    pub fn failure_on_available_hosts(&self, now: Now, id: &GroupId) -> Option<(&ResourceId, &Failure)> {
         let group = self.config.groups.get(id)?;
-        for member in &group.members {
-            let Some(failure) = self.counting_failures(now, member).last() else { continue };
-            let available: Vec<&HostId> =
-                group.hosts().filter(|host| self.check_available(group, host).is_ok()).collect();
+        let available: Vec<&HostId> =
+            group.hosts().filter(|host| self.check_available(group, host).is_ok()).collect();
+        if available.is_empty() {
+            return None;
+        }
 
-            let has_failed = |host: &&HostId| {
-                let is_running = self.resources.known(member, host).is_some_and(|known| known.is_running());
-                !is_running && self.exhaustion(now, member, host).is_some()
-            };
-            if !available.is_empty() && available.iter().all(has_failed) {
-                return Some((member, failure));
+        for member in &group.members {
+            let Some(last_failure) = self.counting_failures(now, member).last() else { continue };
+
+            // The failures of a member still count after a retry has succeeded.
+            let is_running = available.iter().any(|host| self.resources.is_running(member, host));
+            if !is_running && self.has_failed_on_all(now, member, available.iter().copied()) {
+                return Some((member, last_failure));
             }
         }
         None
+    }
+
+    fn has_failed_on_all<'h>(
+        &self,
+        now: Now,
+        resource: &ResourceId,
+        mut hosts: impl Iterator<Item = &'h HostId>,
+    ) -> bool {
+        hosts.all(|host| self.exhaustion(now, resource, host).is_some())
     }
 
     /// Returns until when a resource stays stopped because it has a configuration error or has reached its
