@@ -124,7 +124,7 @@ impl Engine {
 
     /// Handles the handshake of a host that may have rebooted. While this manager is detached, a leader that
     /// still uses etcd can have fenced that host and moved its resources to an absent host.
-    pub(super) fn doubt_shutdowns_after_reboot(&mut self, host: &HostId, welcome: &Welcome) {
+    pub(super) fn withdraw_shutdowns_after_reboot(&mut self, host: &HostId, welcome: &Welcome) {
         let has_rebooted = self
             .hosts
             .get(host)

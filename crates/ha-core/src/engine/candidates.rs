@@ -92,7 +92,7 @@ impl Engine {
         let configured: Vec<_> = self.config.hosts.values().cloned().collect();
         for host in configured {
             match self.hosts.configure(&host, now) {
-                Configured::Added => self.schedule_dial(now, &host.id, true),
+                Configured::Added => self.schedule_connect(now, &host.id, true),
                 Configured::AddressChanged => {
                     self.lose_link(now, &host.id, "reconnecting because the host's address has changed")
                 }
@@ -102,7 +102,7 @@ impl Engine {
         }
         for (_, id, candidate) in self.stored_candidates() {
             if self.hosts.add_former(&id, &candidate, now) {
-                self.schedule_dial(now, &id, true);
+                self.schedule_connect(now, &id, true);
             }
         }
         self.drop_unneeded_hosts();
@@ -146,7 +146,12 @@ impl Engine {
     }
 
     /// Drops a former candidate host once the definition is proven stopped there.
-    pub(super) fn settle_former(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+    pub(super) fn drop_former_candidate_if_stopped(
+        &mut self,
+        now: Now,
+        definition: DefinitionId,
+        host: &HostId,
+    ) {
         self.stop_dead_former_resource(now, definition, host);
         let Some(entry) = self.resources.get(&definition) else { return };
         let former =
@@ -195,7 +200,7 @@ impl Engine {
             && self.view().acts()
             && self.resources.same_resource(definition).all(|(_, other)| !other.current)
         {
-            self.order(now, definition, host, Action::Stop);
+            self.send_operation(now, definition, host, Action::Stop);
         }
     }
 

@@ -10,7 +10,7 @@ use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::parts::fencing::PowerKind;
-use super::parts::hosts::Stage;
+use super::parts::hosts::LinkStage;
 use super::parts::resources::DefinitionId;
 
 impl Engine {
@@ -22,7 +22,7 @@ impl Engine {
     /// Panics if an invariant is violated.
     pub fn check(&self) {
         self.check_starts();
-        self.check_orders();
+        self.check_operations();
         self.check_hosts();
         self.check_power();
         self.check_alerts();
@@ -57,8 +57,8 @@ impl Engine {
 
     /// Checks that `operations` and `resources` agree on the pending operations, and that each is on a
     /// connected host.
-    fn check_orders(&self) {
-        for (id, sent) in self.operations.orders() {
+    fn check_operations(&self) {
+        for (id, sent) in self.operations.pending() {
             if let Some(known) = self.resources.known_on(sent.definition, &sent.host) {
                 let recorded = known.pending.map(|(id, _)| id);
                 assert_eq!(recorded, Some(*id), "a pending operation is not recorded on its resource");
@@ -74,7 +74,7 @@ impl Engine {
             for (host, known) in &definition.on {
                 let Some((id, _)) = known.pending else { continue };
                 assert!(
-                    self.operations.orders().contains_key(&id),
+                    self.operations.pending().contains_key(&id),
                     "{} on {host} refers to an unknown pending operation",
                     definition.spec.id
                 );
@@ -91,7 +91,7 @@ impl Engine {
                     Some(id),
                     "the connection of {id} is indexed under a different host"
                 );
-                if stage == Stage::Up {
+                if stage == LinkStage::Up {
                     assert!(host.agent.is_some(), "{id} is registered, but its agent never sent Welcome");
                     assert!(host.off.is_none(), "{id} has an off-proof but is connected");
                 }

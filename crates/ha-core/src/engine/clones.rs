@@ -11,13 +11,13 @@ use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::steps::Pass;
+use super::steps::GroupPass;
 
 impl Engine {
     /// Returns true if a group's start on a host must wait for a preferred clone there, and adds the reason
     /// to the status.
-    pub(super) fn wait_for_clone(&mut self, pass: &mut Pass<'_>, host: &HostId) -> bool {
-        let Pass { now, group, .. } = *pass;
+    pub(super) fn wait_for_clone(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> bool {
+        let GroupPass { now, group, .. } = *pass;
         let view = self.view();
         let Some((down_since, instance)) = view.down_on(now, group, host) else { return false };
         let until = down_since + self.config.settings.leave_after;

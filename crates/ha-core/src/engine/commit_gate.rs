@@ -20,7 +20,7 @@ pub struct CommitGate {
     gate: Gate<(Mono, Vec<Effect>)>,
     /// The last commit that must be durable before this manager registers its epoch with agents. Until then,
     /// `connections` holds the effects that open or close connections.
-    before_seals: u64,
+    before_registration: u64,
     connections: Vec<Effect>,
     /// Since when the gate has been waiting for the disk.
     waiting_since: Option<Now>,
@@ -89,7 +89,7 @@ impl CommitGate {
 
         let commit = self.begin(now);
         if step.records.iter().any(must_precede_registration) {
-            self.before_seals = commit;
+            self.before_registration = commit;
         }
         Some(commit)
     }
@@ -98,7 +98,7 @@ impl CommitGate {
     /// deliver [`Event::Tick`] during this time. The engine then treats it as a pause, which does not count
     /// as missed heartbeats.
     pub fn holds_connections(&self) -> bool {
-        self.gate.durable() < self.before_seals
+        self.gate.durable() < self.before_registration
     }
 
     /// Accepts the effects of a step after its commit has begun. Returns the effects that can be executed
@@ -225,7 +225,7 @@ mod tests {
         }
     }
 
-    fn order(link: u64) -> Effect {
+    fn send_operation(link: u64) -> Effect {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
         let order = protocol::Order {
             id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },

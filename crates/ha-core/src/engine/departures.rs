@@ -13,7 +13,7 @@ use super::event::Effect;
 use super::machine::Engine;
 use super::parts::hosts::DepartureStage;
 use super::parts::resources::DefinitionId;
-use super::steps::Pass;
+use super::steps::GroupPass;
 
 impl Engine {
     /// Handles an agent's announcement that its host is shutting down.
@@ -45,7 +45,7 @@ impl Engine {
         let remaining = self.not_seen_stopped(id, departure.since);
         if remaining.is_empty() {
             self.hosts.release(id);
-            // An agent that has exited disarms its watchdog, so no manager may rely on that any more.
+            // The released agent disarms its watchdog, so no manager may rely on that any more.
             self.record_watchdog(id, None);
             self.effect(Effect::Send { link, message: ToAgent::Leave });
         }
@@ -105,8 +105,8 @@ impl Engine {
     }
 
     /// Returns true while a group waits for its previous host to return from a shutdown (`shutdown_wait`).
-    pub(super) fn wait_for_host_to_return(&mut self, pass: &mut Pass<'_>) -> bool {
-        let Pass { now, group, .. } = *pass;
+    pub(super) fn wait_for_host_to_return(&mut self, pass: &mut GroupPass<'_>) -> bool {
+        let GroupPass { now, group, .. } = *pass;
         let Some(host) = self.groups.get(&group.id).and_then(|entry| entry.place.clone()) else {
             return false;
         };

@@ -9,7 +9,7 @@ use coordinatool_ha_model::state::Record;
 use super::event::Effect;
 use super::machine::Engine;
 use super::monitors::{next_in_cycle, spread};
-use super::parts::fencing::{Caller, DeviceSlot};
+use super::parts::fencing::{CallOrigin, DeviceSlot};
 use super::timers::Timer;
 
 impl Engine {
@@ -39,12 +39,12 @@ impl Engine {
         }
         let is_alive = self.hosts.is_up(host);
         let action = if is_alive { DeviceAction::Status } else { DeviceAction::Monitor };
-        self.call_each(host, action, Caller::Check);
+        self.call_each(host, action, CallOrigin::Check);
     }
 
     /// Handles a message from a host: distrusts each fence level whose devices had all reported the host as
     /// off.
-    pub(super) fn contradict_devices(&mut self, now: Now, host: &HostId) {
+    pub(super) fn distrust_refuted_devices(&mut self, now: Now, host: &HostId) {
         let refuted = self.fencing.refute_devices(host, now.mono, self.config.settings.heartbeat_interval);
         if refuted.is_empty() {
             return;
@@ -92,11 +92,16 @@ impl Engine {
             .and_then(|host| host.agent.as_ref())
             .is_some_and(|agent| agent.system_uuid.is_some());
         if known {
-            self.call_each(host, DeviceAction::Identify, Caller::Identify);
+            self.call_each(host, DeviceAction::Identify, CallOrigin::Identify);
         }
     }
 
-    fn call_each(&mut self, host: &HostId, action: DeviceAction, caller: fn(HostId, DeviceSlot) -> Caller) {
+    fn call_each(
+        &mut self,
+        host: &HostId,
+        action: DeviceAction,
+        caller: fn(HostId, DeviceSlot) -> CallOrigin,
+    ) {
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.clone()) else { return };
         for (level, devices) in config.fencing.iter().enumerate() {
             for (number, device) in devices.devices.iter().enumerate() {

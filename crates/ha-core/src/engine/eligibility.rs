@@ -90,7 +90,7 @@ impl Engine {
             timeout_ms: test.timeout.as_millis().try_into().ok(),
         };
 
-        if let Some(order) = self.send_order(host, operation) {
+        if let Some(order) = self.send_unchecked(host, operation) {
             self.eligibility.test_begun(order, group.id.clone(), host.clone());
         }
     }

@@ -61,16 +61,16 @@ impl Engine {
     /// Begins a takeover, after an operator confirmed that this manager replaces any other. Reconnects to all
     /// hosts on which this manager is not registered.
     pub(super) fn take_over(&mut self, now: Now) {
-        let unsealed = self.hosts.iter().filter(|(_, host)| !host.is_up());
-        let unsealed: BTreeSet<HostId> = unsealed.map(|(id, _)| id.clone()).collect();
-        self.leadership.begin_takeover(unsealed.clone());
+        let unregistered = self.hosts.iter().filter(|(_, host)| !host.is_up());
+        let unregistered: BTreeSet<HostId> = unregistered.map(|(id, _)| id.clone()).collect();
+        self.leadership.begin_takeover(unregistered.clone());
         if let Some(replaced) = self.leadership.detached_from() {
             self.store_replaced_manager(replaced);
         }
         self.timers.set(Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
-        for host in &unsealed {
+        for host in &unregistered {
             self.lose_link(now, host, "reconnecting for the takeover");
-            self.schedule_dial(now, host, true);
+            self.schedule_connect(now, host, true);
         }
         self.unfence_all(now);
     }

@@ -13,16 +13,16 @@ use coordinatool_ha_model::status::Failure;
 
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::steps::Pass;
+use super::steps::GroupPass;
 
 /// A failed operation on a resource.
-pub(super) struct Fault {
+pub(super) struct OperationFailure {
     pub action: &'static str,
     pub what: String,
     pub recovery: Recovery,
 }
 
-impl Fault {
+impl OperationFailure {
     /// Describes a failed start. Only the exit code of a start shows whether a resource can run on a host.
     pub(super) fn of_start(outcome: &Outcome, reason: &str) -> Self {
         Self { action: Failure::START, what: outcome.with_reason(reason), recovery: outcome.recovery() }
@@ -36,8 +36,8 @@ impl Fault {
 
 impl Engine {
     /// Records a failure, and delays the next start on that host.
-    pub(super) fn record_failure(&mut self, now: Now, sent: &PendingOperation, fault: Fault) {
-        let Fault { action, what, recovery } = fault;
+    pub(super) fn record_failure(&mut self, now: Now, sent: &PendingOperation, failure: OperationFailure) {
+        let OperationFailure { action, what, recovery } = failure;
         let host = &sent.host;
         let Some(entry) = self.resources.get(&sent.definition) else { return };
         let name = entry.spec.id.clone();
@@ -71,9 +71,12 @@ impl Engine {
     /// Records a failed stop. This does not restrict where the resource may run, but repeated failures lead
     /// to fencing.
     pub(super) fn stop_failed(&mut self, now: Now, sent: &PendingOperation, outcome: &Outcome, reason: &str) {
-        let fault =
-            Fault { action: Failure::STOP, what: outcome.with_reason(reason), recovery: Recovery::Soft };
-        self.record_failure(now, sent, fault);
+        let failure = OperationFailure {
+            action: Failure::STOP,
+            what: outcome.with_reason(reason),
+            recovery: Recovery::Soft,
+        };
+        self.record_failure(now, sent, failure);
         self.resources.stop_failed(sent);
     }
 
@@ -81,11 +84,11 @@ impl Engine {
     /// next attempt to the status.
     pub(super) fn wait_for_retry(
         &mut self,
-        pass: &mut Pass<'_>,
+        pass: &mut GroupPass<'_>,
         resource: &ResourceId,
         host: &HostId,
     ) -> bool {
-        let Pass { now, group, .. } = *pass;
+        let GroupPass { now, group, .. } = *pass;
         let retry_at = self.groups.retry_at(resource, host).filter(|at| *at > now.mono);
         let has_failed_everywhere = self.view().has_failed_everywhere(now, group, resource);
 

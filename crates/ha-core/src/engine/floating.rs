@@ -32,7 +32,7 @@ impl Engine {
             }
 
             for host in &others {
-                self.settle_former(now, id, host);
+                self.drop_former_candidate_if_stopped(now, id, host);
             }
         }
     }

@@ -15,7 +15,7 @@ use super::machine::Engine;
 use super::parts::fencing::{PowerKind, PowerOutcome};
 use super::timers::Timer;
 use super::view::View;
-use super::view::shared::Need;
+use super::view::shared::SharedNeed;
 
 impl Engine {
     /// Updates the progress of every running command.
@@ -216,7 +216,7 @@ impl View<'_> {
         if !self.is_managed(id) {
             return failed(format!("{id} is not managed"));
         }
-        if matches!(self.need_for(group), Some(Need::Unneeded | Need::Unmanaged)) {
+        if matches!(self.need_for(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
             return failed(format!("{id} starts only when a managed parent runs on {}", group.home));
         }
 

@@ -10,8 +10,8 @@ use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::steps::Pass;
-use super::view::location::Place;
+use super::steps::GroupPass;
+use super::view::location::GroupLocation;
 
 impl Engine {
     /// Examines a group, sends the operations that it needs next, and updates its phase.
@@ -25,7 +25,7 @@ impl Engine {
         let mut waits = Vec::new();
         self.hsm.forget_stop(id);
         self.end_explained_refusals(&group);
-        let phase = self.take_next_steps(&mut Pass { now, group: &group, waits: &mut waits });
+        let phase = self.take_next_steps(&mut GroupPass { now, group: &group, waits: &mut waits });
         self.locate_mdts(now, &group);
 
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
@@ -54,12 +54,12 @@ impl Engine {
     }
 
     /// Sends the operations that a group needs next, and returns its phase.
-    fn take_next_steps(&mut self, pass: &mut Pass<'_>) -> Phase {
-        let Pass { now, group, .. } = *pass;
+    fn take_next_steps(&mut self, pass: &mut GroupPass<'_>) -> Phase {
+        let GroupPass { now, group, .. } = *pass;
         let location = match self.view().place(group) {
-            Place::Nowhere => None,
-            Place::On(host) => Some(host.clone()),
-            Place::Several => {
+            GroupLocation::Nowhere => None,
+            GroupLocation::On(host) => Some(host.clone()),
+            GroupLocation::Several => {
                 // The manager cannot tell which host is the right one, so an operator must decide.
                 pass.waits
                     .push(WaitReason::ActiveOnSeveralHosts { members: self.view().members_by_host(group) });
@@ -92,7 +92,7 @@ impl Engine {
         let view = self.view();
         let kind = match phase {
             Phase::Frozen => EventKind::Frozen,
-            Phase::Failed if view.is_tried_again(now, group) => EventKind::FailedEverywhere,
+            Phase::Failed if view.is_retried(now, group) => EventKind::FailedEverywhere,
             Phase::Failed => EventKind::GaveUp,
             Phase::Running if previous != Phase::Partial => EventKind::Running,
             _ => return,

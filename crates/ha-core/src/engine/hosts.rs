@@ -8,7 +8,7 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::status::HostState;
 
 use super::machine::Engine;
-use super::parts::hosts::{Liveness, Stage};
+use super::parts::hosts::{LinkStage, Liveness};
 use super::timers::Timer;
 use super::view::liveness::Assessment;
 
@@ -38,8 +38,8 @@ impl Engine {
     fn handshake_deadline(&self, id: &HostId) -> Option<Mono> {
         let host = self.hosts.get(id)?;
         match host.link {
-            Some((_, Stage::Greeting | Stage::Sealing)) => {
-                Some(host.dialled + self.config.settings.detection_time)
+            Some((_, LinkStage::Greeting | LinkStage::Registering)) => {
+                Some(host.connect_began + self.config.settings.detection_time)
             }
             _ => None,
         }
@@ -77,7 +77,7 @@ impl Engine {
         if host.silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
             self.silence_broken(now, id);
         }
-        self.contradict_devices(now, id);
+        self.distrust_refuted_devices(now, id);
         self.heard_after_fencing(now, id);
     }
 }

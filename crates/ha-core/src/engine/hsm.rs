@@ -16,9 +16,9 @@ use coordinatool_ha_model::status::Phase;
 
 use super::event::Effect;
 use super::machine::Engine;
-use super::parts::hsm::{Drain, DrainOrigin, MAX_HOLD_AFTER_DRAIN, Stage};
-use super::parts::jobs::Halt;
-use super::steps::Pass;
+use super::parts::hsm::{Drain, DrainOrigin, DrainStage, MAX_HOLD_AFTER_DRAIN};
+use super::parts::jobs::JobHalt;
+use super::steps::GroupPass;
 use super::timers::Timer;
 use super::view::hsm::{hsm_mdts, stops};
 
@@ -53,7 +53,11 @@ impl DrainEnd {
 impl Engine {
     /// Drains HSM work before the planned stop of a group. Returns the group's phase while it must keep running,
     /// or `None` if it may stop.
-    pub(super) fn drain_before_group_stop(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
+    pub(super) fn drain_before_group_stop(
+        &mut self,
+        pass: &mut GroupPass<'_>,
+        host: &HostId,
+    ) -> Option<Phase> {
         let group = pass.group;
         if self.wait_for_drain(pass, &group.root) {
             Some(self.view().observed_phase(group, Some(host)))
@@ -63,7 +67,7 @@ impl Engine {
     }
 
     /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the status.
-    pub(super) fn wait_for_drain(&mut self, pass: &mut Pass<'_>, resource: &ResourceId) -> bool {
+    pub(super) fn wait_for_drain(&mut self, pass: &mut GroupPass<'_>, resource: &ResourceId) -> bool {
         let Some(waits) = self.drain_for(pass.now, pass.group, resource, DrainOrigin::Group) else {
             return false;
         };
@@ -75,12 +79,12 @@ impl Engine {
 
     /// Makes a job wait for the drain before it marks a resource as stopped. If the command is cancelled in the
     /// meantime, the MDT then keeps running.
-    pub(super) fn await_drain_for_job(&mut self, now: Now, resource: &ResourceId) -> Result<(), Halt> {
+    pub(super) fn await_drain_for_job(&mut self, now: Now, resource: &ResourceId) -> Result<(), JobHalt> {
         let group =
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
         let Some(group) = group.cloned() else { return Ok(()) };
         match self.drain_for(now, &group, resource, DrainOrigin::Job) {
-            Some(waits) if !waits.is_empty() => Err(Halt::Waits(join(&waits, "; "))),
+            Some(waits) if !waits.is_empty() => Err(JobHalt::Waits(join(&waits, "; "))),
             _ => Ok(()),
         }
     }
@@ -138,7 +142,7 @@ impl Engine {
             let Some(drain) = self.hsm.drain(&system).filter(|drain| drain.ends_at() <= now.mono) else {
                 continue;
             };
-            if drain.stage == Stage::Draining {
+            if drain.stage == DrainStage::Draining {
                 let end = match (&drain.error, drain.running) {
                     (Some(error), _) => DrainEnd::Failed(error.clone()),
                     (None, None) => DrainEnd::Failed("the HSM daemon did not respond in time".to_owned()),
@@ -214,7 +218,7 @@ impl Engine {
     fn drain_answered(&mut self, now: Now, system: &str, answer: Result<HsmAnswer, HsmError>) {
         let running = answer.as_ref().map(|answer| answer.running).map_err(|error| error.message.as_str());
         self.hsm.drain_answered(system, now.mono, running);
-        let Some(drain) = self.hsm.drain(system).filter(|drain| drain.stage == Stage::Draining) else {
+        let Some(drain) = self.hsm.drain(system).filter(|drain| drain.stage == DrainStage::Draining) else {
             return;
         };
         match answer {

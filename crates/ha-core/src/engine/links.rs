@@ -13,7 +13,7 @@ use coordinatool_ha_model::status::HostState;
 use super::event::{ConnectError, Effect};
 use super::machine::Engine;
 use super::monitors::spread;
-use super::parts::hosts::{Rejection, Stage};
+use super::parts::hosts::{LinkStage, Rejection};
 use super::timers::Timer;
 
 /// The upper limit for the time to establish a connection.
@@ -27,25 +27,26 @@ const MAX_EPOCH_LEAD: u64 = 1 << 32;
 impl Engine {
     /// Schedules a connection attempt. Unless `immediately` is set, the delay grows with the number of failed
     /// attempts.
-    pub(super) fn schedule_dial(&mut self, now: Now, id: &HostId, immediately: bool) {
+    pub(super) fn schedule_connect(&mut self, now: Now, id: &HostId, immediately: bool) {
         if !self.hosts.contains_key(id) {
             return;
         }
         let pause = if immediately {
-            self.hosts.reset_redials(id);
+            self.hosts.reset_connect_failures(id);
             // Spread the attempts, so that not all hosts are contacted at the same moment.
             spread(id.as_str(), MIN_RECONNECT_DELAY)
         } else {
-            let redials = self.hosts.count_redial(id);
-            let pause = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(redials.min(8))).min(MAX_RECONNECT_DELAY);
+            let connect_failures = self.hosts.count_connect_failure(id);
+            let pause = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(connect_failures.min(8)))
+                .min(MAX_RECONNECT_DELAY);
             pause + spread(id.as_str(), pause / 4)
         };
-        self.timers.set(Timer::Dial(id.clone()), now.mono + pause);
+        self.timers.set(Timer::Connect(id.clone()), now.mono + pause);
     }
 
-    pub(super) fn dial(&mut self, now: Now, id: &HostId) {
+    pub(super) fn begin_connect(&mut self, now: Now, id: &HostId) {
         let detection = self.config.settings.detection_time;
-        let Some((link, host)) = self.hosts.begin_dialling(id, now.mono) else { return };
+        let Some((link, host)) = self.hosts.begin_connecting(id, now.mono) else { return };
         let address = host.address.clone();
         let port = host.port;
         let timeout = CONNECT_TIMEOUT.min(detection);
@@ -80,9 +81,9 @@ impl Engine {
     }
 
     pub(super) fn connect_failed(&mut self, now: Now, link: LinkId, error: &ConnectError) {
-        let Some(id) = self.hosts.dialling_failed(link) else { return };
+        let Some(id) = self.hosts.connecting_failed(link) else { return };
         self.note_no_connection(now, &id, error);
-        self.schedule_dial(now, &id, false);
+        self.schedule_connect(now, &id, false);
         self.assess_host(now, &id);
     }
 
@@ -95,7 +96,7 @@ impl Engine {
         }
 
         // Reconnect at once after a working connection, but back off if handshakes keep failing.
-        self.schedule_dial(now, &id, was_up);
+        self.schedule_connect(now, &id, was_up);
         self.accept_silence(now, &id);
         self.assess_host(now, &id);
     }
@@ -104,7 +105,7 @@ impl Engine {
     /// after the proof was obtained.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id) else { return };
-        if host.off.as_ref().is_some_and(|off| host.dialled > off.read) {
+        if host.off.as_ref().is_some_and(|off| host.connect_began > off.read) {
             self.seen_on(now, id, "but its address is responding");
         }
     }
@@ -131,7 +132,7 @@ impl Engine {
         }
         self.hosts.explain(id, why.to_owned());
         self.drop_link(now, id, true);
-        self.schedule_dial(now, id, true);
+        self.schedule_connect(now, id, true);
     }
 
     /// Removes a connection together with everything that depends on it: proofs, pending operations and
@@ -142,16 +143,16 @@ impl Engine {
         if close {
             self.effect(Effect::Close { link });
         }
-        self.forget_knowledge(now, id);
+        self.discard_host_reports(now, id);
         self.groups.touch_host(id);
     }
 
     /// Discards the observed resource states, test results and pending operations of a host.
-    pub(super) fn forget_knowledge(&mut self, now: Now, id: &HostId) {
+    pub(super) fn discard_host_reports(&mut self, now: Now, id: &HostId) {
         self.eligibility.forget_host(id);
         self.give_up_queries(id);
         self.forget_steps_on(now, id);
-        self.operations.abandon_orders(id);
+        self.operations.abandon_pending(id);
         self.resources.forget_host(id, now.wall);
     }
 
@@ -162,11 +163,15 @@ impl Engine {
 
         match (stage, message) {
             (_, FromAgent::Heartbeat { number }) => self.heartbeat_received(now, &id, link, number),
-            (Stage::Up, message) => self.received_while_up(now, &id, link, message),
+            (LinkStage::Up, message) => self.received_while_up(now, &id, link, message),
 
-            (Stage::Greeting, FromAgent::Welcome(welcome)) => self.welcome_received(now, &id, link, welcome),
-            (Stage::Greeting | Stage::Sealing, FromAgent::Rejected(why)) => self.rejected(now, &id, &why),
-            (Stage::Sealing, FromAgent::Sealed { epoch, unfinished, started })
+            (LinkStage::Greeting, FromAgent::Welcome(welcome)) => {
+                self.welcome_received(now, &id, link, welcome)
+            }
+            (LinkStage::Greeting | LinkStage::Registering, FromAgent::Rejected(why)) => {
+                self.rejected(now, &id, &why)
+            }
+            (LinkStage::Registering, FromAgent::Sealed { epoch, unfinished, started })
                 if epoch == self.state.epoch =>
             {
                 self.epoch_registered(now, &id, link, &unfinished, &started);
@@ -263,14 +268,14 @@ impl Engine {
 
         // The host is running, which ends the evidence that it was off or had shut down. These steps compare
         // the new boot id with the previous one, so they come before the agent's facts are replaced.
-        self.doubt_shutdowns_after_reboot(id, &welcome);
+        self.withdraw_shutdowns_after_reboot(id, &welcome);
         self.handle_reported_boot(now, id, &welcome);
         self.host_returns(id);
         let lease = self.view().lease(id);
         let stored_lease = self.state.watchdogs.get(id).map(|armed| armed.lease);
         self.hosts.renew_lease(id, &welcome.boot, lease, stored_lease);
 
-        self.hosts.begin_sealing(id, link, welcome.into());
+        self.hosts.begin_registration(id, link, welcome.into());
         self.sign_of_life(now, id);
 
         // No manager may rely on a changed watchdog until the agent has confirmed that it is armed.
@@ -297,7 +302,7 @@ impl Engine {
 
     pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
         self.drop_link(now, id, true);
-        self.schedule_dial(now, id, false);
+        self.schedule_connect(now, id, false);
         self.hosts.reject(id, rejection, now.mono);
         self.assess_host(now, id);
         self.groups.touch_host(id);
@@ -322,7 +327,7 @@ impl Engine {
             self.hosts.note_cut_off(now.mono);
         }
 
-        self.hosts.sealed(id, link, now.mono);
+        self.hosts.registered(id, link, now.mono);
         if self.leadership.take_over_host(id) {
             self.groups.touch_all();
         }
@@ -335,7 +340,7 @@ impl Engine {
 
         // Nothing from an earlier connection is a proof. Operations that are still running block new proofs,
         // whichever manager has requested them.
-        self.forget_knowledge(now, id);
+        self.discard_host_reports(now, id);
         for operation in unfinished {
             match operation.action {
                 Action::Query => {}
@@ -382,10 +387,10 @@ impl Engine {
             self.effect(Effect::Close { link });
         }
         self.give_up_queries(id);
-        self.operations.abandon_orders(id);
+        self.operations.abandon_pending(id);
         self.resources.host_removed(id);
         for timer in [
-            Timer::Dial(id.clone()),
+            Timer::Connect(id.clone()),
             Timer::Host(id.clone()),
             Timer::Devices(id.clone()),
             Timer::Power(id.clone()),

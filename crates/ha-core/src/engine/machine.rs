@@ -14,7 +14,7 @@ use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
 use super::parts::event_details::EventDetails;
-use super::parts::fencing::{Caller, Fencing};
+use super::parts::fencing::{CallOrigin, Fencing};
 use super::parts::groups::Groups;
 use super::parts::hosts::{Hosts, OffEvidence};
 use super::parts::hsm::HsmState;
@@ -238,7 +238,7 @@ impl Engine {
 
     fn timer_fired(&mut self, now: Now, timer: Timer) {
         match timer {
-            Timer::Dial(host) => self.dial(now, &host),
+            Timer::Connect(host) => self.begin_connect(now, &host),
             Timer::Host(host) => self.host_timer_fired(now, &host),
             Timer::Monitor(definition, host) => self.monitor_due(now, definition, &host),
             Timer::Group(group) => self.groups.touch(group),
@@ -266,9 +266,9 @@ impl Engine {
     fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
         let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
         match caller {
-            Caller::Power(host, number) => self.power_answered(now, &host, number, answer),
-            Caller::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
-            Caller::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
+            CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
+            CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
+            CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
         }
     }
 

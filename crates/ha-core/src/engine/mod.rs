@@ -41,7 +41,7 @@ mod links;
 mod machine;
 mod monitors;
 mod multi_mount;
-mod orders;
+mod operations;
 mod parts;
 mod pauses;
 mod predecessors;

@@ -57,7 +57,7 @@ impl Engine {
             .known_on(definition, host)
             .is_none_or(|known| known.pending.is_some() || !known.unfinished.is_empty());
         if !busy {
-            self.order(now, definition, host, Action::Probe);
+            self.send_operation(now, definition, host, Action::Probe);
         }
         self.schedule_probe(now, definition, host);
     }
@@ -90,7 +90,7 @@ impl Engine {
                 }
                 _ => Action::Probe,
             };
-            self.order(now, definition, host, action);
+            self.send_operation(now, definition, host, action);
         }
 
         self.schedule_probe(now, definition, host);

@@ -13,15 +13,15 @@ use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::steps::Pass;
+use super::steps::GroupPass;
 
 /// How long other resources wait for a predecessor, counted from when it went down.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Returns true if a resource's start must wait for a predecessor, and adds the reason to the status.
-    pub(super) fn wait_for_predecessor(&mut self, pass: &mut Pass<'_>, member: &ResourceId) -> bool {
-        let Pass { now, group, .. } = *pass;
+    pub(super) fn wait_for_predecessor(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId) -> bool {
+        let GroupPass { now, group, .. } = *pass;
         let Some((predecessor, until)) = self.awaited_predecessor(now, member) else { return false };
 
         let seconds_left = pass.seconds_until(until);
@@ -53,7 +53,8 @@ impl Engine {
 
         let view = self.view();
         let group = self.config.groups.get(&self.config.resources.get(resource)?.group)?;
-        if view.is_stopped_by_operator(group) || !view.is_managed(&group.id) || view.is_to_be_down(resource) {
+        if view.is_stopped_by_operator(group) || !view.is_managed(&group.id) || view.is_kept_stopped(resource)
+        {
             return None;
         }
         let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;

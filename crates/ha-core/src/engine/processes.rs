@@ -21,7 +21,7 @@ impl Engine {
         }
 
         for (id, host) in due {
-            self.order(now, id, &host, Action::Stop);
+            self.send_operation(now, id, &host, Action::Stop);
         }
     }
 

@@ -30,7 +30,7 @@ impl Engine {
     }
 
     pub(super) fn send_query(&mut self, host: &HostId, query: Operation, origin: QueryOrigin) {
-        if let Some(order) = self.send_order(host, query) {
+        if let Some(order) = self.send_unchecked(host, query) {
             self.operations.query_sent(order, host.clone(), origin);
         }
     }

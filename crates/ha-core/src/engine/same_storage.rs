@@ -16,7 +16,7 @@ use super::machine::Engine;
 use super::parts::resources::{Definition, DefinitionId};
 
 /// A definition that uses a storage name.
-struct User<'a> {
+struct StorageUser<'a> {
     id: DefinitionId,
     definition: &'a Definition,
     /// The definition's configured hosts. Empty for a removed definition.
@@ -25,9 +25,9 @@ struct User<'a> {
 
 /// All definitions that use one storage name.
 #[derive(Default)]
-struct Users<'a> {
-    configured: Vec<User<'a>>,
-    removed: Vec<User<'a>>,
+struct StorageUsers<'a> {
+    configured: Vec<StorageUser<'a>>,
+    removed: Vec<StorageUser<'a>>,
 }
 
 impl Engine {
@@ -88,29 +88,29 @@ impl Engine {
 
     /// Returns the users of each name that is reused, has scopes, or belongs to a removed definition. Most
     /// clusters have no such name.
-    fn users_of_storage(&self) -> BTreeMap<&StorageName, Users<'_>> {
+    fn users_of_storage(&self) -> BTreeMap<&StorageName, StorageUsers<'_>> {
         let removed = self.resources.values().filter(|definition| !definition.current);
         let names = removed.filter_map(|definition| definition.storage.as_ref());
         let names = names.chain(self.resources.reused_names()).chain(self.state.storage_scopes.keys());
-        let mut all: BTreeMap<_, _> = names.map(|name| (name, Users::default())).collect();
+        let mut all: BTreeMap<_, _> = names.map(|name| (name, StorageUsers::default())).collect();
         for (id, definition) in self.resources.iter() {
             let Some(users) = definition.storage.as_ref().and_then(|name| all.get_mut(name)) else {
                 continue;
             };
             match self.config.resources.get(&definition.spec.id) {
-                Some(resource) if definition.current => users.configured.push(User {
+                Some(resource) if definition.current => users.configured.push(StorageUser {
                     id: *id,
                     definition,
                     hosts: self.config.hosts_of(resource).collect(),
                 }),
-                _ => users.removed.push(User { id: *id, definition, hosts: BTreeSet::new() }),
+                _ => users.removed.push(StorageUser { id: *id, definition, hosts: BTreeSet::new() }),
             }
         }
         all
     }
 }
 
-impl<'a> User<'a> {
+impl<'a> StorageUser<'a> {
     /// Returns the definition's configured hosts and its candidate hosts.
     fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
         self.hosts.iter().copied().chain(self.definition.on.keys())
@@ -128,13 +128,13 @@ impl<'a> User<'a> {
     }
 }
 
-impl<'a> Users<'a> {
+impl<'a> StorageUsers<'a> {
     /// Links a removed definition to the `successors` that can replace it. If the removed definition kept its
     /// name and only got new parameters, a successor with a different identity cannot replace it.
     fn links<'b>(
         &'b self,
-        removed: &'b User<'a>,
-        successors: impl Iterator<Item = &'b User<'a>>,
+        removed: &'b StorageUser<'a>,
+        successors: impl Iterator<Item = &'b StorageUser<'a>>,
     ) -> impl Iterator<Item = (DefinitionId, DefinitionId)> {
         let kept_its_name = self.configured.iter().any(|user| user.has_name_of(removed));
         let replacements = successors.filter(move |user| {
@@ -186,14 +186,14 @@ impl<'a> Users<'a> {
     /// with a host in its `scope`.
     fn successors(
         &self,
-        removed: &User<'a>,
+        removed: &StorageUser<'a>,
         scope: &BTreeSet<&HostId>,
         old_scopes: &StorageScopes,
-    ) -> Vec<&User<'a>> {
+    ) -> Vec<&StorageUser<'a>> {
         // A host without a scope became a candidate through its agent's report, so its device may belong to
         // any server pair.
         let may_be_anywhere = removed.all_hosts().any(|host| !old_scopes.contains_key(host));
-        let successors: Vec<&User<'a>> = self
+        let successors: Vec<&StorageUser<'a>> = self
             .configured
             .iter()
             .filter(|user| may_be_anywhere || user.has_name_of(removed) || !user.hosts.is_disjoint(scope))

@@ -18,7 +18,7 @@ use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;
 use super::parts::operations::QueryOrigin;
-use super::parts::service_nodes::{Exclusions, Source};
+use super::parts::service_nodes::{Exclusions, NidSource};
 use super::timers::Timer;
 
 /// How often NIDs are read again, in order to detect manual changes. The start of a target triggers an
@@ -49,7 +49,7 @@ impl Engine {
 
     /// Schedules a read of a host's NIDs. A host that has just connected may have booted with different NIDs.
     pub(super) fn reread_nids_of(&mut self, now: Now, host: &HostId) {
-        self.nids.make_due(&Source::Host(host.clone()));
+        self.nids.make_due(&NidSource::Host(host.clone()));
         self.schedule_service_nodes(now);
     }
 
@@ -60,8 +60,8 @@ impl Engine {
             system.targets.iter().chain([&system.mgs]).any(|target| group.members.contains(&target.resource))
         });
         for name in affected.map(|system| system.name.clone()).collect::<Vec<_>>() {
-            self.nids.make_due(&Source::ClientLog(name.clone()));
-            self.nids.make_due(&Source::MountOptions(name));
+            self.nids.make_due(&NidSource::ClientLog(name.clone()));
+            self.nids.make_due(&NidSource::MountOptions(name));
             self.reread_nids_of(now, host);
         }
     }
@@ -107,17 +107,17 @@ impl Engine {
     }
 
     /// Returns each source of NIDs that can be read now, with the host to query.
-    fn service_node_queries(&self) -> Vec<(Source, HostId, Query)> {
+    fn service_node_queries(&self) -> Vec<(NidSource, HostId, Query)> {
         let mut queries = Vec::new();
         for host in self.config.hosts.keys() {
             let query = Query::Lctl(vec!["list_nids".to_owned()]);
-            queries.push((Source::Host(host.clone()), host.clone(), query));
+            queries.push((NidSource::Host(host.clone()), host.clone(), query));
         }
 
         for (name, system) in &self.config.file_systems {
             if let Some(host) = self.target_location(&system.mgs) {
                 let query = Query::Lctl(llog::print(&format!("{name}-client")));
-                queries.push((Source::ClientLog(name.clone()), host.clone(), query));
+                queries.push((NidSource::ClientLog(name.clone()), host.clone(), query));
             }
 
             // No log lists the NIDs of a separate MGT, but MDT0000 is mounted with them.
@@ -127,18 +127,18 @@ impl Engine {
                 && let Some(host) = self.target_location(first_mdt)
             {
                 let query = Query::Survey { signatures: false };
-                queries.push((Source::MountOptions(name.clone()), host.clone(), query));
+                queries.push((NidSource::MountOptions(name.clone()), host.clone(), query));
             }
         }
         queries
     }
 
     /// Handles the answer to a query for NIDs.
-    pub(super) fn service_nodes_answered(&mut self, now: Now, source: Source, answer: &str) {
+    pub(super) fn service_nodes_answered(&mut self, now: Now, source: NidSource, answer: &str) {
         match source {
-            Source::Host(host) => self.host_nids_read(now, host, answer),
-            Source::ClientLog(system) => self.client_log_read(now, &system, answer),
-            Source::MountOptions(system) => self.mount_options_read(now, &system, answer),
+            NidSource::Host(host) => self.host_nids_read(now, host, answer),
+            NidSource::ClientLog(system) => self.client_log_read(now, &system, answer),
+            NidSource::MountOptions(system) => self.mount_options_read(now, &system, answer),
         }
     }
 

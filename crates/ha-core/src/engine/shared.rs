@@ -5,25 +5,25 @@ use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::reasons::WaitReason;
 
 use super::machine::Engine;
-use super::steps::Pass;
+use super::steps::GroupPass;
 
-use super::view::shared::Need;
+use super::view::shared::SharedNeed;
 
 impl Engine {
     /// Returns true if a resource's stop must wait for a shared resource that no other parent keeps on the host,
     /// and adds the reason to the status. The shared resource is stopped by its own reconciliation.
     pub(super) fn wait_for_shared_dependent(
         &mut self,
-        pass: &mut Pass<'_>,
+        pass: &mut GroupPass<'_>,
         member: &ResourceId,
         host: &HostId,
     ) -> bool {
-        let Pass { now, group, .. } = *pass;
+        let GroupPass { now, group, .. } = *pass;
         let view = self.view();
         let awaited = view.shared_dependents(member).find(|instance| {
             instance.home == *host
                 && !instance.members.iter().all(|shared| view.is_proven_stopped(shared, host))
-                && view.need_without(instance, member) < Need::Unmanaged
+                && view.need_without(instance, member) < SharedNeed::Unmanaged
         });
         let Some(instance) = awaited else { return false };
 

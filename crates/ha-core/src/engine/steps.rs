@@ -15,8 +15,8 @@ use super::machine::Engine;
 use super::parts::resources::{DefinitionId, KnownState, MAX_FAILED_STOPS};
 use super::timers::Timer;
 use super::view::placement::Relocation;
-use super::view::proofs::Missing;
-use super::view::shared::Need;
+use super::view::proofs::MissingProof;
+use super::view::shared::SharedNeed;
 
 /// An operation that takes longer than this is reported in the status.
 const SLOW_OPERATION_THRESHOLD: Duration = Duration::from_secs(10);
@@ -27,14 +27,14 @@ const MIN_FAILBACK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_FAILED_STOPS_IN_SHUTDOWN: u32 = 20;
 
 /// The context of one reconciliation of a group.
-pub(super) struct Pass<'a> {
+pub(super) struct GroupPass<'a> {
     pub now: Now,
     pub group: &'a Arc<Group>,
     /// The reasons why the group is waiting, shown in the status.
     pub waits: &'a mut Vec<WaitReason>,
 }
 
-impl Pass<'_> {
+impl GroupPass<'_> {
     /// Returns the seconds until a deadline, rounded up.
     pub(super) fn seconds_until(&self, deadline: Mono) -> u64 {
         deadline.since(self.now.mono).as_secs_f64().ceil() as u64
@@ -80,8 +80,8 @@ impl MemberState {
 /// A group that is on one host.
 impl Engine {
     /// Keeps all members of a group running on its host, or stops the group so that it can leave.
-    pub(super) fn reconcile_on_host(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
-        let Pass { now, group, .. } = *pass;
+    pub(super) fn reconcile_on_host(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
+        let GroupPass { now, group, .. } = *pass;
         self.groups.plan_on(&group.id, Some(host));
         self.float_to(now, group, Some(host));
 
@@ -93,7 +93,7 @@ impl Engine {
 
         // Stop the group if it must not run here, whether or not another host can take it.
         let need = self.view().need_for(group);
-        if need == Some(Need::Unneeded) {
+        if need == Some(SharedNeed::Unneeded) {
             return self.stop_group(pass, host);
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
@@ -110,13 +110,13 @@ impl Engine {
             return phase;
         }
 
-        if matches!(need, Some(Need::Undecided | Need::Unmanaged)) {
+        if matches!(need, Some(SharedNeed::Undecided | SharedNeed::Unmanaged)) {
             return self.view().observed_phase(group, Some(host));
         }
         self.reconcile_members(pass, host)
     }
 
-    fn stop_for_operator(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+    fn stop_for_operator(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         if let Some(phase) = self.drain_before_group_stop(pass, host) {
             return phase;
         }
@@ -126,7 +126,7 @@ impl Engine {
     }
 
     /// Stops a group because its host is shutting down or leaving the cluster.
-    fn vacate_host(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+    fn vacate_host(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         pass.waits.push(if self.view().is_shutting_down(host) {
             WaitReason::HostShuttingDown { host: host.clone() }
         } else {
@@ -153,8 +153,8 @@ impl Engine {
     }
 
     /// Stops a group that should move and has a destination. Returns `None` if the group stays for now.
-    fn move_if_needed(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Option<Phase> {
-        let Pass { now, group, .. } = *pass;
+    fn move_if_needed(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Option<Phase> {
+        let GroupPass { now, group, .. } = *pass;
         let destination = match self.view().relocation(now, group, host) {
             Relocation::MoveTo(destination) => destination,
             Relocation::Stay => return None,
@@ -184,7 +184,7 @@ impl Engine {
     }
 
     /// Starts the missing members on the group's host. Parents start first, and siblings start in parallel.
-    fn reconcile_members(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
+    fn reconcile_members(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         let mut worst = MemberState::Settled;
         for member in &pass.group.members {
             worst = worst.max(self.reconcile_member(pass, member, host));
@@ -192,8 +192,13 @@ impl Engine {
         worst.phase()
     }
 
-    fn reconcile_member(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> MemberState {
-        let Pass { now, group, .. } = *pass;
+    fn reconcile_member(
+        &mut self,
+        pass: &mut GroupPass<'_>,
+        member: &ResourceId,
+        host: &HostId,
+    ) -> MemberState {
+        let GroupPass { now, group, .. } = *pass;
         let Some(known) = self.resources.known(member, host) else { return MemberState::Settled };
 
         if known.is_changing() {
@@ -210,7 +215,7 @@ impl Engine {
             return MemberState::Settled;
         }
 
-        if self.view().is_to_be_down(member) {
+        if self.view().is_kept_stopped(member) {
             let is_stopped = self.view().children_are_down(member, host)
                 && !self.wait_for_drain(pass, member)
                 && self.stop_resource(pass, member, host);
@@ -224,8 +229,13 @@ impl Engine {
     }
 
     /// Takes the next step for a member that should be running and is not.
-    fn bring_member_up(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> MemberState {
-        let Pass { now, group, .. } = *pass;
+    fn bring_member_up(
+        &mut self,
+        pass: &mut GroupPass<'_>,
+        member: &ResourceId,
+        host: &HostId,
+    ) -> MemberState {
+        let GroupPass { now, group, .. } = *pass;
         let is_broken =
             self.resources.definition_of(member).is_some_and(|(_, definition)| definition.is_broken_on(host));
 
@@ -259,7 +269,7 @@ impl Engine {
         } else if self.is_parent_starting(member, host) {
             // Gather the proofs now, which saves time later. The member does not wait for them yet, so they
             // are not shown.
-            self.gather_proofs(&mut Pass { now, group, waits: &mut Vec::new() }, member, host);
+            self.gather_proofs(&mut GroupPass { now, group, waits: &mut Vec::new() }, member, host);
         }
         state
     }
@@ -279,7 +289,7 @@ impl Engine {
 /// Stops.
 impl Engine {
     /// Stops a failed resource after its dependents. A later reconciliation starts it again.
-    fn stop_failed_member(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) {
+    fn stop_failed_member(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) {
         let children: Vec<ResourceId> = self.view().children_in_group(member).cloned().collect();
         let mut are_children_stopped = true;
         for child in children {
@@ -293,14 +303,14 @@ impl Engine {
 
     /// Stops the whole group on a host, children first. Once all members are proven stopped, the group has no
     /// location.
-    fn stop_group(&mut self, pass: &mut Pass<'_>, host: &HostId) -> Phase {
-        let Pass { group, .. } = *pass;
+    fn stop_group(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
+        let GroupPass { group, .. } = *pass;
         self.stop_tree(pass, &group.root, host);
         Phase::Stopping
     }
 
     /// Stops a resource and its dependents. Returns true when all of them are stopped.
-    fn stop_tree(&mut self, pass: &mut Pass<'_>, root: &ResourceId, host: &HostId) -> bool {
+    fn stop_tree(&mut self, pass: &mut GroupPass<'_>, root: &ResourceId, host: &HostId) -> bool {
         // List parents before their children. Avoid recursion, because the configuration allows deep trees.
         let mut tree = vec![root.clone()];
         let mut next = 0;
@@ -320,7 +330,7 @@ impl Engine {
     }
 
     /// Stops one resource. Returns true when it is proven stopped.
-    fn stop_resource(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> bool {
+    fn stop_resource(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.resources.definition_of(member) else { return true };
 
         // The resource may have been started under an older definition. Stop one definition after the other,
@@ -339,12 +349,12 @@ impl Engine {
     /// Stops one current or former definition of a resource. Returns true when it is proven stopped.
     fn stop_definition(
         &mut self,
-        pass: &mut Pass<'_>,
+        pass: &mut GroupPass<'_>,
         member: &ResourceId,
         definition: DefinitionId,
         host: &HostId,
     ) -> bool {
-        let Pass { now, group, .. } = *pass;
+        let GroupPass { now, group, .. } = *pass;
         let Some(known) = self.resources.known_on(definition, host) else { return true };
 
         // While an operation has processes, the resource's state can still change, so no report is a proof.
@@ -385,7 +395,7 @@ impl Engine {
         }
 
         if !self.wait_for_shared_dependent(pass, member, host) {
-            self.order(now, definition, host, Action::Stop);
+            self.send_operation(now, definition, host, Action::Stop);
         }
         false
     }
@@ -393,7 +403,7 @@ impl Engine {
     /// Requires fencing of a host because that is the only way left to stop a resource there.
     fn fence_to_stop(
         &mut self,
-        pass: &mut Pass<'_>,
+        pass: &mut GroupPass<'_>,
         definition: DefinitionId,
         host: &HostId,
         reason: FenceReason,
@@ -403,22 +413,22 @@ impl Engine {
     }
 
     /// Fences a host if the policy allows it, and adds the state of that to the status.
-    fn wait_for_fencing(&mut self, pass: &mut Pass<'_>, host: &HostId) {
+    fn wait_for_fencing(&mut self, pass: &mut GroupPass<'_>, host: &HostId) {
         let wait = self.consider_fence(pass.now, host, pass.group);
         pass.waits.push(WaitReason::Fencing { host: host.clone(), wait });
     }
 
     /// Waits for an operation in progress, and requires fencing of its host if the operation exceeds its
     /// deadline.
-    fn wait_for_operation(&mut self, pass: &mut Pass<'_>, definition: DefinitionId, host: &HostId) {
-        let Pass { now, group, .. } = *pass;
+    fn wait_for_operation(&mut self, pass: &mut GroupPass<'_>, definition: DefinitionId, host: &HostId) {
+        let GroupPass { now, group, .. } = *pass;
         let Some(entry) = self.resources.get(&definition) else { return };
         let Some(known) = entry.on.get(host) else { return };
         let resource = entry.spec.id.clone();
 
         let Some(deadline) = known.unfinished.values().min().copied() else {
             // The operation has no result yet. The monitor timer detects when it is overdue.
-            let sent = known.pending.and_then(|(order, _)| self.operations.orders().get(&order));
+            let sent = known.pending.and_then(|(order, _)| self.operations.pending().get(&order));
             if sent.is_some_and(|sent| now.mono.since(sent.at) >= SLOW_OPERATION_THRESHOLD) {
                 pass.waits.push(WaitReason::SlowOperation { resource, host: host.clone() });
             }
@@ -438,8 +448,8 @@ impl Engine {
 impl Engine {
     /// Handles a group that is not known to run anywhere: chooses a host, probes all candidates, and starts
     /// the group.
-    pub(super) fn reconcile_without_host(&mut self, pass: &mut Pass<'_>) -> Phase {
-        let Pass { now, group, .. } = *pass;
+    pub(super) fn reconcile_without_host(&mut self, pass: &mut GroupPass<'_>) -> Phase {
+        let GroupPass { now, group, .. } = *pass;
         let destination = self.choose_destination(pass);
         self.groups.plan_on(&group.id, destination.as_ref().ok());
         self.float_to(now, group, destination.as_ref().ok());
@@ -451,12 +461,12 @@ impl Engine {
     }
 
     /// Returns the host on which to start a group, or the group's phase if it cannot be started now.
-    fn choose_destination(&mut self, pass: &mut Pass<'_>) -> Result<HostId, Phase> {
-        let Pass { now, group, .. } = *pass;
+    fn choose_destination(&mut self, pass: &mut GroupPass<'_>) -> Result<HostId, Phase> {
+        let GroupPass { now, group, .. } = *pass;
         let view = self.view();
         if view.is_stopped_by_operator(group)
             || view.is_too_early_to_float(group)
-            || view.need_for(group).is_some_and(|need| need != Need::Needed)
+            || view.need_for(group).is_some_and(|need| need != SharedNeed::Needed)
         {
             return Err(view.observed_phase(group, None));
         }
@@ -477,8 +487,8 @@ impl Engine {
     }
 
     /// Adds to the status why no host can run a group now, and returns the group's phase.
-    fn wait_for_any_host(&self, pass: &mut Pass<'_>, obstacles: Vec<Obstacle>) -> Phase {
-        let Pass { now, group, .. } = *pass;
+    fn wait_for_any_host(&self, pass: &mut GroupPass<'_>, obstacles: Vec<Obstacle>) -> Phase {
+        let GroupPass { now, group, .. } = *pass;
         if let [Obstacle::AwaitsUnfencing { host }] = &obstacles[..] {
             pass.waits.push(WaitReason::Unfencing { host: host.clone() });
             return self.phase_before_start(group);
@@ -503,8 +513,8 @@ impl Engine {
     }
 
     /// Starts the root of a group that is not running anywhere.
-    fn start_group(&mut self, pass: &mut Pass<'_>, destination: &HostId) -> Phase {
-        let Pass { now, group, .. } = *pass;
+    fn start_group(&mut self, pass: &mut GroupPass<'_>, destination: &HostId) -> Phase {
+        let GroupPass { now, group, .. } = *pass;
 
         // Probe every member on every candidate host before starting any of them. A stopped root does not
         // show that its dependents are stopped.
@@ -540,8 +550,8 @@ impl Engine {
     }
 
     /// Starts a resource if it has all its proofs, and otherwise requests the missing ones.
-    fn start_if_proven(&mut self, pass: &mut Pass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
-        let Pass { now, group, .. } = *pass;
+    fn start_if_proven(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) -> Proofs {
+        let GroupPass { now, group, .. } = *pass;
         let proofs = self.gather_proofs(pass, member, host);
         if proofs != Proofs::Complete {
             return proofs;
@@ -553,7 +563,7 @@ impl Engine {
             self.groups.settle_on(&group.id, host.clone());
         }
 
-        let was_sent = self.order(now, definition, host, Action::Start);
+        let was_sent = self.send_operation(now, definition, host, Action::Start);
         if was_sent && group.rules.floats {
             self.drop_other_candidates(definition, host);
         }
@@ -561,30 +571,35 @@ impl Engine {
     }
 
     /// Requests every proof that a start still lacks, and returns the overall state of the proofs.
-    fn gather_proofs(&mut self, pass: &mut Pass<'_>, member: &ResourceId, destination: &HostId) -> Proofs {
+    fn gather_proofs(
+        &mut self,
+        pass: &mut GroupPass<'_>,
+        member: &ResourceId,
+        destination: &HostId,
+    ) -> Proofs {
         let now = pass.now;
         let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
 
         self.resources.request_proofs(definition, now.mono);
         let missing = self.view().missing_for_start(definition, destination, now.mono);
         let awaits_probes =
-            missing.iter().any(|proof| matches!(proof, Missing::Probe(..) | Missing::Busy(..)));
+            missing.iter().any(|proof| matches!(proof, MissingProof::Probe(..) | MissingProof::Busy(..)));
 
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
         for proof in missing {
             match proof {
-                Missing::Probe(host, definition) => self.probe(now, definition, &host),
-                Missing::PowerStatus(host) => self.read_power(now, &host),
-                Missing::Seal(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
-                Missing::Host(host) => self.wait_for_fencing(pass, &host),
-                Missing::Busy(host, definition) => self.wait_for_operation(pass, definition, &host),
+                MissingProof::Probe(host, definition) => self.probe(now, definition, &host),
+                MissingProof::PowerStatus(host) => self.query_power(now, &host),
+                MissingProof::Registration(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
+                MissingProof::Host(host) => self.wait_for_fencing(pass, &host),
+                MissingProof::Busy(host, definition) => self.wait_for_operation(pass, definition, &host),
                 // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
                 // other probes first, because the resource may have been moved manually.
-                Missing::Stop(_) if awaits_probes => {}
-                Missing::Stop(host) => {
+                MissingProof::Stop(_) if awaits_probes => {}
+                MissingProof::Stop(host) => {
                     self.stop_tree(pass, member, &host);
                 }
-                Missing::Active(host, definition) => {
+                MissingProof::Active(host, definition) => {
                     if let Some(reason) = self.why_active(definition, host) {
                         pass.waits.push(reason);
                         proofs = Proofs::InDoubt;

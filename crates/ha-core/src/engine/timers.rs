@@ -12,7 +12,7 @@ use super::parts::resources::DefinitionId;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
     /// Reconnect to a host.
-    Dial(HostId),
+    Connect(HostId),
     /// Assess the liveness of a host.
     Host(HostId),
     /// Probe or monitor a resource on a host.

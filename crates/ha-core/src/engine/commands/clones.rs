@@ -5,13 +5,13 @@ use coordinatool_ha_model::command::{Command, Denial, Goal};
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::ids::GroupId;
 
-use super::{Plan, Then};
+use super::{CommandPlan, FollowUp};
 use crate::engine::view::View;
-use crate::engine::view::shared::Need;
+use crate::engine::view::shared::SharedNeed;
 
 impl View<'_> {
     /// Plans a command for all instances of a clone. Returns `None` if the command does not name a clone.
-    pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<Plan, Denial>> {
+    pub(super) fn plan_for_clone(&self, now: Now, command: &Command) -> Option<Result<CommandPlan, Denial>> {
         let (name, for_instance): (&str, fn(GroupId) -> Command) = match command {
             Command::Start { target } => (target, |id| Command::Start { target: id.to_string() }),
             Command::Stop { target } => (target, |id| Command::Stop { target: id.to_string() }),
@@ -38,16 +38,16 @@ impl View<'_> {
         clone: &str,
         instance: &Group,
         command: Command,
-    ) -> Result<Plan, Denial> {
+    ) -> Result<CommandPlan, Denial> {
         let plan = self.plan(now, command)?;
 
         // Do not wait for an unavailable host. The command takes effect there when the host returns.
         // Likewise, a shared resource starts on a host only when one of its parents arrives there.
-        let takes_effect_later =
-            self.phase_without_host(instance).is_some() || self.need_for(instance) == Some(Need::Unneeded);
+        let takes_effect_later = self.phase_without_host(instance).is_some()
+            || self.need_for(instance) == Some(SharedNeed::Unneeded);
         let goals = if takes_effect_later { Vec::new() } else { vec![plan.goal] };
 
-        Ok(Plan {
+        Ok(CommandPlan {
             object: clone.to_owned(),
             what: format!("{} {clone}", plan.event),
             goal: Goal::All(goals),
@@ -56,15 +56,15 @@ impl View<'_> {
     }
 }
 
-impl Plan {
+impl CommandPlan {
     /// Merges two plans of the same kind.
     fn and(mut self, other: Self) -> Self {
         self.consequences.extend(other.consequences);
         self.consequences.dedup();
         self.records.extend(other.records);
-        match (&mut self.then, other.then) {
-            (Then::Reprobe(all), Then::Reprobe(more)) => all.extend(more),
-            (Then::ClearFailures(all), Then::ClearFailures(more)) => all.extend(more),
+        match (&mut self.follow_up, other.follow_up) {
+            (FollowUp::Reprobe(all), FollowUp::Reprobe(more)) => all.extend(more),
+            (FollowUp::ClearFailures(all), FollowUp::ClearFailures(more)) => all.extend(more),
             _ => {}
         }
         if let Goal::All(goals) = &mut self.goal {

@@ -15,7 +15,7 @@ use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::state::record::CommandRecord;
 use coordinatool_ha_model::state::{JobRecord, Record};
 
-use super::{Plan, Then};
+use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
@@ -26,7 +26,7 @@ impl View<'_> {
         now: Now,
         order: JobOrder,
         config: Option<Box<Config>>,
-    ) -> Result<Plan, Denial> {
+    ) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         let planned = plan::plan(&order, config.as_deref().unwrap_or(self.config), self.state)?;
         self.check_conflicts(planned.jobs.iter(), None)?;
@@ -36,11 +36,11 @@ impl View<'_> {
 
         let consequences = planned.jobs.iter().map(describe_job).chain(planned.notes).collect();
         let secrets = if let JobOrder::Plugin { secrets, .. } = order { secrets } else { Secrets::new() };
-        Ok(Plan {
+        Ok(CommandPlan {
             what: planned.what,
             consequences,
-            then: Then::Jobs { jobs: planned.jobs, secrets, config },
-            ..Plan::new(EventKind::from_name(planned.event), planned.object)
+            follow_up: FollowUp::Jobs { jobs: planned.jobs, secrets, config },
+            ..CommandPlan::new(EventKind::from_name(planned.event), planned.object)
         })
     }
 
@@ -95,7 +95,11 @@ impl View<'_> {
     }
 
     /// Plans a pause, resumption, cancellation or retry of a command with jobs.
-    pub(super) fn plan_steering(&self, command: CommandId, steering: Steering) -> Result<Plan, Denial> {
+    pub(super) fn plan_steering(
+        &self,
+        command: CommandId,
+        steering: Steering,
+    ) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         let Some(stored) = self.state.commands.get(&command) else {
             return not_found(format!(
@@ -128,14 +132,19 @@ impl View<'_> {
             return conflict(format!("Command {command} has already been cancelled."));
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!("{}: {consequence}", stored.what)],
             records: vec![Record::Job(JobRecord::Control { command, control })],
-            ..Plan::new(event, format!("command {command}"))
+            ..CommandPlan::new(event, format!("command {command}"))
         })
     }
 
-    fn plan_retry(&self, command: CommandId, stored: &CommandRecord, all: &Jobs) -> Result<Plan, Denial> {
+    fn plan_retry(
+        &self,
+        command: CommandId,
+        stored: &CommandRecord,
+        all: &Jobs,
+    ) -> Result<CommandPlan, Denial> {
         if stored.is_running() && all.control == Control::Cancelled {
             return conflict(format!("Command {command} is still being cancelled."));
         }
@@ -161,11 +170,11 @@ impl View<'_> {
         self.check_conflicts(remaining.iter().copied(), Some(command))?;
 
         let progress = Progress::Running { doing: "retrying".to_owned() };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: remaining.into_iter().map(describe_job).collect(),
             records: vec![Record::Job(JobRecord::Retry { command }), stored.with_progress(command, progress)],
-            then: Then::Retry(command),
-            ..Plan::new(EventKind::Retry, format!("command {command}"))
+            follow_up: FollowUp::Retry(command),
+            ..CommandPlan::new(EventKind::Retry, format!("command {command}"))
         })
     }
 }

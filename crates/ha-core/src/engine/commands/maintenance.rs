@@ -10,9 +10,9 @@ use coordinatool_ha_model::ids::GroupId;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
-use super::{Plan, Then};
+use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
-use crate::engine::parts::commands::Covered;
+use crate::engine::parts::commands::MaintenanceScope;
 use crate::engine::timers::Timer;
 use crate::engine::view::View;
 use crate::engine::view::management::not_found;
@@ -33,81 +33,79 @@ impl View<'_> {
         now: Now,
         target: Option<String>,
         time: Duration,
-    ) -> Result<Plan, Denial> {
+    ) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         let scope = self.maintenance_scope(target.as_deref())?;
 
         // The resources may have been changed manually, so the manager probes them before it acts again.
         if time.is_zero() {
-            return Ok(Plan {
+            return Ok(CommandPlan {
                 what: format!("end the maintenance of {scope}"),
                 consequences: vec![format!(
                     "the manager will probe the resources of {scope} and resume managing them"
                 )],
                 records: vec![self.maintenance_record(&scope, None)],
-                then: Then::Reprobe(self.groups_covered(&scope)),
-                ..Plan::new(EventKind::Maintenance, &scope)
+                follow_up: FollowUp::Reprobe(self.groups_in_scope(&scope)),
+                ..CommandPlan::new(EventKind::Maintenance, &scope)
             });
         }
 
         let until = now.wall_at(now.mono + time).0;
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("maintenance of {scope}"),
             consequences: vec![format!(
                 "the manager will not act on {scope} for {}, and will then probe its resources again",
                 format_duration(time)
             )],
             records: vec![self.maintenance_record(&scope, Some(until))],
-            ..Plan::new(EventKind::Maintenance, &scope)
+            ..CommandPlan::new(EventKind::Maintenance, &scope)
         })
     }
 
-    fn maintenance_scope(&self, target: Option<&str>) -> Result<Covered, Denial> {
-        let Some(name) = target else { return Ok(Covered::Cluster) };
+    fn maintenance_scope(&self, target: Option<&str>) -> Result<MaintenanceScope, Denial> {
+        let Some(name) = target else { return Ok(MaintenanceScope::Cluster) };
         if let Some(group) = self.config.groups.get(name) {
-            Ok(Covered::Group(group.id.clone()))
+            Ok(MaintenanceScope::Group(group.id.clone()))
         } else if let Some(host) = self.config.hosts.get(name) {
-            Ok(Covered::Host(host.id.clone()))
+            Ok(MaintenanceScope::Host(host.id.clone()))
         } else {
             not_found(format!("No group or host is named '{name}'."))
         }
     }
 
-    fn maintenance_record(&self, covered: &Covered, until: Option<i64>) -> Record {
-        match covered {
-            Covered::Cluster => Record::Maintenance { until },
-            Covered::Host(host) => Record::HostFlags {
+    fn maintenance_record(&self, scope: &MaintenanceScope, until: Option<i64>) -> Record {
+        match scope {
+            MaintenanceScope::Cluster => Record::Maintenance { until },
+            MaintenanceScope::Host(host) => Record::HostFlags {
                 host: host.clone(),
                 flags: HostFlags { maintenance_until: until, ..self.host_flags(host) },
             },
-            Covered::Group(group) => Record::GroupFlags {
+            MaintenanceScope::Group(group) => Record::GroupFlags {
                 group: group.clone(),
                 flags: GroupFlags { maintenance_until: until, ..self.group_flags(group) },
             },
         }
     }
 
-    fn groups_covered(&self, covered: &Covered) -> Vec<GroupId> {
-        match covered {
-            Covered::Cluster => self.config.groups.keys().cloned().collect(),
-            Covered::Host(host) => self.groups.of_host(host).cloned().collect(),
-            Covered::Group(group) => vec![group.clone()],
+    fn groups_in_scope(&self, scope: &MaintenanceScope) -> Vec<GroupId> {
+        match scope {
+            MaintenanceScope::Cluster => self.config.groups.keys().cloned().collect(),
+            MaintenanceScope::Host(host) => self.groups.of_host(host).cloned().collect(),
+            MaintenanceScope::Group(group) => vec![group.clone()],
         }
     }
 
     /// Lists the current maintenance periods with their wall-clock end times.
-    fn maintained(&self) -> Vec<(Covered, i64)> {
-        let hosts = self
-            .state
-            .hosts
-            .iter()
-            .filter_map(|(id, flags)| Some((Covered::Host(id.clone()), flags.maintenance_until?)));
-        let groups = self
-            .state
-            .groups
-            .iter()
-            .filter_map(|(id, flags)| Some((Covered::Group(id.clone()), flags.maintenance_until?)));
-        let cluster = self.state.maintenance_until.map(|until| (Covered::Cluster, until));
+    fn maintained(&self) -> Vec<(MaintenanceScope, i64)> {
+        let hosts =
+            self.state.hosts.iter().filter_map(|(id, flags)| {
+                Some((MaintenanceScope::Host(id.clone()), flags.maintenance_until?))
+            });
+        let groups =
+            self.state.groups.iter().filter_map(|(id, flags)| {
+                Some((MaintenanceScope::Group(id.clone()), flags.maintenance_until?))
+            });
+        let cluster = self.state.maintenance_until.map(|until| (MaintenanceScope::Cluster, until));
         cluster.into_iter().chain(hosts).chain(groups).collect()
     }
 }
@@ -115,11 +113,11 @@ impl View<'_> {
 impl Engine {
     /// Ends the expired maintenance periods and probes the affected groups again.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
-        for covered in self.commands.ended_maintenances(now.mono) {
-            let record = self.view().maintenance_record(&covered, None);
+        for scope in self.commands.ended_maintenances(now.mono) {
+            let record = self.view().maintenance_record(&scope, None);
             self.state.record(record);
-            self.record_event(now, EventKind::MaintenanceOver, &covered.to_string(), None, None);
-            for group in self.view().groups_covered(&covered) {
+            self.record_event(now, EventKind::MaintenanceOver, &scope.to_string(), None, None);
+            for group in self.view().groups_in_scope(&scope) {
                 self.reprobe_group(now, &group);
             }
         }

@@ -26,7 +26,7 @@ use super::view::View;
 use super::view::management::{conflict, not_found};
 
 /// A validated command: its immediate changes, and the goal that completes it.
-struct Plan {
+struct CommandPlan {
     /// The event for the history.
     event: EventKind,
     object: String,
@@ -34,11 +34,11 @@ struct Plan {
     what: String,
     consequences: Vec<String>,
     records: Vec<Record>,
-    then: Then,
+    follow_up: FollowUp,
     goal: Goal,
 }
 
-impl Plan {
+impl CommandPlan {
     /// Creates a plan that changes nothing and completes immediately.
     fn new(event: EventKind, object: impl std::fmt::Display) -> Self {
         Self {
@@ -47,20 +47,20 @@ impl Plan {
             what: format!("{event} {object}"),
             consequences: Vec::new(),
             records: Vec::new(),
-            then: Then::Nothing,
+            follow_up: FollowUp::Nothing,
             goal: Goal::Instant,
         }
     }
 }
 
 /// The action that follows immediately after a plan's records are applied.
-enum Then {
+enum FollowUp {
     Nothing,
     Reprobe(Vec<GroupId>),
     Power(HostId, PowerKind),
     ConfirmOff(HostId),
     ClearFailures(Vec<ResourceId>),
-    ClearHost(HostId),
+    ResetHost(HostId),
     Takeover,
     Reload(Box<Config>),
     Jobs { jobs: Vec<Job>, secrets: Secrets, config: Option<Box<Config>> },
@@ -87,7 +87,7 @@ impl Engine {
     }
 
     /// Records a command and its changes, and begins to track it.
-    fn carry_out(&mut self, now: Now, plan: Plan, by: String, reason: Option<String>) -> CommandId {
+    fn carry_out(&mut self, now: Now, plan: CommandPlan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
         self.record_event_by(now, plan.event, &plan.object, None, &by, reason.clone());
         for record in plan.records {
@@ -107,7 +107,7 @@ impl Engine {
             self.state.record(Record::Goal { id, goal: plan.goal.clone() });
         }
         self.commands.follow(id, plan.goal);
-        self.run_follow_up(now, id, plan.then, by, reason);
+        self.run_follow_up(now, id, plan.follow_up, by, reason);
 
         // A command can affect any job, group or maintenance period.
         self.touch_jobs(now);
@@ -116,38 +116,45 @@ impl Engine {
         id
     }
 
-    fn run_follow_up(&mut self, now: Now, id: CommandId, then: Then, by: String, comment: Option<String>) {
-        match then {
-            Then::Nothing => {}
-            Then::Reprobe(groups) => {
+    fn run_follow_up(
+        &mut self,
+        now: Now,
+        id: CommandId,
+        follow_up: FollowUp,
+        by: String,
+        comment: Option<String>,
+    ) {
+        match follow_up {
+            FollowUp::Nothing => {}
+            FollowUp::Reprobe(groups) => {
                 for group in &groups {
                     self.reprobe_group(now, group);
                 }
             }
-            Then::ClearFailures(resources) => {
+            FollowUp::ClearFailures(resources) => {
                 for resource in &resources {
                     self.clear_failures(now, resource);
                 }
             }
 
-            Then::Power(host, kind) => {
+            FollowUp::Power(host, kind) => {
                 let reason = PowerReason::Fence(FenceReason::Operator { comment });
                 self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
             }
-            Then::ConfirmOff(host) => self.confirm_off(now, &host, &by),
-            Then::ClearHost(host) => self.hosts.reset(&host),
+            FollowUp::ConfirmOff(host) => self.confirm_off(now, &host, &by),
+            FollowUp::ResetHost(host) => self.hosts.reset(&host),
 
-            Then::Takeover => self.take_over(now),
-            Then::Reload(config) => self.reload(now, *config),
+            FollowUp::Takeover => self.take_over(now),
+            FollowUp::Reload(config) => self.reload(now, *config),
 
-            Then::Jobs { jobs, secrets, config } => {
+            FollowUp::Jobs { jobs, secrets, config } => {
                 if let Some(config) = config {
                     self.reload(now, *config);
                 }
                 self.begin_jobs(now, id, jobs, secrets);
             }
-            Then::Retry(command) => self.open_jobs(now, command, None),
-            Then::SkipDrain(system) => self.skip_drain(now, &system),
+            FollowUp::Retry(command) => self.open_jobs(now, command, None),
+            FollowUp::SkipDrain(system) => self.skip_drain(now, &system),
         }
     }
 }
@@ -168,7 +175,7 @@ impl View<'_> {
     }
 
     /// Validates a command, and returns the changes that it would make.
-    fn plan(&self, now: Now, command: Command) -> Result<Plan, Denial> {
+    fn plan(&self, now: Now, command: Command) -> Result<CommandPlan, Denial> {
         if let Some(plan) = self.plan_for_clone(now, &command) {
             return plan;
         }
@@ -197,11 +204,11 @@ impl View<'_> {
 
             Command::Takeover => Ok(self.plan_takeover()),
             Command::Reload { config } => self.plan_reload(now, config),
-            Command::ClearEvents => Ok(Plan {
+            Command::ClearEvents => Ok(CommandPlan {
                 what: "clear the events".to_owned(),
                 consequences: vec!["existing events will no longer be shown".to_owned()],
                 records: vec![Record::EventsCleared { at: now.wall.0 }],
-                ..Plan::new(EventKind::Clear, "events")
+                ..CommandPlan::new(EventKind::Clear, "events")
             }),
 
             Command::Jobs { order, config } => self.plan_jobs(now, *order, config),
@@ -210,55 +217,55 @@ impl View<'_> {
         }
     }
 
-    fn plan_manage(&self, group: GroupId) -> Result<Plan, Denial> {
+    fn plan_manage(&self, group: GroupId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.group(&group)?;
 
         // The group may have been changed manually, so the manager probes it before it acts.
         let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!(
                 "{group} will be probed on all its hosts, then kept running on its current host or started \
                  on its home host"
             )],
             records: vec![Record::GroupFlags { group: group.clone(), flags }],
-            then: Then::Reprobe(vec![group.clone()]),
-            ..Plan::new(EventKind::Manage, group)
+            follow_up: FollowUp::Reprobe(vec![group.clone()]),
+            ..CommandPlan::new(EventKind::Manage, group)
         })
     }
 
-    fn plan_unmanage(&self, group: GroupId) -> Result<Plan, Denial> {
+    fn plan_unmanage(&self, group: GroupId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.group(&group)?;
 
         let flags = GroupFlags { unmanaged: true, ..self.group_flags(&group) };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!(
                 "{group} will only be monitored; its host will not be fenced automatically"
             )],
             records: vec![Record::GroupFlags { group: group.clone(), flags }],
-            ..Plan::new(EventKind::Unmanage, group)
+            ..CommandPlan::new(EventKind::Unmanage, group)
         })
     }
 
-    fn plan_activate(&self, host: HostId) -> Result<Plan, Denial> {
+    fn plan_activate(&self, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
 
         let flags = HostFlags { deactivated: false, left: false, ..self.host_flags(&host) };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!(
                 "{host} will be allowed to run groups again; this command does not move any group"
             )],
             records: vec![Record::HostFlags { host: host.clone(), flags }],
-            ..Plan::new(EventKind::Activate, host)
+            ..CommandPlan::new(EventKind::Activate, host)
         })
     }
 
-    fn plan_takeover(&self) -> Plan {
+    fn plan_takeover(&self) -> CommandPlan {
         // A takeover also confirms that the manager may continue after etcd has lost data.
         let records = if self.state.went_back.is_some() { vec![Record::Resumed] } else { Vec::new() };
-        Plan {
+        CommandPlan {
             what: "take over".to_owned(),
             consequences: vec![
                 "all agents will accept operations only from this manager".to_owned(),
@@ -267,12 +274,12 @@ impl View<'_> {
                     .to_owned(),
             ],
             records,
-            then: Then::Takeover,
-            ..Plan::new(EventKind::Takeover, "cluster")
+            follow_up: FollowUp::Takeover,
+            ..CommandPlan::new(EventKind::Takeover, "cluster")
         }
     }
 
-    fn plan_reload(&self, now: Now, config: Box<Config>) -> Result<Plan, Denial> {
+    fn plan_reload(&self, now: Now, config: Box<Config>) -> Result<CommandPlan, Denial> {
         let is_renamed = config.settings.cluster != self.config.settings.cluster;
         if self.uses_etcd() && (config.source.is_none() || is_renamed) {
             return conflict(
@@ -281,11 +288,11 @@ impl View<'_> {
             );
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             what: "reload the configuration".to_owned(),
             consequences: self.consequences_of_reload(now, &config),
-            then: Then::Reload(config),
-            ..Plan::new(EventKind::Reload, "cluster")
+            follow_up: FollowUp::Reload(config),
+            ..CommandPlan::new(EventKind::Reload, "cluster")
         })
     }
 }

@@ -10,7 +10,7 @@ use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 use coordinatool_ha_model::status::Phase;
 
-use super::Plan;
+use super::CommandPlan;
 use crate::engine::view::View;
 use crate::engine::view::management::conflict;
 
@@ -26,7 +26,7 @@ enum Evacuation<'a> {
 
 /// Commands that empty a host.
 impl View<'_> {
-    pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<Plan, Denial> {
+    pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
         if !force {
@@ -49,11 +49,11 @@ impl View<'_> {
         }
 
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences,
             records: vec![Record::HostFlags { host: host.clone(), flags }],
             goal: Goal::Empty(host.clone()),
-            ..Plan::new(EventKind::Deactivate, host)
+            ..CommandPlan::new(EventKind::Deactivate, host)
         })
     }
 
@@ -100,7 +100,7 @@ impl View<'_> {
         needs_a_host && self.host_to_start_on(now, group).is_ok_and(|destination| destination == *host)
     }
 
-    pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<Plan, Denial> {
+    pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
 
@@ -120,11 +120,11 @@ impl View<'_> {
         consequences.push(format!("no group or clone will run on {host} until it is activated"));
 
         let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences,
             records: vec![Record::HostFlags { host: host.clone(), flags }],
             goal: Goal::Empty(host.clone()),
-            ..Plan::new(EventKind::Leave, host)
+            ..CommandPlan::new(EventKind::Leave, host)
         })
     }
 
@@ -151,7 +151,7 @@ impl View<'_> {
 
 /// Commands that choose the destination of groups.
 impl View<'_> {
-    pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<Plan, Denial> {
+    pub(super) fn plan_failback(&self, now: Now, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
         let groups = self.groups_to_fail_back(now, &host)?;
@@ -164,12 +164,12 @@ impl View<'_> {
         }
 
         let ids: Vec<GroupId> = groups.iter().map(|group| group.id.clone()).collect();
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("failback onto {host}"),
             consequences,
             records: ids.iter().map(|id| self.destination_record(id, &host)).collect(),
             goal: Goal::On { groups: ids, host: host.clone() },
-            ..Plan::new(EventKind::Failback, host)
+            ..CommandPlan::new(EventKind::Failback, host)
         })
     }
 
@@ -212,7 +212,12 @@ impl View<'_> {
             && self.location(group).as_ref() != Some(host)
     }
 
-    pub(super) fn plan_move(&self, now: Now, id: &GroupId, to: Option<HostId>) -> Result<Plan, Denial> {
+    pub(super) fn plan_move(
+        &self,
+        now: Now,
+        id: &GroupId,
+        to: Option<HostId>,
+    ) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         let group = self.group(id)?;
         if group.clone_of.is_some() {
@@ -241,12 +246,12 @@ impl View<'_> {
             Some(from) => format!("{id} will be stopped on {from} and started on {to}"),
             None => format!("{id} will be started on {to}"),
         };
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("move {id} to {to}"),
             consequences: vec![consequence],
             records: vec![self.destination_record(id, &to)],
             goal: Goal::On { groups: vec![id.clone()], host: to },
-            ..Plan::new(EventKind::Move, id)
+            ..CommandPlan::new(EventKind::Move, id)
         })
     }
 

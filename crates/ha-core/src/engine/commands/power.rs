@@ -6,7 +6,7 @@ use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
-use super::{Plan, Then};
+use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerRun};
 use crate::engine::parts::hosts::OffEvidence;
@@ -14,7 +14,7 @@ use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
-    pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<Plan, Denial> {
+    pub(super) fn plan_fence(&self, host: &HostId, force: bool) -> Result<CommandPlan, Denial> {
         self.check_operator_fence(host, force)?;
 
         let mut consequences = vec![format!("{host} will be powered off")];
@@ -29,16 +29,16 @@ impl View<'_> {
             });
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("fence {host}"),
             consequences,
-            then: Then::Power(host.clone(), PowerKind::Fence { automatic: false }),
+            follow_up: FollowUp::Power(host.clone(), PowerKind::Fence { automatic: false }),
             goal: Goal::Power(host.clone()),
-            ..Plan::new(EventKind::FenceRequested, host)
+            ..CommandPlan::new(EventKind::FenceRequested, host)
         })
     }
 
-    pub(super) fn plan_reset(&self, host: HostId) -> Result<Plan, Denial> {
+    pub(super) fn plan_reset(&self, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
 
@@ -49,15 +49,15 @@ impl View<'_> {
             return Err(DeniedOperation::Reset { host }.because("Host has not been fenced."));
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!("automatic fencing of {host} will be enabled again")],
             records: vec![Record::Reset { host: host.clone() }],
-            then: Then::ClearHost(host.clone()),
-            ..Plan::new(EventKind::Reset, host)
+            follow_up: FollowUp::ResetHost(host.clone()),
+            ..CommandPlan::new(EventKind::Reset, host)
         })
     }
 
-    pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<Plan, Denial> {
+    pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<CommandPlan, Denial> {
         self.require_host(host)?;
         // The command may replace a running power query, but not a power change.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Query) {
@@ -81,16 +81,16 @@ impl View<'_> {
             }
             PowerCommand::Status => (EventKind::PowerStatus, "query the power state of", PowerKind::Query),
         };
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("{verb} {host}"),
             consequences: vec![format!("{verb} {host}")],
-            then: Then::Power(host.clone(), kind),
+            follow_up: FollowUp::Power(host.clone(), kind),
             goal: Goal::Power(host.clone()),
-            ..Plan::new(event, host)
+            ..CommandPlan::new(event, host)
         })
     }
 
-    pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<Plan, Denial> {
+    pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         // The host need not be configured: a removed host can still block a start.
         let Some(entry) = self.hosts.get(&host) else {
@@ -127,11 +127,11 @@ impl View<'_> {
             consequences.push(format!("{group} may be started on another host"));
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("confirm that {host} is off"),
             consequences,
-            then: Then::ConfirmOff(host.clone()),
-            ..Plan::new(EventKind::ConfirmOff, host)
+            follow_up: FollowUp::ConfirmOff(host.clone()),
+            ..CommandPlan::new(EventKind::ConfirmOff, host)
         })
     }
 }

@@ -8,7 +8,7 @@ use coordinatool_ha_model::ids::{GroupId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
 
-use super::{Plan, Then};
+use super::{CommandPlan, FollowUp};
 use crate::engine::machine::Engine;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
@@ -35,7 +35,7 @@ impl View<'_> {
         Ok(self.plan_start(resource.as_str())?.records)
     }
 
-    pub(super) fn plan_start(&self, target: &str) -> Result<Plan, Denial> {
+    pub(super) fn plan_start(&self, target: &str) -> Result<CommandPlan, Denial> {
         let resource = self.managed_resource("start", target)?;
         let group = self.group(&resource.group)?;
         if group.rules.is_stopped() {
@@ -44,11 +44,11 @@ impl View<'_> {
             ));
         }
 
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![format!("{target} and the resources that it depends on will be started")],
             records: self.flags_for_start(group, resource),
             goal: Goal::Up { group: group.id.clone(), resource: resource.spec.id.clone() },
-            ..Plan::new(EventKind::Start, target)
+            ..CommandPlan::new(EventKind::Start, target)
         })
     }
 
@@ -91,7 +91,7 @@ impl View<'_> {
         Ok(resource)
     }
 
-    pub(super) fn plan_stop(&self, target: &str) -> Result<Plan, Denial> {
+    pub(super) fn plan_stop(&self, target: &str) -> Result<CommandPlan, Denial> {
         let resource = self.managed_resource("stop", target)?;
         let group = resource.group.clone();
 
@@ -108,29 +108,29 @@ impl View<'_> {
         } else {
             format!("{target} and its dependents will be stopped and stay stopped until you start them")
         };
-        Ok(Plan {
+        Ok(CommandPlan {
             consequences: vec![consequence],
             records: vec![record],
             goal: Goal::Down { group, resource: resource.spec.id.clone() },
-            ..Plan::new(EventKind::Stop, target)
+            ..CommandPlan::new(EventKind::Stop, target)
         })
     }
 
-    pub(super) fn plan_clear(&self, target: Option<String>) -> Result<Plan, Denial> {
+    pub(super) fn plan_clear(&self, target: Option<String>) -> Result<CommandPlan, Denial> {
         let resources = match &target {
             Some(name) => self.resources_to_clear(name)?,
             None => self.config.resources.keys().cloned().collect(),
         };
 
         let object = target.unwrap_or_else(|| "cluster".to_owned());
-        Ok(Plan {
+        Ok(CommandPlan {
             what: format!("clear the failures of {object}"),
             consequences: vec![
                 "the recorded failures will be cleared, and resources that they kept stopped will be retried"
                     .to_owned(),
             ],
-            then: Then::ClearFailures(resources),
-            ..Plan::new(EventKind::Clear, object)
+            follow_up: FollowUp::ClearFailures(resources),
+            ..CommandPlan::new(EventKind::Clear, object)
         })
     }
 

@@ -27,8 +27,8 @@ use self::off_proofs::OffReport;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
-    Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep, RunConditions,
-    RunNumber,
+    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
+    RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -43,11 +43,13 @@ impl Engine {
     /// Stores an intent if needed and begins a power run. The new run may replace only a power query or a
     /// fencing that is waiting for a retry.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
-        let (course, action) = match request.kind {
+        let (procedure, action) = match request.kind {
             PowerKind::Fence { .. } => (self.plan_change(host, Goal::Off, now.mono), Some(FenceAction::Off)),
             PowerKind::On => (self.plan_change(host, Goal::On, now.mono), Some(FenceAction::On)),
             PowerKind::Query | PowerKind::WaitOut => (self.plan_change(host, Goal::Status, now.mono), None),
-            PowerKind::Unfence => (Course::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence)),
+            PowerKind::Unfence => {
+                (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
+            }
         };
         self.replace_idle_run(now, host);
 
@@ -68,7 +70,7 @@ impl Engine {
             self.add_reason_to_last_event(&request.reason);
         }
 
-        let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
+        let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
         self.fencing.begin_run(host.clone(), request, attempt, None);
         self.assess_host(now, host);
         self.drive_power(now, host, None);
@@ -96,10 +98,10 @@ impl Engine {
 
     /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
     /// calls can still be running.
-    fn plan_change(&self, host: &HostId, goal: Goal, from: Mono) -> Course {
+    fn plan_change(&self, host: &HostId, goal: Goal, from: Mono) -> AttemptProcedure {
         let change = PowerChange::new(self.view().levels(host), goal);
         let end = from + change.budget();
-        Course::Change(change.ending_by(end))
+        AttemptProcedure::Change(change.ending_by(end))
     }
 
     pub(in crate::engine) fn record_intent(
@@ -232,10 +234,10 @@ impl Engine {
         self.fence_failed(now, host, &run, &why);
 
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
-        let course = self.plan_change(host, Goal::Off, retry_at);
+        let procedure = self.plan_change(host, Goal::Off, retry_at);
         let reason = format!("manager: {} (retry)", run.request().reason);
         let intent = Some(self.record_intent(now, host, FenceAction::Off, false, reason));
-        let attempt = Attempt { course, intent, bystanders: self.bystanders(host) };
+        let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
         self.fencing.retry(host.clone(), run, why, attempt, retry_at);
         self.timers.set(Timer::Power(host.clone()), retry_at);
 

@@ -101,14 +101,14 @@ impl Engine {
 
     pub(in crate::engine) fn host_is_off(&mut self, now: Now, host: &HostId) {
         self.hosts.powered_off(host, now.mono);
-        self.forget_knowledge(now, host);
+        self.discard_host_reports(now, host);
         self.resources.host_powered_off(host);
         self.assess_host(now, host);
         self.groups.touch_host(host);
     }
 
     /// Queries a host's fence devices for its power state, because its off-proof is missing or too old.
-    pub(in crate::engine) fn read_power(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn query_power(&mut self, now: Now, host: &HostId) {
         let Some(entry) = self.hosts.get(host) else { return };
         if self.fencing.runs().contains_key(host) {
             return;

@@ -17,7 +17,7 @@ impl Engine {
     /// the group is now waiting for.
     pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
         // A self-protected host resets itself. That is a proof even if its fence devices never respond.
-        if let Some(reset_by) = self.view().watchdog_fired(id)
+        if let Some(reset_by) = self.view().watchdog_reset_deadline(id)
             && self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off.is_none())
         {
             if now.mono >= reset_by {
@@ -104,9 +104,9 @@ impl Engine {
     pub(in crate::engine) fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
         let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
-        let due = host.power_read.map_or(now.mono, |read| read + every);
+        let due = host.power_queried_at.map_or(now.mono, |read| read + every);
         if due <= now.mono {
-            self.read_power(now, id);
+            self.query_power(now, id);
         }
         Some(due.max(now.mono) + every)
     }

@@ -24,7 +24,7 @@ impl Engine {
         if !success {
             // The host may still be off, and a group may need that proof.
             self.hosts.power_on_failed(host, now.mono);
-            self.read_power(now, host);
+            self.query_power(now, host);
         }
     }
 
@@ -60,7 +60,7 @@ impl Engine {
             // Powering the host on ends its off-proof, so wait until no failover needs that proof.
             let is_proven_off = self.hosts.get(&host).is_some_and(|entry| entry.off.is_some());
             if !is_proven_off {
-                self.read_power(now, &host);
+                self.query_power(now, &host);
             } else if !self.view().is_needed_off(now, &host) {
                 self.fencing.unschedule_power_on(&host);
                 self.begin_power(

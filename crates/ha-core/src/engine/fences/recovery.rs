@@ -11,7 +11,9 @@ use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest};
+use crate::engine::parts::fencing::{
+    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
+};
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
 use crate::power_change::PowerChange;
@@ -54,8 +56,8 @@ impl Engine {
         let expires_at = now.mono + remaining.min(longest);
 
         let request = PowerRequest::by_manager(PowerKind::WaitOut, PowerReason::EarlierAttempt);
-        let course = Course::Change(PowerChange::new(levels, Goal::Status));
-        let attempt = Attempt { course, intent: None, bystanders: BTreeSet::new() };
+        let procedure = AttemptProcedure::Change(PowerChange::new(levels, Goal::Status));
+        let attempt = PowerAttempt { procedure, intent: None, bystanders: BTreeSet::new() };
         self.timers.set(Timer::Power(host.clone()), expires_at);
         self.fencing.begin_run(host, request, attempt, Some(expires_at));
     }

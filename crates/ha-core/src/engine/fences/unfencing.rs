@@ -8,7 +8,7 @@ use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{Course, PowerKind, PowerReason, PowerRequest, Unfencing};
+use crate::engine::parts::fencing::{AttemptProcedure, PowerKind, PowerReason, PowerRequest, Unfencing};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed unfencing is retried.
@@ -54,7 +54,7 @@ impl Engine {
 
     pub(super) fn unfencing_finished(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.end_run(host) else { return };
-        let Course::Unfence(unfencing) = &run.attempt().course else { return };
+        let AttemptProcedure::Unfence(unfencing) = &run.attempt().procedure else { return };
         let failure = unfencing.failure();
         self.end_attempt(now, host, &run, failure.is_none(), failure.as_deref().unwrap_or("done"));
 

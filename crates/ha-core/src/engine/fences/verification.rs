@@ -8,7 +8,7 @@ use coordinatool_ha_model::fencing::Verdict;
 use coordinatool_ha_model::ids::HostId;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{Course, PowerRun};
+use crate::engine::parts::fencing::{AttemptProcedure, PowerRun};
 use crate::engine::timers::Timer;
 
 impl Engine {
@@ -29,8 +29,9 @@ impl Engine {
         // The silence of a host that had already stopped responding says nothing about this fencing.
         let recently = switched_at - self.config.settings.heartbeat_interval * 2;
         let mut bystanders = run.attempt().bystanders.clone();
-        bystanders
-            .retain(|id| self.hosts.get(id).and_then(|host| host.last_sign).is_some_and(|at| at >= recently));
+        bystanders.retain(|id| {
+            self.hosts.get(id).and_then(|host| host.last_message_at).is_some_and(|at| at >= recently)
+        });
         bystanders
     }
 
@@ -38,7 +39,7 @@ impl Engine {
     /// hit it instead, and fails.
     pub(super) fn await_bystanders(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.runs().get(host) else { return };
-        let Course::Verify { since, unheard } = &run.attempt().course else { return };
+        let AttemptProcedure::Verify { since, unheard } = &run.attempt().procedure else { return };
         let Some(silent) = unheard.first() else {
             return self.power_run_finished(now, host, Verdict::Off { acted: true });
         };

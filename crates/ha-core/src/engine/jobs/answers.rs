@@ -15,19 +15,24 @@ use coordinatool_ha_model::protocol::Operation;
 
 use super::JobContext;
 use crate::engine::machine::Engine;
-use crate::engine::parts::answers::{Answer, Fresh, Topic};
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::answers::{Freshness, QueryAnswer, QueryTopic};
+use crate::engine::parts::jobs::JobHalt;
 use crate::engine::parts::operations::{QueryError, QueryOrigin};
 
 /// Answers about pools are read again after this time, because a pool can move while a job waits.
 const MAX_POOL_ANSWER_AGE: Duration = Duration::from_secs(60);
 
 impl Engine {
-    pub(super) fn survey(&mut self, now: Now, host: &HostId, fresh: Fresh) -> Result<Arc<Survey>, Halt> {
+    pub(super) fn survey(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        fresh: Freshness,
+    ) -> Result<Arc<Survey>, JobHalt> {
         let query = Query::Survey { signatures: false };
-        match self.answer(now, host, Topic::Survey, fresh, |name| query.operation(name))? {
-            Some(Answer::Survey(survey)) => Ok(survey),
-            _ => Err(Halt::Waits(format!("listing the devices of {host}"))),
+        match self.answer(now, host, QueryTopic::Survey, fresh, |name| query.operation(name))? {
+            Some(QueryAnswer::Survey(survey)) => Ok(survey),
+            _ => Err(JobHalt::Waits(format!("listing the devices of {host}"))),
         }
     }
 
@@ -37,19 +42,19 @@ impl Engine {
         host: &HostId,
         format: &Format,
         since: Mono,
-    ) -> Result<Condition, Halt> {
+    ) -> Result<Condition, JobHalt> {
         let device = &format.device;
         let topic = if device.is_dataset() {
             self.await_zfs_agent(host)?;
-            Topic::Device(device.path.clone())
+            QueryTopic::Device(device.path.clone())
         } else {
-            Topic::Device(device.serial.clone())
+            QueryTopic::Device(device.serial.clone())
         };
 
-        let fresh = Fresh { since, age: Duration::MAX };
+        let fresh = Freshness { since, age: Duration::MAX };
         match self.answer(now, host, topic, fresh, |name| Query::Examine(format.clone()).operation(name))? {
-            Some(Answer::Condition(condition)) => Ok(condition),
-            _ => Err(Halt::Waits(format!("examining {} on {host}", format.device.path))),
+            Some(QueryAnswer::Condition(condition)) => Ok(condition),
+            _ => Err(JobHalt::Waits(format!("examining {} on {host}", format.device.path))),
         }
     }
 
@@ -59,28 +64,32 @@ impl Engine {
         now: Now,
         host: &HostId,
         arguments: Vec<String>,
-        fresh: Fresh,
-    ) -> Result<Arc<Printed>, Halt> {
-        let topic = Topic::Lctl(arguments.clone());
+        fresh: Freshness,
+    ) -> Result<Arc<Printed>, JobHalt> {
+        let topic = QueryTopic::Lctl(arguments.clone());
         match self.answer(now, host, topic, fresh, |name| Query::Lctl(arguments.clone()).operation(name))? {
-            Some(Answer::Printed(printed)) => Ok(printed),
-            _ => Err(Halt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
+            Some(QueryAnswer::Printed(printed)) => Ok(printed),
+            _ => Err(JobHalt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
         }
     }
 
     /// Waits until a host's agent supports tasks on ZFS.
-    pub(super) fn await_zfs_agent(&self, host: &HostId) -> Result<(), Halt> {
-        self.view().zfs_task_obstacle(host).map_or(Ok(()), |why| Err(Halt::Waits(why)))
+    pub(super) fn await_zfs_agent(&self, host: &HostId) -> Result<(), JobHalt> {
+        self.view().zfs_task_obstacle(host).map_or(Ok(()), |why| Err(JobHalt::Waits(why)))
     }
 
-    pub(super) fn pool_imports(&mut self, context: &JobContext, host: &HostId) -> Result<Arc<Imports>, Halt> {
+    pub(super) fn pool_imports(
+        &mut self,
+        context: &JobContext,
+        host: &HostId,
+    ) -> Result<Arc<Imports>, JobHalt> {
         self.await_zfs_agent(host)?;
-        let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
-        match self.answer(context.now, host, Topic::PoolImports, fresh, |name| {
+        let fresh = Freshness { since: context.since, age: MAX_POOL_ANSWER_AGE };
+        match self.answer(context.now, host, QueryTopic::PoolImports, fresh, |name| {
             PoolQuery::PoolImports.operation(name)
         })? {
-            Some(Answer::Imports(imports)) => Ok(imports),
-            _ => Err(Halt::Waits(format!("listing the pools of {host}"))),
+            Some(QueryAnswer::Imports(imports)) => Ok(imports),
+            _ => Err(JobHalt::Waits(format!("listing the pools of {host}"))),
         }
     }
 
@@ -89,15 +98,15 @@ impl Engine {
         context: &JobContext,
         host: &HostId,
         pool: &NewPool,
-    ) -> Result<Arc<[Member]>, Halt> {
+    ) -> Result<Arc<[Member]>, JobHalt> {
         self.await_zfs_agent(host)?;
-        let fresh = Fresh { since: context.since, age: MAX_POOL_ANSWER_AGE };
-        let topic = Topic::PoolMembers(pool.name.clone());
+        let fresh = Freshness { since: context.since, age: MAX_POOL_ANSWER_AGE };
+        let topic = QueryTopic::PoolMembers(pool.name.clone());
         match self.answer(context.now, host, topic, fresh, |name| {
             PoolQuery::PoolMembers(pool.clone()).operation(name)
         })? {
-            Some(Answer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
-            _ => Err(Halt::Waits(format!("examining the pool's disks on {host}"))),
+            Some(QueryAnswer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
+            _ => Err(JobHalt::Waits(format!("examining the pool's disks on {host}"))),
         }
     }
 
@@ -106,12 +115,12 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        topic: Topic,
-        fresh: Fresh,
+        topic: QueryTopic,
+        fresh: Freshness,
         operation: impl FnOnce(ResourceId) -> Operation,
-    ) -> Result<Option<Answer>, Halt> {
+    ) -> Result<Option<QueryAnswer>, JobHalt> {
         if let Some(why) = self.view().task_obstacle(host) {
-            return Err(Halt::Waits(why));
+            return Err(JobHalt::Waits(why));
         }
         if let Some(answer) = self.answers.usable(host, &topic, fresh, now.mono) {
             return Ok(Some(answer.clone()));
@@ -126,7 +135,7 @@ impl Engine {
             let name = format!("query {topic:?}").into();
             self.send_query(host, operation(name), QueryOrigin::Jobs(topic, now.mono));
         }
-        failure.map_or(Ok(None), |(why, _)| Err(Halt::Waits(why)))
+        failure.map_or(Ok(None), |(why, _)| Err(JobHalt::Waits(why)))
     }
 
     /// Handles the result of a job's query.
@@ -134,12 +143,12 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        (topic, requested_at): (Topic, Mono),
+        (topic, requested_at): (QueryTopic, Mono),
         outcome: Result<String, QueryError>,
     ) {
         let answer = match outcome {
             Ok(json) => read_answer(host, &topic, &json),
-            Err(error) => Answer::Failed(error.to_string()),
+            Err(error) => QueryAnswer::Failed(error.to_string()),
         };
 
         if self.answers.end_query(host, (topic, requested_at), answer, now.mono) {
@@ -149,22 +158,22 @@ impl Engine {
 }
 
 /// Parses an agent's answer. A call of `lctl` that has failed counts as a failed query.
-fn read_answer(host: &HostId, topic: &Topic, json: &str) -> Answer {
+fn read_answer(host: &HostId, topic: &QueryTopic, json: &str) -> QueryAnswer {
     let parsed = match topic {
-        Topic::Survey => serde_json::from_str(json).map(Answer::Survey),
-        Topic::Device(_) => serde_json::from_str(json).map(Answer::Condition),
-        Topic::PoolImports => serde_json::from_str(json).map(Answer::Imports),
-        Topic::PoolMembers(_) => serde_json::from_str(json).map(Answer::Members),
-        Topic::Lctl(_) => serde_json::from_str(json).map(Answer::Printed),
+        QueryTopic::Survey => serde_json::from_str(json).map(QueryAnswer::Survey),
+        QueryTopic::Device(_) => serde_json::from_str(json).map(QueryAnswer::Condition),
+        QueryTopic::PoolImports => serde_json::from_str(json).map(QueryAnswer::Imports),
+        QueryTopic::PoolMembers(_) => serde_json::from_str(json).map(QueryAnswer::Members),
+        QueryTopic::Lctl(_) => serde_json::from_str(json).map(QueryAnswer::Printed),
     };
 
     match parsed {
-        Ok(Answer::Printed(printed)) if printed.code != 0 => Answer::Failed(format!(
+        Ok(QueryAnswer::Printed(printed)) if printed.code != 0 => QueryAnswer::Failed(format!(
             "lctl on {host} failed with exit code {}: {}",
             printed.code,
             printed.errors.trim()
         )),
         Ok(answer) => answer,
-        Err(error) => Answer::Failed(format!("cannot parse the answer from {host}: {error}")),
+        Err(error) => QueryAnswer::Failed(format!("cannot parse the answer from {host}: {error}")),
     }
 }

@@ -16,10 +16,10 @@ use coordinatool_ha_model::status::Phase;
 
 use super::JobContext;
 use crate::engine::machine::Engine;
-use crate::engine::parts::answers::Fresh;
+use crate::engine::parts::answers::Freshness;
 use crate::engine::parts::fencing::{PowerKind, PowerReason, PowerRequest};
 use crate::engine::parts::hosts::OffEvidence;
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::jobs::JobHalt;
 use crate::engine::parts::resources::StateOnHost;
 
 /// How long a host may take, after a shutdown request, until its agent announces the shutdown.
@@ -27,7 +27,7 @@ const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 
 impl Engine {
     /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached.
-    pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), Halt> {
+    pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), JobHalt> {
         match goal {
             JobGoal::InService(system) => match pool_in_key(&context.object) {
                 Some(pool) => self.put_pool_into_service(context, pool),
@@ -54,23 +54,23 @@ impl Engine {
         }
     }
 
-    pub(super) fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, Halt> {
+    pub(super) fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, JobHalt> {
         let found = self.config.resources.get(resource).map(|resource| resource.group.clone());
-        found.ok_or_else(|| Halt::Fails(format!("{resource} is no longer in the configuration")))
+        found.ok_or_else(|| JobHalt::Fails(format!("{resource} is no longer in the configuration")))
     }
 
     /// Waits until a group is managed, so that a job does not start or stop a group that an operator
     /// controls.
-    fn await_managed(&self, group: &GroupId) -> Result<(), Halt> {
+    fn await_managed(&self, group: &GroupId) -> Result<(), JobHalt> {
         if let Some(Target { name, .. }) = self.new_target_of(group) {
-            return Err(Halt::Fails(format!("{name} is not in service")));
+            return Err(JobHalt::Fails(format!("{name} is not in service")));
         }
         match self.view().is_managed(group) {
             true => Ok(()),
             false if self.groups.is_held(group) => {
-                Err(Halt::Waits("waiting for an operation on the target's device to finish".to_owned()))
+                Err(JobHalt::Waits("waiting for an operation on the target's device to finish".to_owned()))
             }
-            false => Err(Halt::Waits(format!("{group} is unmanaged or in maintenance"))),
+            false => Err(JobHalt::Waits(format!("{group} is unmanaged or in maintenance"))),
         }
     }
 
@@ -81,13 +81,13 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         stopped: bool,
-    ) -> Result<bool, Halt> {
+    ) -> Result<bool, JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
 
         // The flag of a root is the flag of its group. Any other resource is also stopped by its ancestors.
         let is_root = resource.as_str() == group.as_str();
-        let is_kept_stopped = flags.stopped || self.view().is_to_be_down(resource);
+        let is_kept_stopped = flags.stopped || self.view().is_kept_stopped(resource);
         if is_kept_stopped == stopped && (!is_root || flags.stopped == stopped) {
             return Ok(false);
         }
@@ -103,7 +103,7 @@ impl Engine {
         } else if stopped {
             vec![Record::ResourceStopped { resource: resource.clone(), stopped }]
         } else {
-            self.view().records_to_start(resource).map_err(|denial| Halt::Fails(denial.to_string()))?
+            self.view().records_to_start(resource).map_err(|denial| JobHalt::Fails(denial.to_string()))?
         };
         for record in records {
             self.state.record(record);
@@ -112,7 +112,7 @@ impl Engine {
         Ok(true)
     }
 
-    pub(super) fn await_running(&self, resource: &ResourceId) -> Result<(), Halt> {
+    pub(super) fn await_running(&self, resource: &ResourceId) -> Result<(), JobHalt> {
         let group = self.group_for_job(resource)?;
         if self.resources.running_on(resource).is_some() {
             return Ok(());
@@ -120,14 +120,14 @@ impl Engine {
         self.await_managed(&group)?;
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_touched(&group) {
-            return Err(Halt::Fails(self.view().describe_group(&group)));
+            return Err(JobHalt::Fails(self.view().describe_group(&group)));
         }
-        Err(Halt::Waits(self.view().describe_group(&group)))
+        Err(JobHalt::Waits(self.view().describe_group(&group)))
     }
 
     /// Waits until a resource is stopped on all its hosts. A disconnected host is not awaited if this manager
     /// process has seen the resource stopped there.
-    fn await_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), Halt> {
+    fn await_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), JobHalt> {
         let group = self.group_for_job(resource)?;
         let Some((current, _)) = self.resources.definition_of(resource) else { return Ok(()) };
         let remaining = self
@@ -140,12 +140,12 @@ impl Engine {
         // The group's reconciliation sends the stop.
         self.await_managed(&group)?;
         if self.hosts.is_up(&host) {
-            return Err(Halt::Waits(self.view().describe_group(&group)));
+            return Err(JobHalt::Waits(self.view().describe_group(&group)));
         }
 
         // A job never fences, but the host may turn out to be off already.
         self.query_power_for_job(context.now, &host);
-        Err(Halt::Waits(format!(
+        Err(JobHalt::Waits(format!(
             "{resource} may be running on {host}, which is not connected; to power off the host, run `ctool \
              ha fence {host}`"
         )))
@@ -162,18 +162,18 @@ impl Engine {
     }
 
     /// Waits until the group of a resource could be started on a host.
-    pub(super) fn may_host(&self, resource: &ResourceId, host: &HostId) -> Result<(), Halt> {
+    pub(super) fn await_usable_host(&self, resource: &ResourceId, host: &HostId) -> Result<(), JobHalt> {
         let Some(group) = self.config.groups.get(&self.group_for_job(resource)?) else { return Ok(()) };
         if self.state.maintenance_until.is_some() {
-            return Err(Halt::Waits("the cluster is in maintenance".to_owned()));
+            return Err(JobHalt::Waits("the cluster is in maintenance".to_owned()));
         }
         // The host need not be a service node, because this step may be the one that registers its NIDs.
-        self.view().check_available(group, host).map_err(|obstacle| Halt::Waits(obstacle.to_string()))
+        self.view().check_available(group, host).map_err(|obstacle| JobHalt::Waits(obstacle.to_string()))
     }
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
     /// except plugin actions are idempotent.
-    fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), Halt> {
+    fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), JobHalt> {
         let is_plugin = matches!(change, Change::Plugin(_));
         if let Some(end) = context.ends.last() {
             let was_made_earlier =
@@ -182,34 +182,34 @@ impl Engine {
                 return Ok(());
             }
             if end.outcome != Outcome::Lost || is_plugin {
-                return Err(Halt::Fails(end.to_string()));
+                return Err(JobHalt::Fails(end.to_string()));
             }
         }
 
         // The secrets of a plugin action are never stored, so only the process that accepted the command has them.
         if is_plugin && self.jobs.get(&context.command).is_none_or(|open| open.secrets.is_none()) {
-            return Err(Halt::Fails("the manager restarted before the plugin action began".to_owned()));
+            return Err(JobHalt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
 
         let host = match place {
             Place::Host(host) => host.clone(),
             Place::Beside(resource) => match self.resources.running_on(resource) {
                 Some(host) => host.clone(),
-                None => return Err(Halt::Waits(format!("{resource} is not running"))),
+                None => return Err(JobHalt::Waits(format!("{resource} is not running"))),
             },
             Place::InPlaceOf(resource) => {
                 self.check_is_kept_stopped(resource)?;
                 self.host_in_place_of(context, resource, change)?
             }
         };
-        self.order_step(context, &host, change)
+        self.send_step_if_allowed(context, &host, change)
     }
 
     /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last forever.
-    fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), Halt> {
+    fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), JobHalt> {
         let is_stopped = self.view().group_flags(&self.group_for_job(resource)?).stopped;
-        if !is_stopped && !self.view().is_to_be_down(resource) {
-            return Err(Halt::Fails(format!(
+        if !is_stopped && !self.view().is_kept_stopped(resource) {
+            return Err(JobHalt::Fails(format!(
                 "{resource} was started while the job required it to be stopped"
             )));
         }
@@ -222,20 +222,20 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         change: &Change,
-    ) -> Result<HostId, Halt> {
+    ) -> Result<HostId, JobHalt> {
         let serial = change.device().map_or("", |device| &device.serial);
         if let Some(pool) = self.pool_of_resource(resource) {
             self.await_device(context, serial)?;
             let host = self.await_pool(&pool)?;
-            self.may_host(resource, &host)?;
+            self.await_usable_host(resource, &host)?;
             self.prove_dataset_unused(context, resource, &pool, &host)?;
             return Ok(host);
         }
 
         let group = self.config.groups.get(&self.group_for_job(resource)?).cloned();
         let mut hosts = group.iter().flat_map(|group| group.hosts());
-        let host = hosts.find(|host| self.may_host(resource, host).is_ok()).cloned();
-        let host = host.ok_or_else(|| Halt::Waits(format!("no host can run {resource}")))?;
+        let host = hosts.find(|host| self.await_usable_host(resource, host).is_ok()).cloned();
+        let host = host.ok_or_else(|| JobHalt::Waits(format!("no host can run {resource}")))?;
         self.await_device(context, serial)?;
         self.prove_unused(context, resource, serial, &host)?;
         Ok(host)
@@ -247,17 +247,17 @@ impl Engine {
         Some(self.config.pool_resource(target)?.spec.id.clone())
     }
 
-    fn await_nids(&mut self, context: &JobContext, host: &HostId, wanted: &[String]) -> Result<(), Halt> {
+    fn await_nids(&mut self, context: &JobContext, host: &HostId, wanted: &[String]) -> Result<(), JobHalt> {
         let survey = self.survey(
             context.now,
             host,
-            Fresh { since: context.since, age: self.config.settings.proof_age },
+            Freshness { since: context.since, age: self.config.settings.proof_age },
         )?;
         if wanted.iter().all(|nid| survey.nids.iter().any(|has| is_same_nid(nid, has))) {
             return Ok(());
         }
         let has = if survey.nids.is_empty() { "none".to_owned() } else { survey.nids.join(", ") };
-        Err(Halt::Waits(format!(
+        Err(JobHalt::Waits(format!(
             "waiting for you to configure the NIDs {} on the host; current NIDs: {has}",
             wanted.join(", ")
         )))
@@ -265,7 +265,7 @@ impl Engine {
 
     /// Shuts a host down through its own service manager. If the host has fence devices, they must also
     /// report it as off.
-    fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
+    fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
             // Without a fence device, the shutdown or the silence of the host is the only evidence.
@@ -281,21 +281,21 @@ impl Engine {
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.since) > POWER_OFF_TIME {
                     let why = "the host accepted the shutdown request, but is still running or has restarted";
-                    return Err(Halt::Fails(why.to_owned()));
+                    return Err(JobHalt::Fails(why.to_owned()));
                 }
             }
-            Some(end) if end.outcome != Outcome::Lost => return Err(Halt::Fails(end.to_string())),
+            Some(end) if end.outcome != Outcome::Lost => return Err(JobHalt::Fails(end.to_string())),
             // There was no request yet, or its result was lost. Until the first heartbeat, the agent may still
             // report that result.
             _ if is_in_progress || host.heartbeat == 0 => {}
-            _ => return self.order_step(context, id, &Change::PowerOff),
+            _ => return self.send_step_if_allowed(context, id, &Change::PowerOff),
         }
 
-        Err(Halt::Waits("waiting for the host to power off".to_owned()))
+        Err(JobHalt::Waits("waiting for the host to power off".to_owned()))
     }
 
     /// Waits until a fence device or an operator reports that a disconnected host has no power.
-    fn await_power_off(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
+    fn await_power_off(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         if self.relies_on_watchdog(id) {
             // A reset by the watchdog stops the host's resources, but the host boots again.
             if !self.view().is_distrusted(id) {
@@ -304,12 +304,12 @@ impl Engine {
         } else if self.prove_off(context.now, id, context.since).is_ok() {
             // An operator's confirmation can be old, and the host may be booting. So it is accepted last.
             if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
-                return Err(Halt::Waits("confirmed off; waiting for the other hosts".to_owned()));
+                return Err(JobHalt::Waits("confirmed off; waiting for the other hosts".to_owned()));
             }
             return Ok(());
         }
 
-        Err(Halt::Waits(format!(
+        Err(JobHalt::Waits(format!(
             "the host is not yet proven to be off; if you have verified that it is powered off, run \
              `ctool ha confirm-off {id}`"
         )))
@@ -328,13 +328,15 @@ impl Engine {
     }
 
     /// Powers a host on once, and waits until it is connected.
-    fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), Halt> {
+    fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {
-            return Err(Halt::Waits("the host has no fence device; power it on manually".to_owned()));
+            return Err(JobHalt::Waits("the host has no fence device; power it on manually".to_owned()));
         }
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Query) {
-            return Err(Halt::Waits("waiting for another power operation on the host to finish".to_owned()));
+            return Err(JobHalt::Waits(
+                "waiting for another power operation on the host to finish".to_owned(),
+            ));
         }
 
         let job = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
@@ -349,11 +351,11 @@ impl Engine {
         } else if host.booting.is_none() {
             let state =
                 host.power.as_ref().map_or_else(|| "none".to_owned(), |(outcome, _)| outcome.to_string());
-            return Err(Halt::Fails(format!(
+            return Err(JobHalt::Fails(format!(
                 "the host did not come up; power state reported by its fence devices: {state}"
             )));
         }
 
-        Err(Halt::Waits("waiting for the host to boot".to_owned()))
+        Err(JobHalt::Waits("waiting for the host to boot".to_owned()))
     }
 }

@@ -25,9 +25,9 @@ use coordinatool_ha_model::jobs::task::Secrets;
 use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::machine::Engine;
-use super::parts::jobs::Halt;
+use super::parts::jobs::JobHalt;
 use super::timers::Timer;
-use super::view::jobs::present_stage;
+use super::view::jobs::current_stage;
 
 /// The delay between an event and the next pass over the jobs, so that one pass handles many events. The
 /// delay grows by this amount per 100 jobs, so that a large command leaves the manager time for its hosts.
@@ -54,8 +54,8 @@ impl JobContext {
     }
 
     /// Makes the job wait if its command is paused. Must be called before any change.
-    fn may_act(&self) -> Result<(), Halt> {
-        if self.is_paused { Err(Halt::Waits("paused".to_owned())) } else { Ok(()) }
+    fn may_act(&self) -> Result<(), JobHalt> {
+        if self.is_paused { Err(JobHalt::Waits("paused".to_owned())) } else { Ok(()) }
     }
 }
 
@@ -115,20 +115,20 @@ impl Engine {
         }
 
         // Only the jobs of the lowest unfinished stage run.
-        let stage = present_stage(&all.jobs);
+        let stage = current_stage(&all.jobs);
         let due =
             all.jobs.iter().enumerate().filter(|(_, job)| Some(job.stage) == stage && job.end.is_none());
         for index in due.map(|(index, _)| index).collect::<Vec<_>>() {
             match self.follow_job(now, id, index) {
                 Ok(()) => self.end_job(now, id, index, None),
-                Err(Halt::Fails(why)) => self.end_job(now, id, index, Some(why)),
-                Err(Halt::Waits(detail)) => self.jobs.explain(id, index, detail),
+                Err(JobHalt::Fails(why)) => self.end_job(now, id, index, Some(why)),
+                Err(JobHalt::Waits(detail)) => self.jobs.explain(id, index, detail),
             }
         }
         self.view().progress_of_jobs(id)
     }
 
-    fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), Halt> {
+    fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), JobHalt> {
         let all = self.state.jobs.get(&command);
         let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
 
@@ -140,10 +140,10 @@ impl Engine {
             let doing = format!("on {}: {}", step.host, step.what);
             let away =
                 self.view().task_obstacle(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
-            return Err(Halt::Waits(doing + &away));
+            return Err(JobHalt::Waits(doing + &away));
         }
         if !self.view().acts() {
-            return Err(Halt::Waits("this manager is only observing and cannot run jobs".to_owned()));
+            return Err(JobHalt::Waits("this manager is only observing and cannot run jobs".to_owned()));
         }
 
         let counted = job.steps.iter().filter(|step| step.number > all.retried_after);

@@ -24,16 +24,16 @@ use super::JobContext;
 use super::new_targets::give_up_after_failures;
 use super::proofs::Partitions;
 use crate::engine::machine::Engine;
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::jobs::JobHalt;
 
 /// The steps that the job of a pool may take beyond one for each host. Crashes make it repeat steps.
 const SPARE_STEPS: usize = 4;
 
 /// The job of a pool.
 impl Engine {
-    pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), Halt> {
+    pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), JobHalt> {
         let Some(pool) = self.config.zpool(name) else {
-            return Err(Halt::Fails(format!("pool {name} is no longer in the configuration")));
+            return Err(JobHalt::Fails(format!("pool {name} is no longer in the configuration")));
         };
         if !self.groups.is_new(&name.into()) {
             return self.await_running(&name.into());
@@ -45,7 +45,7 @@ impl Engine {
             self.create_pool(context, &pool, &wanted, importer.as_ref())?;
         }
         let Some(importer) = importer else {
-            return Err(Halt::Fails(format!(
+            return Err(JobHalt::Fails(format!(
                 "the pool is not imported on any of its connected hosts; import it on one of them with `zpool \
                  import -o cachefile=none {name}`, or add `vdevs` to create it"
             )));
@@ -56,7 +56,7 @@ impl Engine {
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
         self.hold_groups(context.now);
         self.touch_jobs(context.now);
-        Err(Halt::Waits("the pool is in service; waiting for its group to run".to_owned()))
+        Err(JobHalt::Waits("the pool is in service; waiting for its group to run".to_owned()))
     }
 
     /// Takes the next step to create a pool. Returns `Ok` once it is imported, and all its hosts can find it.
@@ -66,7 +66,7 @@ impl Engine {
         pool: &Zpool,
         wanted: &NewPool,
         importer: Option<&HostId>,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         let Some(home) = pool.hosts.first() else { return Ok(()) };
         for disk in &wanted.disks {
             self.await_device(context, &disk.serial)?;
@@ -74,7 +74,7 @@ impl Engine {
 
         let members = self.pool_members(context, home, wanted)?;
         let partitions = match (creation::examine(&members), importer) {
-            (PoolCondition::Refused(why), _) => return Err(Halt::Fails(format!("{home}: {why}"))),
+            (PoolCondition::Refused(why), _) => return Err(JobHalt::Fails(format!("{home}: {why}"))),
             (PoolCondition::Created, Some(_)) => return self.share_pool(context, pool, wanted, &members),
             (PoolCondition::Blank, None) => {
                 self.check_partners_see_blank_disks(context, pool, wanted)?;
@@ -83,7 +83,7 @@ impl Engine {
             (PoolCondition::Interrupted | PoolCondition::Created, None) => Partitions::MayBeOwn,
             (PoolCondition::Interrupted, Some(importer)) if importer == home => Partitions::MayBeOwn,
             (PoolCondition::Blank | PoolCondition::Interrupted, Some(importer)) => {
-                return Err(Halt::Fails(format!(
+                return Err(JobHalt::Fails(format!(
                     "a pool of this name is already imported on {importer}; to use that pool, remove `vdevs` \
                      from the configuration"
                 )));
@@ -92,9 +92,9 @@ impl Engine {
 
         give_up_on_pool(context, pool)?;
         let resource = ResourceId::from(pool.name.as_str());
-        self.may_host(&resource, home)?;
+        self.await_usable_host(&resource, home)?;
         self.prove_disks_unused(context, &resource, &wanted.disks, home, partitions)?;
-        self.order_pool_step(context, home, &PoolChange::CreatePool(wanted.clone()))
+        self.send_pool_step_if_allowed(context, home, &PoolChange::CreatePool(wanted.clone()))
     }
 
     fn check_partners_see_blank_disks(
@@ -102,7 +102,7 @@ impl Engine {
         context: &JobContext,
         pool: &Zpool,
         wanted: &NewPool,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         for host in pool.hosts.iter().skip(1) {
             if !self.hosts.is_up(host) {
                 continue;
@@ -110,7 +110,7 @@ impl Engine {
 
             let members = self.pool_members(context, host, wanted)?;
             if let Some(why) = members.iter().find_map(creation::Member::why_not_blank) {
-                return Err(Halt::Fails(format!("{host}: {why}")));
+                return Err(JobHalt::Fails(format!("{host}: {why}")));
             }
         }
         Ok(())
@@ -124,7 +124,7 @@ impl Engine {
         pool: &Zpool,
         wanted: &NewPool,
         at_home: &[creation::Member],
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         for host in pool.hosts.iter().skip(1) {
             if !self.hosts.is_up(host) {
                 self.prove_off(context.now, host, context.since)?;
@@ -142,13 +142,13 @@ impl Engine {
                     MemberContent::UnreadPartitions => {
                         give_up_on_pool(context, pool)?;
                         let change = PoolChange::RereadPartitions(wanted.clone());
-                        return self.order_pool_step(context, host, &change);
+                        return self.send_pool_step_if_allowed(context, host, &change);
                     }
-                    MemberContent::Unusable(why) => return Err(Halt::Fails(format!("{host}: {why}"))),
+                    MemberContent::Unusable(why) => return Err(JobHalt::Fails(format!("{host}: {why}"))),
                     content if *content == at_home.content => {}
                     // The local disks of cloned virtual machines share a serial.
                     _ => {
-                        return Err(Halt::Fails(format!(
+                        return Err(JobHalt::Fails(format!(
                             "{} does not show the new pool on {host}: that host sees a different disk with the \
                              same serial, or reads stale data from a cache",
                             member.path
@@ -165,7 +165,7 @@ impl Engine {
         &mut self,
         context: &JobContext,
         hosts: &'a [HostId],
-    ) -> Result<Vec<(&'a HostId, Arc<Imports>)>, Halt> {
+    ) -> Result<Vec<(&'a HostId, Arc<Imports>)>, JobHalt> {
         let mut all = Vec::new();
         for host in hosts {
             if self.hosts.is_up(host) {
@@ -175,17 +175,17 @@ impl Engine {
             }
         }
 
-        check_hostids(all.iter().map(|(host, imports)| (*host, &**imports))).map_err(Halt::Fails)?;
+        check_hostids(all.iter().map(|(host, imports)| (*host, &**imports))).map_err(JobHalt::Fails)?;
         Ok(all)
     }
 
     /// Returns the host that has imported a pool, if there is one.
-    fn find_importer(&mut self, context: &JobContext, pool: &Zpool) -> Result<Option<HostId>, Halt> {
+    fn find_importer(&mut self, context: &JobContext, pool: &Zpool) -> Result<Option<HostId>, JobHalt> {
         let all = self.check_hosts_of_pool(context, &pool.hosts)?;
         let mut importers = all.iter().filter(|(_, imports)| imports.pools.contains_key(&pool.name));
         match (importers.next(), importers.next()) {
             (Some((one, _)), Some((other, _))) => {
-                Err(Halt::Fails(format!("both {one} and {other} have imported a pool of this name")))
+                Err(JobHalt::Fails(format!("both {one} and {other} have imported a pool of this name")))
             }
             (first, _) => Ok(first.map(|(host, _)| (*host).clone())),
         }
@@ -198,11 +198,11 @@ impl Engine {
         pool: &str,
         importer: &HostId,
         hosts: &[HostId],
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         match self.pool_imports(context, importer)?.pools.get(pool) {
             Some(_) if hosts.len() == 1 => Ok(()),
-            Some(imported) => imported.check_is_protected(pool, importer).map_err(Halt::Fails),
-            None => Err(Halt::Waits(format!("pool {pool} is not imported on {importer}"))),
+            Some(imported) => imported.check_is_protected(pool, importer).map_err(JobHalt::Fails),
+            None => Err(JobHalt::Waits(format!("pool {pool} is not imported on {importer}"))),
         }
     }
 }
@@ -210,28 +210,28 @@ impl Engine {
 /// Jobs on datasets.
 impl Engine {
     /// Waits until the resource `pool` is running and its group has settled, and returns its host.
-    pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, Halt> {
+    pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, JobHalt> {
         if self.groups.is_new(pool) {
             let key = pool_key(pool.as_str());
             if self.view().objects_with_open_jobs().any(|(object, _)| object == key) {
-                return Err(Halt::Waits(format!("waiting for {key}")));
+                return Err(JobHalt::Waits(format!("waiting for {key}")));
             }
-            return Err(Halt::Fails(format!("{key} is not in service")));
+            return Err(JobHalt::Fails(format!("{key} is not in service")));
         }
 
         let group = self.group_for_job(pool)?;
-        if self.view().group_flags(&group).stopped || self.view().is_to_be_down(pool) {
-            return Err(Halt::Fails(format!("the target's pool is stopped; run `ctool ha start {pool}`")));
+        if self.view().group_flags(&group).stopped || self.view().is_kept_stopped(pool) {
+            return Err(JobHalt::Fails(format!("the target's pool is stopped; run `ctool ha start {pool}`")));
         }
 
         // A step holds the group, which must not delay the start of the pool's other targets.
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         match self.resources.running_on(pool) {
             Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
-            Some(_) => Err(Halt::Waits(self.view().describe_group(&group))),
+            Some(_) => Err(JobHalt::Waits(self.view().describe_group(&group))),
             None => {
                 self.await_running(pool)?;
-                Err(Halt::Waits(self.view().describe_group(&group)))
+                Err(JobHalt::Waits(self.view().describe_group(&group)))
             }
         }
     }
@@ -243,7 +243,7 @@ impl Engine {
         context: &JobContext,
         target: &Target,
         host: &HostId,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         let Some(pool) = target.zpool() else { return Ok(()) };
         self.check_hosts_of_pool(context, &target.hosts)?;
         self.check_pool_is_protected(context, pool, host, &target.hosts)
@@ -258,12 +258,12 @@ impl Engine {
     }
 }
 
-fn give_up_on_pool(context: &JobContext, pool: &Zpool) -> Result<(), Halt> {
+fn give_up_on_pool(context: &JobContext, pool: &Zpool) -> Result<(), JobHalt> {
     give_up_after_failures(context, 1)?;
 
     let successes = context.ends.iter().filter(|end| end.outcome.succeeded()).count();
     if successes >= pool.hosts.len() + SPARE_STEPS {
-        return Err(Halt::Fails("the job's steps report success, but the disks do not change".to_owned()));
+        return Err(JobHalt::Fails("the job's steps report success, but the disks do not change".to_owned()));
     }
     Ok(())
 }

@@ -23,8 +23,8 @@ use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::JobContext;
 use crate::engine::machine::Engine;
-use crate::engine::parts::answers::Fresh;
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::answers::Freshness;
+use crate::engine::parts::jobs::JobHalt;
 
 /// The job fails after this many failed steps. Retries are needed because a step can be killed, and a first
 /// mount can coincide with a failover of the MGS.
@@ -42,12 +42,12 @@ enum FirstMount {
 
 impl Engine {
     /// Takes the next step for a new target, according to what its device shows now.
-    pub(super) fn put_into_service(&mut self, context: &JobContext, system: &str) -> Result<(), Halt> {
+    pub(super) fn put_into_service(&mut self, context: &JobContext, system: &str) -> Result<(), JobHalt> {
         let system = self.config.file_systems.get(system).cloned();
         let mut targets = system.iter().flat_map(|system| &system.targets);
         let target = targets.find(|target| target.name == context.object);
         let (Some(system), Some(target)) = (system.as_deref(), target) else {
-            return Err(Halt::Fails(format!("{} is no longer in the configuration", context.object)));
+            return Err(JobHalt::Fails(format!("{} is no longer in the configuration", context.object)));
         };
 
         if !plan::is_new(target, &self.state) {
@@ -74,10 +74,10 @@ impl Engine {
         }
 
         let change = match condition {
-            Condition::Refused(why) => return Err(Halt::Fails(format!("{host}: {why}"))),
+            Condition::Refused(why) => return Err(JobHalt::Fails(format!("{host}: {why}"))),
             Condition::Registered => {
                 self.record_in_service(context, target, host, serial);
-                return Err(Halt::Waits("the target is in service; waiting for it to start".to_owned()));
+                return Err(JobHalt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
             Condition::Blank | Condition::Unused => {
                 give_up_after(context, 1)?;
@@ -97,12 +97,12 @@ impl Engine {
         };
 
         // Both steps write to the device, so no host may be using it.
-        self.may_host(&target.resource, host)?;
+        self.await_usable_host(&target.resource, host)?;
         match &pool {
             Some(pool) => self.prove_dataset_unused(context, &target.resource, pool, host)?,
             None => self.prove_unused(context, &target.resource, &serial, host)?,
         }
-        self.order_step(context, host, &change)
+        self.send_step_if_allowed(context, host, &change)
     }
 
     /// Records that a target is in service, and lets its group start.
@@ -124,7 +124,7 @@ impl Engine {
         host: &HostId,
         format: &Format,
         first_mount: FirstMount,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         give_up_after(context, MAX_STEP_ATTEMPTS)?;
         if first_mount == FirstMount::Tried {
             self.unmount(context, target, host)?;
@@ -137,16 +137,16 @@ impl Engine {
     }
 
     /// Unmounts a target that an interrupted first mount left mounted, and waits until it is stopped.
-    fn unmount(&mut self, context: &JobContext, target: &Target, home: &HostId) -> Result<(), Halt> {
+    fn unmount(&mut self, context: &JobContext, target: &Target, home: &HostId) -> Result<(), JobHalt> {
         if self.target_location(target) != Some(home) {
             return Ok(());
         }
         let Some((definition, _)) = self.resources.definition_of(&target.resource) else { return Ok(()) };
 
         context.may_act()?;
-        self.may_host(&target.resource, home)?;
-        self.order(context.now, definition, home, Action::Stop);
-        Err(Halt::Waits(
+        self.await_usable_host(&target.resource, home)?;
+        self.send_operation(context.now, definition, home, Action::Stop);
+        Err(JobHalt::Waits(
             "the first mount was interrupted; unmounting the target in order to mount it again".to_owned(),
         ))
     }
@@ -158,10 +158,15 @@ impl Engine {
 
     /// Checks that each connected failover host also finds a device that it would format under the target's
     /// path.
-    fn check_partners(&mut self, context: &JobContext, target: &Target, format: &Format) -> Result<(), Halt> {
+    fn check_partners(
+        &mut self,
+        context: &JobContext,
+        target: &Target,
+        format: &Format,
+    ) -> Result<(), JobHalt> {
         for host in self.connected_partners(target) {
             if let Condition::Refused(why) = self.condition(context.now, host, format, context.since)? {
-                return Err(Halt::Fails(format!("{host}: {why}")));
+                return Err(JobHalt::Fails(format!("{host}: {why}")));
             }
         }
         Ok(())
@@ -174,10 +179,10 @@ impl Engine {
         context: &JobContext,
         target: &Target,
         format: &Format,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         for host in self.connected_partners(target) {
             if self.condition(context.now, host, format, context.since)? == Condition::Blank {
-                return Err(Halt::Fails(format!(
+                return Err(JobHalt::Fails(format!(
                     "{} is still blank on {host} after formatting: that host sees a different disk \
                          with the same serial, or reads stale data from a cache",
                     target.device
@@ -198,13 +203,13 @@ impl Engine {
 
     /// Rejects a new disk for a target that is already in service on another device. The MGS would not detect
     /// the swap if the new disk had this index before.
-    fn check_has_no_other_device(&self, target: &Target) -> Result<(), Halt> {
+    fn check_has_no_other_device(&self, target: &Target) -> Result<(), JobHalt> {
         let Some(stored) = self.state.in_service.get(&target.name) else { return Ok(()) };
         let (place, key) = match pool_of(stored) {
             Some(_) => ("in the dataset", "device"),
             None => ("on the device with serial", "serial"),
         };
-        Err(Halt::Fails(format!(
+        Err(JobHalt::Fails(format!(
             "the target is already in service {place} {stored}; restore that {key} in the file system's \
              configuration file"
         )))
@@ -212,9 +217,9 @@ impl Engine {
 
     /// Rejects a new MGS if another target of its file system is not new. An empty MGS has no record of
     /// existing targets, and an empty MDT0000 has no record of their objects.
-    fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), Halt> {
+    fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), JobHalt> {
         match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
-            Some(Target { name, .. }) => Err(Halt::Fails(format!(
+            Some(Target { name, .. }) => Err(JobHalt::Fails(format!(
                 "{name} may be registered with another MGS; if it is a new target, add it after {} \
                      is in service",
                 mgs.name
@@ -226,7 +231,7 @@ impl Engine {
     /// Waits until the MGS and MDT0000 are running. MDT0000 must register before other targets, because
     /// repeating its registration erases the file system's configuration logs (`mgs_target_reg` in
     /// `lustre/mgs/mgs_handler.c`).
-    fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), Halt> {
+    fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), JobHalt> {
         let first = system.targets.iter().filter(|other| other.role == Role::Mdt && other.index == 0);
         let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
         let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
@@ -234,11 +239,13 @@ impl Engine {
         if plan::is_new(awaited, &self.state)
             && !self.view().objects_with_open_jobs().any(|(object, _)| object == name)
         {
-            return Err(Halt::Fails(format!(
+            return Err(JobHalt::Fails(format!(
                 "the target is formatted, but cannot be mounted because {name} is not in service"
             )));
         }
-        Err(Halt::Waits(format!("the target is formatted; its first mount is waiting for {name} to start")))
+        Err(JobHalt::Waits(format!(
+            "the target is formatted; its first mount is waiting for {name} to start"
+        )))
     }
 
     /// Delays a first mount until no target in service is failing over.
@@ -247,14 +254,14 @@ impl Engine {
     /// (`mgs_revoke_lock` in `lustre/mgs/mgs_handler.c`), and waits minutes for a dead node. A server starts
     /// one target at a time (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover to that
     /// server would be delayed for just as long.
-    fn await_failovers(&mut self, context: &JobContext, system: &FileSystem) -> Result<(), Halt> {
+    fn await_failovers(&mut self, context: &JobContext, system: &FileSystem) -> Result<(), JobHalt> {
         if let Some(known) = self.jobs.get(&context.command).and_then(|open| open.failovers.clone()) {
             return known;
         }
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
         let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_failing_over(target));
         let found = awaited.map_or(Ok(()), |target| {
-            Err(Halt::Waits(format!(
+            Err(JobHalt::Waits(format!(
                 "the target is formatted; its first mount is waiting for {} to run again",
                 target.name
             )))
@@ -274,7 +281,7 @@ impl Engine {
         host.is_none_or(|host| host.state != HostState::Connected)
             && self.view().is_managed(&group.id)
             && !self.view().is_stopped_by_operator(group)
-            && !self.view().is_to_be_down(&target.resource)
+            && !self.view().is_kept_stopped(&target.resource)
             && !matches!(phase, Some(Phase::Failed | Phase::Frozen))
     }
 
@@ -286,14 +293,14 @@ impl Engine {
         system: &FileSystem,
         target: &Target,
         first_mount: FirstMount,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         if target.is_mgs {
             return Ok(());
         }
         let Some(mgs) = self.serves(&system.mgs) else { return Ok(()) };
 
         // The MGS has a log with the name of each registered target.
-        let fresh = Fresh { since: context.since, age: MAX_INDEX_AGE };
+        let fresh = Freshness { since: context.since, age: MAX_INDEX_AGE };
         let logs = self.lctl(context.now, &mgs, llog::list(), fresh)?;
         if !logs.output.split_whitespace().any(|log| log == target.name) {
             return Ok(());
@@ -311,29 +318,34 @@ impl Engine {
             }
         }
 
-        Err(Halt::Fails(format!("{} is already registered with the MGS; choose another index", target.name)))
+        Err(JobHalt::Fails(format!(
+            "{} is already registered with the MGS; choose another index",
+            target.name
+        )))
     }
 }
 
 /// Like [`give_up_after_failures`], but also fails the job if its steps have no effect.
-fn give_up_after(context: &JobContext, failures: usize) -> Result<(), Halt> {
+fn give_up_after(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
     give_up_after_failures(context, failures)?;
 
     if context.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 {
-        return Err(Halt::Fails("the job's steps report success, but the device does not change".to_owned()));
+        return Err(JobHalt::Fails(
+            "the job's steps report success, but the device does not change".to_owned(),
+        ));
     }
     Ok(())
 }
 
 /// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
 /// lost does not count as failed, because the device shows whether it took effect.
-pub(super) fn give_up_after_failures(context: &JobContext, failures: usize) -> Result<(), Halt> {
+pub(super) fn give_up_after_failures(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
     let Some(last) = context.ends.last().filter(|last| has_failed(&last.outcome)) else { return Ok(()) };
 
     // A step that was killed did not fail by itself, so it is always worth repeating.
     let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
     let failed = context.ends.iter().filter(|end| has_failed(&end.outcome)).count();
-    if failed >= limit { Err(Halt::Fails(last.to_string())) } else { Ok(()) }
+    if failed >= limit { Err(JobHalt::Fails(last.to_string())) } else { Ok(()) }
 }
 
 fn has_failed(outcome: &Outcome) -> bool {

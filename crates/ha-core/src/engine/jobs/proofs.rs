@@ -14,10 +14,10 @@ use coordinatool_ha_model::reasons::WaitReason;
 
 use super::JobContext;
 use crate::engine::machine::Engine;
-use crate::engine::parts::answers::Fresh;
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::answers::Freshness;
+use crate::engine::parts::jobs::JobHalt;
 use crate::engine::parts::resources::DefinitionId;
-use crate::engine::view::proofs::{Missing, OffProofState, ProofWindow};
+use crate::engine::view::proofs::{MissingProof, OffProofState, ProofWindow};
 
 /// Connected hosts must list their devices again after this time.
 const MAX_SURVEY_AGE: Duration = Duration::from_secs(60);
@@ -31,8 +31,8 @@ pub(super) enum Partitions {
 }
 
 /// Returns the most important of the collected reasons to halt: the first failure, or else the first wait.
-fn first_halt(halts: Vec<Halt>) -> Result<(), Halt> {
-    halts.into_iter().min_by_key(|halt| matches!(halt, Halt::Waits(_))).map_or(Ok(()), Err)
+fn first_halt(halts: Vec<JobHalt>) -> Result<(), JobHalt> {
+    halts.into_iter().min_by_key(|halt| matches!(halt, JobHalt::Waits(_))).map_or(Ok(()), Err)
 }
 
 impl Engine {
@@ -44,9 +44,9 @@ impl Engine {
         resource: &ResourceId,
         serial: &str,
         host: &HostId,
-    ) -> Result<(), Halt> {
-        self.may_order_step(context, host)?;
-        let mut halts: Vec<Halt> = self.await_surveys(context).err().into_iter().collect();
+    ) -> Result<(), JobHalt> {
+        self.may_send_step(context, host)?;
+        let mut halts: Vec<JobHalt> = self.await_surveys(context).err().into_iter().collect();
         halts.extend(self.prove_stopped(context, resource, host).err());
         halts.extend(
             self.prove_unused_elsewhere(context, resource, serial, host, Partitions::AreForeign).err(),
@@ -62,8 +62,8 @@ impl Engine {
         disks: &[DeviceName],
         host: &HostId,
         partitions: Partitions,
-    ) -> Result<(), Halt> {
-        self.may_order_step(context, host)?;
+    ) -> Result<(), JobHalt> {
+        self.may_send_step(context, host)?;
         let mut halts = Vec::from_iter(self.await_surveys(context).err());
         halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
         for disk in disks {
@@ -80,8 +80,8 @@ impl Engine {
         dataset: &ResourceId,
         pool: &ResourceId,
         host: &HostId,
-    ) -> Result<(), Halt> {
-        self.may_order_step(context, host)?;
+    ) -> Result<(), JobHalt> {
+        self.may_send_step(context, host)?;
         let mut halts = Vec::from_iter(self.prove_stopped(context, dataset, host).err());
         halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
         first_halt(halts)
@@ -95,7 +95,7 @@ impl Engine {
         serial: &str,
         host: &HostId,
         partitions: Partitions,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         let mut others = self.answers.hosts_seeing(serial);
         others.extend(
             self.resources
@@ -115,14 +115,14 @@ impl Engine {
         serial: &str,
         host: &HostId,
         partitions: Partitions,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         if !self.hosts.is_up(host) {
             return self.prove_off(context.now, host, context.since);
         }
         let survey = self.survey(
             context.now,
             host,
-            Fresh { since: context.since, age: self.config.settings.proof_age },
+            Freshness { since: context.since, age: self.config.settings.proof_age },
         )?;
 
         // A disk with partitions always counts as in use. Its partitions also report any other use of the disk.
@@ -134,26 +134,26 @@ impl Engine {
 
         match same.iter().find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
             Some((path, how)) => {
-                Err(Halt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
+                Err(JobHalt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
             }
             None => Ok(()),
         }
     }
 
-    pub(super) fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), Halt> {
+    pub(super) fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), JobHalt> {
         match self.view().off_proof(id, ProofWindow { since, now: now.mono }) {
             OffProofState::Valid => return Ok(()),
-            OffProofState::Stale => self.read_power(now, id),
+            OffProofState::Stale => self.query_power(now, id),
             OffProofState::Absent => self.query_power_for_job(now, id),
         }
-        Err(Halt::Waits(format!(
+        Err(JobHalt::Waits(format!(
             "{id} may be using the target's device: the host is neither connected nor proven to be off"
         )))
     }
 
     /// Waits until every host has listed its devices since the command began, or is off. The result is shared
     /// by all jobs in one pass.
-    fn await_surveys(&mut self, context: &JobContext) -> Result<(), Halt> {
+    fn await_surveys(&mut self, context: &JobContext) -> Result<(), JobHalt> {
         let Some(open) = self.jobs.get(&context.command) else { return Ok(()) };
         if let Some(known) = &open.surveys {
             return known.clone();
@@ -166,7 +166,7 @@ impl Engine {
         {
             let surveyed = self.answers.was_surveyed(&host, since);
             if is_up {
-                halts.extend(self.survey(now, &host, Fresh { since, age: MAX_SURVEY_AGE }).err());
+                halts.extend(self.survey(now, &host, Freshness { since, age: MAX_SURVEY_AGE }).err());
             } else if !surveyed {
                 halts.extend(self.prove_off(now, &host, since).err());
             }
@@ -182,7 +182,7 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         target: &HostId,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         self.gather_stopped_proofs(context, resource, target, |_| true)
     }
 
@@ -192,12 +192,12 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         target: &HostId,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         self.gather_stopped_proofs(
             context,
             resource,
             target,
-            |missing| !matches!(missing, Missing::Active(host, _) if host == target),
+            |missing| !matches!(missing, MissingProof::Active(host, _) if host == target),
         )
     }
 
@@ -206,10 +206,10 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         target: &HostId,
-        is_needed: impl Fn(&Missing) -> bool,
-    ) -> Result<(), Halt> {
+        is_needed: impl Fn(&MissingProof) -> bool,
+    ) -> Result<(), JobHalt> {
         let Some((definition, _)) = self.resources.definition_of(resource) else {
-            return Err(Halt::Fails(format!("{resource} is no longer in the configuration")));
+            return Err(JobHalt::Fails(format!("{resource} is no longer in the configuration")));
         };
         let window = ProofWindow { since: context.since, now: context.now.mono };
         let missing = self.view().missing_proofs(definition, target, window);
@@ -228,39 +228,41 @@ impl Engine {
         context: &JobContext,
         resource: &ResourceId,
         definition: DefinitionId,
-        proof: Missing,
-    ) -> Halt {
+        proof: MissingProof,
+    ) -> JobHalt {
         let now = context.now;
         let host = match proof {
-            Missing::Seal(host) => return Halt::Waits(WaitReason::HostNotRegistered { host }.to_string()),
-            Missing::Active(host, definition) => {
+            MissingProof::Registration(host) => {
+                return JobHalt::Waits(WaitReason::HostNotRegistered { host }.to_string());
+            }
+            MissingProof::Active(host, definition) => {
                 let known = self.resources.known_on(definition, &host);
                 let detail =
                     known.and_then(|known| known.comment.as_deref()).unwrap_or("the probe found it running");
-                return Halt::Waits(format!("{resource} may be active on {host}: {detail}"));
+                return JobHalt::Waits(format!("{resource} may be active on {host}: {detail}"));
             }
-            Missing::PowerStatus(host) | Missing::Host(host) => {
+            MissingProof::PowerStatus(host) | MissingProof::Host(host) => {
                 match self.prove_off(now, &host, context.since) {
                     Ok(()) => host,
                     Err(halt) => return halt,
                 }
             }
-            Missing::Busy(host, _) => host,
-            Missing::Probe(host, definition) => {
+            MissingProof::Busy(host, _) => host,
+            MissingProof::Probe(host, definition) => {
                 self.probe(now, definition, &host);
                 host
             }
-            Missing::Stop(host) => {
+            MissingProof::Stop(host) => {
                 // The resource may have been started under an older definition.
                 let dead = self
                     .resources
                     .same_resource(definition)
                     .find(|(_, entry)| entry.on.get(&host).is_some_and(|known| known.has_died()));
-                self.order(now, dead.map_or(definition, |(id, _)| *id), &host, Action::Stop);
+                self.send_operation(now, dead.map_or(definition, |(id, _)| *id), &host, Action::Stop);
                 host
             }
         };
 
-        Halt::Waits(format!("checking that {resource} is stopped on {host}"))
+        JobHalt::Waits(format!("checking that {resource} is stopped on {host}"))
     }
 }

@@ -16,7 +16,7 @@ use coordinatool_ha_model::state::JobRecord;
 use super::JobContext;
 use crate::engine::event::Effect;
 use crate::engine::machine::Engine;
-use crate::engine::parts::jobs::Halt;
+use crate::engine::parts::jobs::JobHalt;
 use crate::engine::parts::operations::UnfinishedChange;
 
 /// The maximum number of concurrent steps on one host. The host must also keep serving its targets.
@@ -25,13 +25,13 @@ const MAX_STEPS_PER_HOST: usize = 8;
 impl Engine {
     /// Sends the next step of a job and makes the job wait for it. The step is stored before it is sent, so
     /// that a successor can match its result.
-    pub(super) fn order_step(
+    pub(super) fn send_step_if_allowed(
         &mut self,
         context: &JobContext,
         host: &HostId,
         change: &Change,
-    ) -> Result<(), Halt> {
-        self.may_order_step(context, host)?;
+    ) -> Result<(), JobHalt> {
+        self.may_send_step(context, host)?;
         if change.device().is_some_and(DeviceName::is_dataset) {
             self.await_zfs_agent(host)?;
         }
@@ -44,14 +44,14 @@ impl Engine {
         sent
     }
 
-    /// Like [`Self::order_step`], for a step on a pool.
-    pub(super) fn order_pool_step(
+    /// Like [`Self::send_step_if_allowed`], for a step on a pool.
+    pub(super) fn send_pool_step_if_allowed(
         &mut self,
         context: &JobContext,
         host: &HostId,
         change: &PoolChange,
-    ) -> Result<(), Halt> {
-        self.may_order_step(context, host)?;
+    ) -> Result<(), JobHalt> {
+        self.may_send_step(context, host)?;
         self.await_zfs_agent(host)?;
         self.send_step(context, host, change.operation(), change.to_string())
     }
@@ -62,10 +62,10 @@ impl Engine {
         host: &HostId,
         operation: Operation,
         what: String,
-    ) -> Result<(), Halt> {
+    ) -> Result<(), JobHalt> {
         let unfinished = unfinished_change(host, &operation.resource);
-        let doing = Halt::Waits(format!("on {host}: {what}"));
-        let Some(order) = self.send_order(host, operation) else { return Err(doing) };
+        let doing = JobHalt::Waits(format!("on {host}: {what}"));
+        let Some(order) = self.send_unchecked(host, operation) else { return Err(doing) };
 
         let number = self.state.jobs.get(&context.command).map_or(0, |all| all.last_step) + 1;
         let step = Step { number, what, host: host.clone(), order, began: context.now.wall.0, end: None };
@@ -77,15 +77,15 @@ impl Engine {
     }
 
     /// Checks whether any step may be sent to a host now. This is also checked before proofs are gathered.
-    pub(super) fn may_order_step(&self, context: &JobContext, host: &HostId) -> Result<(), Halt> {
+    pub(super) fn may_send_step(&self, context: &JobContext, host: &HostId) -> Result<(), JobHalt> {
         context.may_act()?;
         if let Some(why) = self.view().task_obstacle(host) {
-            return Err(Halt::Waits(why));
+            return Err(JobHalt::Waits(why));
         }
         if self.operations.changes().values().filter(|change| change.host == *host).count()
             >= MAX_STEPS_PER_HOST
         {
-            return Err(Halt::Waits(format!(
+            return Err(JobHalt::Waits(format!(
                 "{host} is already running the maximum of {MAX_STEPS_PER_HOST} steps"
             )));
         }
@@ -93,7 +93,7 @@ impl Engine {
         let again = context.since + self.config.settings.heartbeat_interval;
         match context.ends.last() {
             Some(end) if !end.outcome.succeeded() && context.now.mono < again => {
-                Err(Halt::Waits(format!("waiting to retry after a failed step: {end}")))
+                Err(JobHalt::Waits(format!("waiting to retry after a failed step: {end}")))
             }
             _ => Ok(()),
         }
@@ -107,7 +107,7 @@ impl Engine {
     }
 
     /// Waits while any change to a device is unfinished, whichever job or manager began it.
-    pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), Halt> {
+    pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), JobHalt> {
         let name = task::operation_on(serial);
         let mut changes = self.operations.changes().values();
         let earlier = changes
@@ -117,7 +117,7 @@ impl Engine {
         // That change may still alter the device, so nothing that is known about it counts as a proof.
         let host = change.host.clone();
         self.jobs.discard_proofs(context.command, context.index);
-        Err(Halt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
+        Err(JobHalt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
     }
 
     /// Handles the result of a job step.

@@ -14,7 +14,7 @@ use coordinatool_ha_model::jobs::task::Printed;
 
 /// The subject of a job's query to a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Topic {
+pub enum QueryTopic {
     Survey,
     /// The block device with this serial, or the dataset with this name.
     Device(String),
@@ -26,7 +26,7 @@ pub enum Topic {
 }
 
 #[derive(Debug, Clone)]
-pub enum Answer {
+pub enum QueryAnswer {
     Survey(Arc<Survey>),
     Condition(Condition),
     Imports(Arc<Imports>),
@@ -37,7 +37,7 @@ pub enum Answer {
 
 /// The freshness that an answer needs in order to be used.
 #[derive(Debug, Clone, Copy)]
-pub struct Fresh {
+pub struct Freshness {
     /// The query must have been sent at this time or later.
     pub since: Mono,
     /// The maximum time since the answer arrived.
@@ -49,13 +49,13 @@ struct Entry {
     /// When the pending query was sent, if there is one.
     pending: Option<Mono>,
     /// The last answer, the time its query was sent, and the time it arrived.
-    received_at: Option<(Answer, Mono, Mono)>,
+    received_at: Option<(QueryAnswer, Mono, Mono)>,
 }
 
 /// The cache of answers. It is cleared when no command with jobs is running.
 #[derive(Debug, Default)]
 pub struct Answers {
-    hosts: BTreeMap<HostId, BTreeMap<Topic, Entry>>,
+    hosts: BTreeMap<HostId, BTreeMap<QueryTopic, Entry>>,
     /// When the last answered device survey of each host was requested. This is kept across reconnects.
     surveyed: BTreeMap<HostId, Mono>,
     /// For each device serial, the hosts that have reported it.
@@ -82,7 +82,7 @@ impl Answers {
     /// devices.
     pub fn forget_conditions(&mut self) {
         for all in self.hosts.values_mut() {
-            all.retain(|topic, _| !matches!(topic, Topic::Device(_) | Topic::PoolMembers(_)));
+            all.retain(|topic, _| !matches!(topic, QueryTopic::Device(_) | QueryTopic::PoolMembers(_)));
         }
     }
 
@@ -92,22 +92,28 @@ impl Answers {
     }
 
     /// The last answer of a host, if it succeeded and is fresh enough.
-    pub fn usable(&self, host: &HostId, topic: &Topic, fresh: Fresh, now: Mono) -> Option<&Answer> {
+    pub fn usable(
+        &self,
+        host: &HostId,
+        topic: &QueryTopic,
+        fresh: Freshness,
+        now: Mono,
+    ) -> Option<&QueryAnswer> {
         let (answer, requested_at, received_at) = self.hosts.get(host)?.get(topic)?.received_at.as_ref()?;
         let is_fresh = *requested_at >= fresh.since && now.since(*received_at) <= fresh.age;
-        if is_fresh && !matches!(answer, Answer::Failed(_)) { Some(answer) } else { None }
+        if is_fresh && !matches!(answer, QueryAnswer::Failed(_)) { Some(answer) } else { None }
     }
 
     /// Why and when the last query failed, if it did.
-    pub fn failure(&self, host: &HostId, topic: &Topic) -> Option<(String, Mono)> {
+    pub fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(String, Mono)> {
         match &self.hosts.get(host)?.get(topic)?.received_at {
-            Some((Answer::Failed(why), _, received_at)) => Some((why.clone(), *received_at)),
+            Some((QueryAnswer::Failed(why), _, received_at)) => Some((why.clone(), *received_at)),
             _ => None,
         }
     }
 
     /// Registers a query. Returns false if one is already pending for this topic.
-    pub fn begin_query(&mut self, host: &HostId, topic: &Topic, now: Mono) -> bool {
+    pub fn begin_query(&mut self, host: &HostId, topic: &QueryTopic, now: Mono) -> bool {
         let entry = self.hosts.entry(host.clone()).or_default().entry(topic.clone()).or_default();
         let is_new = entry.pending.is_none();
         entry.pending.get_or_insert(now);
@@ -118,13 +124,13 @@ impl Answers {
     pub fn end_query(
         &mut self,
         host: &HostId,
-        (topic, requested_at): (Topic, Mono),
-        answer: Answer,
+        (topic, requested_at): (QueryTopic, Mono),
+        answer: QueryAnswer,
         now: Mono,
     ) -> bool {
         let entry = self.hosts.get_mut(host).and_then(|all| all.get_mut(&topic));
         let Some(entry) = entry.filter(|entry| entry.pending == Some(requested_at)) else { return false };
-        if let Answer::Survey(survey) = &answer {
+        if let QueryAnswer::Survey(survey) = &answer {
             self.surveyed.insert(host.clone(), requested_at);
             for serial in survey.devices.iter().filter_map(|device| device.serial.clone()) {
                 self.seen_by.entry(serial).or_default().insert(host.clone());

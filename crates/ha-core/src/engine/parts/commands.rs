@@ -11,13 +11,13 @@ use coordinatool_ha_model::state::State;
 
 /// The scope of a maintenance period.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Covered {
+pub enum MaintenanceScope {
     Cluster,
     Host(HostId),
     Group(GroupId),
 }
 
-impl std::fmt::Display for Covered {
+impl std::fmt::Display for MaintenanceScope {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Cluster => f.write_str("cluster"),
@@ -50,7 +50,7 @@ struct MaintenanceEnd {
 pub struct Commands {
     goals: BTreeMap<CommandId, Goal>,
     interrupted_moves: BTreeMap<GroupId, InterruptedMove>,
-    maintenance_ends: BTreeMap<Covered, MaintenanceEnd>,
+    maintenance_ends: BTreeMap<MaintenanceScope, MaintenanceEnd>,
 }
 
 /// Read-only accessors.
@@ -67,11 +67,11 @@ impl Commands {
         self.maintenance_ends.values().map(|end| end.at).min()
     }
 
-    pub fn ended_maintenances(&self, now: Mono) -> Vec<Covered> {
+    pub fn ended_maintenances(&self, now: Mono) -> Vec<MaintenanceScope> {
         self.maintenance_ends
             .iter()
             .filter(|(_, end)| end.at <= now)
-            .map(|(covered, _)| covered.clone())
+            .map(|(scope, _)| scope.clone())
             .collect()
     }
 }
@@ -108,13 +108,13 @@ impl Commands {
 
     /// Replaces the maintenances. Each stored end is converted to the monotonic clock only once, so that setting the wall
     /// clock does not end a maintenance early.
-    pub fn schedule_maintenances(&mut self, maintained: Vec<(Covered, i64)>, now: Now) {
+    pub fn schedule_maintenances(&mut self, maintained: Vec<(MaintenanceScope, i64)>, now: Now) {
         let before = std::mem::take(&mut self.maintenance_ends);
-        for (covered, stored) in maintained {
-            let unchanged = before.get(&covered).filter(|end| end.stored == stored);
+        for (scope, stored) in maintained {
+            let unchanged = before.get(&scope).filter(|end| end.stored == stored);
             let rest = Duration::from_nanos(u64::try_from(stored.saturating_sub(now.wall.0)).unwrap_or(0));
             let at = unchanged.map_or_else(|| now.mono + rest, |end| end.at);
-            self.maintenance_ends.insert(covered, MaintenanceEnd { stored, at });
+            self.maintenance_ends.insert(scope, MaintenanceEnd { stored, at });
         }
     }
 }

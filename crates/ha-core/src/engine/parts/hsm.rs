@@ -20,7 +20,7 @@ pub const MAX_HOLD_AFTER_DRAIN: Duration = Duration::from_secs(600);
 const INCOMPLETE_ALERT_TIME: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum DrainStage {
     /// HSM work is held, and the MDTs wait for the running requests.
     Draining,
     /// HSM work is held, and the MDTs may stop.
@@ -41,7 +41,7 @@ pub enum DrainOrigin {
 /// One planned interruption of a file system's MDTs.
 #[derive(Debug)]
 pub struct Drain {
-    pub stage: Stage,
+    pub stage: DrainStage,
     /// The end of the stage.
     deadline: Mono,
     pub began: Now,
@@ -62,16 +62,16 @@ impl Drain {
     /// Returns the time at which the stage ends at the latest.
     pub fn ends_at(&self) -> Mono {
         match self.stage {
-            Stage::Draining => self.deadline.min(self.answered + UNAVAILABLE_TIMEOUT),
-            Stage::Held => self.deadline,
-            Stage::Overdue => Mono::MAX,
+            DrainStage::Draining => self.deadline.min(self.answered + UNAVAILABLE_TIMEOUT),
+            DrainStage::Held => self.deadline,
+            DrainStage::Overdue => Mono::MAX,
         }
     }
 }
 
 /// A problem for an alert.
 #[derive(Debug)]
-pub struct Trouble {
+pub struct HsmProblem {
     pub text: String,
     pub since: Now,
 }
@@ -88,16 +88,16 @@ pub struct HsmEntry {
     is_held: bool,
     reconcile_at: Option<Mono>,
     is_reconcile_call_running: bool,
-    pub not_reconciled: Option<Trouble>,
-    not_drained: Option<Trouble>,
+    pub not_reconciled: Option<HsmProblem>,
+    not_drained: Option<HsmProblem>,
     /// The host of each MDT that is running.
     locations: BTreeMap<ResourceId, HostId>,
 }
 
 impl HsmEntry {
     /// Returns the problem of the last drain, if that was recent and incomplete.
-    pub fn not_drained(&self, now: Mono) -> Option<&Trouble> {
-        self.not_drained.as_ref().filter(|trouble| now < trouble.since.mono + INCOMPLETE_ALERT_TIME)
+    pub fn not_drained(&self, now: Mono) -> Option<&HsmProblem> {
+        self.not_drained.as_ref().filter(|problem| now < problem.since.mono + INCOMPLETE_ALERT_TIME)
     }
 
     fn next_deadline(&self) -> Option<Mono> {
@@ -169,7 +169,7 @@ impl HsmState {
         // An overdue drain no longer holds HSM work, so it does not cover a further MDT. Its own MDTs have
         // had their time, and do not wait again.
         if let Some(drain) = &mut entry.drain
-            && (drain.stage != Stage::Overdue || drain.mdts.contains_key(mdt))
+            && (drain.stage != DrainStage::Overdue || drain.mdts.contains_key(mdt))
         {
             drain.mdts.insert(mdt.clone(), host.clone());
             return false;
@@ -178,7 +178,7 @@ impl HsmState {
         let mut mdts = entry.drain.take().map(|drain| drain.mdts).unwrap_or_default();
         mdts.insert(mdt.clone(), host.clone());
         entry.drain = Some(Drain {
-            stage: Stage::Draining,
+            stage: DrainStage::Draining,
             deadline: now.mono + time_limit,
             began: now,
             mdts,
@@ -197,8 +197,8 @@ impl HsmState {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
         entry.not_drained =
-            if is_expected { None } else { Some(Trouble { text: outcome.clone(), since: now }) };
-        drain.stage = Stage::Held;
+            if is_expected { None } else { Some(HsmProblem { text: outcome.clone(), since: now }) };
+        drain.stage = DrainStage::Held;
         drain.deadline = now.mono + MAX_HOLD_AFTER_DRAIN;
         drain.outcome = Some(outcome);
     }
@@ -207,13 +207,13 @@ impl HsmState {
     pub fn set_overdue(&mut self, system: &str, now: Mono) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
-        drain.stage = Stage::Overdue;
+        drain.stage = DrainStage::Overdue;
         entry.next_hold_call = Some((HsmRequest::Undrain, now));
     }
 
     pub fn end_drain(&mut self, system: &str, now: Mono) {
         let Some(entry) = self.entries.get_mut(system) else { return };
-        if entry.drain.take().is_some_and(|drain| drain.stage != Stage::Overdue) {
+        if entry.drain.take().is_some_and(|drain| drain.stage != DrainStage::Overdue) {
             entry.next_hold_call = Some((HsmRequest::Undrain, now));
         }
     }
@@ -238,9 +238,9 @@ impl HsmState {
             {
                 entry.is_hold_call_running = true;
                 entry.next_hold_call = match entry.drain.as_ref().map(|drain| drain.stage) {
-                    Some(Stage::Draining) => Some((HsmRequest::Drain, now + POLL_INTERVAL)),
-                    Some(Stage::Held) => Some((HsmRequest::Drain, now + RENEW_INTERVAL)),
-                    Some(Stage::Overdue) | None => None,
+                    Some(DrainStage::Draining) => Some((HsmRequest::Drain, now + POLL_INTERVAL)),
+                    Some(DrainStage::Held) => Some((HsmRequest::Drain, now + RENEW_INTERVAL)),
+                    Some(DrainStage::Overdue) | None => None,
                 };
                 calls.push((system.clone(), request));
             }
@@ -295,12 +295,12 @@ impl HsmState {
     pub fn reconcile_answered(&mut self, system: &str, now: Now, failure: Option<String>) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         entry.is_reconcile_call_running = false;
-        let since = entry.not_reconciled.take().map_or(now, |trouble| trouble.since);
+        let since = entry.not_reconciled.take().map_or(now, |problem| problem.since);
         // Without a running MDT there is nothing to reconcile with.
         if let Some(text) = failure
             && !entry.locations.is_empty()
         {
-            entry.not_reconciled = Some(Trouble { text, since });
+            entry.not_reconciled = Some(HsmProblem { text, since });
             entry.reconcile_at.get_or_insert(now.mono + RECONCILE_RETRY_INTERVAL);
         }
     }

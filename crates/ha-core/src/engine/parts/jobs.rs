@@ -15,9 +15,9 @@ pub struct OpenCommand {
     pub secrets: Option<Secrets>,
     pub jobs: BTreeMap<usize, OpenJob>,
     /// Whether all hosts have reported their devices, once that was checked in the current pass.
-    pub surveys: Option<Result<(), Halt>>,
+    pub surveys: Option<Result<(), JobHalt>>,
     /// Whether all failovers have ended, once that was checked in the current pass.
-    pub failovers: Option<Result<(), Halt>>,
+    pub failovers: Option<Result<(), JobHalt>>,
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub struct OpenJob {
 
 /// The reason why a job cannot complete now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Halt {
+pub enum JobHalt {
     /// The job is in progress or waiting, as the text describes.
     Waits(String),
     /// The job has failed for this reason, and continues only if an operator retries it.
@@ -71,12 +71,12 @@ impl Jobs {
         open.failovers = None;
     }
 
-    pub fn surveys_checked(&mut self, command: CommandId, result: Result<(), Halt>) {
+    pub fn surveys_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
         let Some(open) = self.open.get_mut(&command) else { return };
         open.surveys = Some(result);
     }
 
-    pub fn failovers_checked(&mut self, command: CommandId, result: Result<(), Halt>) {
+    pub fn failovers_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
         let Some(open) = self.open.get_mut(&command) else { return };
         open.failovers = Some(result);
     }

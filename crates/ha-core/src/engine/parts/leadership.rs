@@ -166,11 +166,11 @@ impl Leadership {
         is_new
     }
 
-    /// Begins a takeover of the `unsealed` hosts, which an operator has confirmed.
-    pub fn begin_takeover(&mut self, unsealed: BTreeSet<HostId>) {
+    /// Begins a takeover of the `unregistered` hosts, which an operator has confirmed.
+    pub fn begin_takeover(&mut self, unregistered: BTreeSet<HostId>) {
         self.superseded = None;
         self.takeover =
-            if unsealed.is_empty() { Takeover::Inactive } else { Takeover::BlockingStarts(unsealed) };
+            if unregistered.is_empty() { Takeover::Inactive } else { Takeover::BlockingStarts(unregistered) };
     }
 
     pub fn time_out_takeover(&mut self) {

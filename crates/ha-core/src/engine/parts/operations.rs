@@ -10,9 +10,9 @@ use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken,
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Refusal};
 
-use super::answers::Topic;
+use super::answers::QueryTopic;
 use super::resources::DefinitionId;
-use super::service_nodes::Source;
+use super::service_nodes::NidSource;
 
 /// An operation on a resource that has no result yet.
 #[derive(Debug, Clone)]
@@ -28,8 +28,8 @@ pub struct PendingOperation {
 pub enum QueryOrigin {
     Operator(ReplyToken),
     /// The topic of the query, and when it was sent.
-    Jobs(Topic, Mono),
-    ServiceNodes(Source),
+    Jobs(QueryTopic, Mono),
+    ServiceNodes(NidSource),
     /// The check of the multi-mount protection on the queried host.
     Protection,
 }
@@ -72,15 +72,15 @@ pub struct UnfinishedChange {
 #[derive(Debug, Default)]
 pub struct Operations {
     last_number: u64,
-    orders: BTreeMap<OrderId, PendingOperation>,
+    pending: BTreeMap<OrderId, PendingOperation>,
     queries: BTreeMap<OrderId, (HostId, QueryOrigin)>,
     changes: BTreeMap<OrderId, UnfinishedChange>,
 }
 
 /// Read-only accessors.
 impl Operations {
-    pub fn orders(&self) -> &BTreeMap<OrderId, PendingOperation> {
-        &self.orders
+    pub fn pending(&self) -> &BTreeMap<OrderId, PendingOperation> {
+        &self.pending
     }
 
     /// Returns the unfinished job steps, including those that another manager requested.
@@ -101,17 +101,17 @@ impl Operations {
         OrderId { epoch, run, number: self.last_number }
     }
 
-    pub fn order_sent(&mut self, id: OrderId, sent: PendingOperation) {
-        self.orders.insert(id, sent);
+    pub fn operation_sent(&mut self, id: OrderId, sent: PendingOperation) {
+        self.pending.insert(id, sent);
     }
 
     /// Removes a pending operation. Returns it only if it was sent to the host that reports its completion.
-    pub fn end_order(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
-        self.orders.remove(&id).filter(|sent| sent.host == *host)
+    pub fn take_pending(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
+        self.pending.remove(&id).filter(|sent| sent.host == *host)
     }
 
-    pub fn abandon_orders(&mut self, host: &HostId) {
-        self.orders.retain(|_, sent| sent.host != *host);
+    pub fn abandon_pending(&mut self, host: &HostId) {
+        self.pending.retain(|_, sent| sent.host != *host);
     }
 
     pub fn query_sent(&mut self, id: OrderId, host: HostId, origin: QueryOrigin) {
@@ -153,7 +153,7 @@ impl Operations {
 
     /// Extends the timeouts of pending operations by `length`, the time for which the manager was stalled.
     pub fn manager_paused(&mut self, length: Duration) {
-        for sent in self.orders.values_mut() {
+        for sent in self.pending.values_mut() {
             sent.at += length;
         }
     }

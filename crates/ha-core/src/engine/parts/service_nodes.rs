@@ -8,7 +8,7 @@ use coordinatool_ha_model::ids::{GroupId, HostId};
 
 /// A source from which NIDs are read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub enum NidSource {
     /// `lctl list_nids` on a host.
     Host(HostId),
     /// The client log of this file system, on its MGS.
@@ -25,7 +25,7 @@ pub type Exclusions = BTreeMap<GroupId, BTreeMap<HostId, String>>;
 pub struct Nids {
     of_hosts: BTreeMap<HostId, Vec<String>>,
     /// When each source was queried last. A source without an entry is due.
-    queried: BTreeMap<Source, Mono>,
+    queried: BTreeMap<NidSource, Mono>,
     /// NIDs have changed since `excluded` was computed.
     is_outdated: bool,
     excluded: Exclusions,
@@ -37,7 +37,7 @@ impl Nids {
         &self.of_hosts
     }
 
-    pub fn last_queried(&self, source: &Source) -> Option<Mono> {
+    pub fn last_queried(&self, source: &NidSource) -> Option<Mono> {
         self.queried.get(source).copied()
     }
 
@@ -59,11 +59,11 @@ impl Nids {
         self.queried.clear();
     }
 
-    pub fn query_sent(&mut self, source: Source, now: Mono) {
+    pub fn query_sent(&mut self, source: NidSource, now: Mono) {
         self.queried.insert(source, now);
     }
 
-    pub fn make_due(&mut self, source: &Source) {
+    pub fn make_due(&mut self, source: &NidSource) {
         self.queried.remove(source);
     }
 

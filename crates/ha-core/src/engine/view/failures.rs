@@ -138,7 +138,7 @@ impl View<'_> {
     }
 
     /// Returns true if the failed members of a group are retried without operator action.
-    pub fn is_tried_again(&self, now: Now, group: &Group) -> bool {
+    pub fn is_retried(&self, now: Now, group: &Group) -> bool {
         !group.members.iter().any(|member| self.is_given_up(now, member))
     }
 }

@@ -13,7 +13,7 @@ use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::View;
 
-use crate::engine::parts::hosts::{HostEntry, OffEvidence, Stage};
+use crate::engine::parts::hosts::{HostEntry, LinkStage, OffEvidence};
 
 /// The maximum number of hosts that are fenced concurrently.
 const MAX_CONCURRENT_FENCINGS: usize = 10;
@@ -94,8 +94,8 @@ impl View<'_> {
             }
 
             // The agent has responded on a new connection. Wait until the registration completes or times out.
-            if matches!(host.link, Some((_, Stage::Sealing))) {
-                wait_until(now, host.dialled + settings.detection_time, FenceWait::Reconnecting)?;
+            if matches!(host.link, Some((_, LinkStage::Registering))) {
+                wait_until(now, host.connect_began + settings.detection_time, FenceWait::Reconnecting)?;
             }
         }
 

@@ -17,7 +17,7 @@ use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::View;
 
-use crate::engine::parts::hsm::{Drain, Stage};
+use crate::engine::parts::hsm::{Drain, DrainStage};
 
 /// An MDT of a file system that has HSM daemons.
 #[derive(Debug, Clone, Copy)]
@@ -170,7 +170,7 @@ impl View<'_> {
 
     /// Returns the progress of a drain, or `None` if the MDTs of the file system need not wait.
     pub fn draining(&self, system: &str) -> Option<WaitReason> {
-        let drain = self.hsm.drain(system).filter(|drain| drain.stage == Stage::Draining)?;
+        let drain = self.hsm.drain(system).filter(|drain| drain.stage == DrainStage::Draining)?;
         let progress = match (&drain.error, drain.running) {
             (Some(error), _) => DrainProgress::DaemonUnavailable { error: error.clone() },
             (None, Some(count)) => DrainProgress::RequestsRunning { count },
@@ -209,7 +209,7 @@ impl View<'_> {
 
         // Without a response from the daemon, the work may not be held at all.
         let is_confirmed = drain.running.is_some() && drain.error.is_none();
-        if drain.stage != Stage::Held || !is_confirmed {
+        if drain.stage != DrainStage::Held || !is_confirmed {
             return None;
         }
         let text = "HSM work is held until the MDTs have stopped or moved";

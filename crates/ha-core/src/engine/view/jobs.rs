@@ -53,7 +53,7 @@ impl View<'_> {
     pub fn progress_of_jobs(&self, id: CommandId) -> Progress {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
-        let Some(stage) = present_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
+        let Some(stage) = current_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
 
         // The stage is not done, so without an open job it has a failed one.
         let mut open = jobs.iter().enumerate().filter(|(_, job)| job.stage == stage && job.end.is_none());
@@ -77,7 +77,7 @@ impl View<'_> {
 }
 
 /// Returns the lowest stage that has a job which has not succeeded yet.
-pub fn present_stage(jobs: &[Job]) -> Option<u32> {
+pub fn current_stage(jobs: &[Job]) -> Option<u32> {
     jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
 }
 

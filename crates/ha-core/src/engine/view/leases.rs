@@ -27,7 +27,7 @@ impl View<'_> {
     /// Returns the time by which a self-protected host has certainly been reset. This is (L + 2W)(1 + 2 rho) +
     /// margin after the last acknowledgement, where L is the lease, W is the watchdog timeout and rho is
     /// the clock drift.
-    pub fn watchdog_fired(&self, id: &HostId) -> Option<Mono> {
+    pub fn watchdog_reset_deadline(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
         // With etcd, an acknowledgement may never have been sent. Rely only on a watchdog that the agent has
@@ -41,7 +41,8 @@ impl View<'_> {
 
         // A previous manager cannot have acknowledged a heartbeat that was sent after this manager process
         // started.
-        let last = if host.last_sign.is_none() { self.leadership.begun() } else { host.last_acknowledged? };
+        let last =
+            if host.last_message_at.is_none() { self.leadership.begun() } else { host.last_acknowledged? };
         // The factor is 1 + 2 rho, assuming that server clocks drift apart by less than 500 ppm.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)

@@ -43,7 +43,7 @@ impl View<'_> {
     /// Returns how long a connected host has been silent, once that has reached `detection_time`.
     pub fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
-        let silent = now.since(host.last_sign.unwrap_or(now));
+        let silent = now.since(host.last_message_at.unwrap_or(now));
         if silent >= self.config.settings.detection_time { Some(silent) } else { None }
     }
 
@@ -62,7 +62,7 @@ impl View<'_> {
 
     fn assess_connected(&self, host: &HostEntry, is_being_fenced: bool, now: Mono) -> Assessment {
         let settings = &self.config.settings;
-        let sign = host.last_sign.unwrap_or(now);
+        let sign = host.last_message_at.unwrap_or(now);
         let late_after = sign + settings.heartbeat_interval * 3;
         let timeout = sign + settings.detection_time;
         let is_late = now > late_after;
@@ -95,7 +95,7 @@ impl View<'_> {
         // A host that refuses connections is running, and only its agent is down. It gets `agent_grace` instead
         // of `detection_time`.
         let Settings { detection_time, agent_grace, heartbeat_interval, .. } = self.config.settings;
-        let last_heard = host.last_sign.unwrap_or(self.leadership.begun());
+        let last_heard = host.last_message_at.unwrap_or(self.leadership.begun());
         let (deadline, waiting, expired) = match host.refused_since {
             Some(since) => (
                 (since + agent_grace).max(last_heard + detection_time.min(agent_grace)),

@@ -12,7 +12,7 @@ use crate::engine::parts::resources::StateOnHost;
 
 /// The location of a group, according to where its members are running, starting or stopping.
 #[derive(Debug, Clone, Copy)]
-pub enum Place<'a> {
+pub enum GroupLocation<'a> {
     Nowhere,
     On(&'a HostId),
     Several,
@@ -37,19 +37,19 @@ impl View<'_> {
     }
 
     /// Returns whether a group is on no host, on one host or on several.
-    pub fn place(&self, group: &Group) -> Place<'_> {
+    pub fn place(&self, group: &Group) -> GroupLocation<'_> {
         if self.is_shared(group) {
             return self.place_of_shared(group);
         }
-        let mut place = Place::Nowhere;
+        let mut place = GroupLocation::Nowhere;
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
             for (_, entry) in self.resources.same_resource(definition) {
                 for (host, _) in entry.on.iter().filter(|(_, known)| known.is_here()) {
                     match place {
-                        Place::Nowhere => place = Place::On(host),
-                        Place::On(other) if other == host => {}
-                        Place::On(_) | Place::Several => return Place::Several,
+                        GroupLocation::Nowhere => place = GroupLocation::On(host),
+                        GroupLocation::On(other) if other == host => {}
+                        GroupLocation::On(_) | GroupLocation::Several => return GroupLocation::Several,
                     }
                 }
             }
@@ -66,7 +66,7 @@ impl View<'_> {
 
     /// Locates a group of remote file systems. Mounts on other hosts are ignored as long as the group's own
     /// host can run it.
-    fn place_of_shared(&self, group: &Group) -> Place<'_> {
+    fn place_of_shared(&self, group: &Group) -> GroupLocation<'_> {
         let last_host = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
         let may_be_away = !self.hosts.is_up(&group.home) || group.rules.floats;
         let failover_hosts = if may_be_away { group.failover.as_slice() } else { &[] };
@@ -74,17 +74,20 @@ impl View<'_> {
         for host in last_host.into_iter().chain([&group.home]).chain(failover_hosts) {
             let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
             if states.any(StateOnHost::is_here) {
-                return self.hosts.get_key_value(host).map_or(Place::Nowhere, |(host, _)| Place::On(host));
+                return self
+                    .hosts
+                    .get_key_value(host)
+                    .map_or(GroupLocation::Nowhere, |(host, _)| GroupLocation::On(host));
             }
         }
-        Place::Nowhere
+        GroupLocation::Nowhere
     }
 
     /// Returns the host of a group, if it is on exactly one.
     pub fn location(&self, group: &Group) -> Option<HostId> {
         match self.place(group) {
-            Place::On(host) => Some(host.clone()),
-            Place::Nowhere | Place::Several => None,
+            GroupLocation::On(host) => Some(host.clone()),
+            GroupLocation::Nowhere | GroupLocation::Several => None,
         }
     }
 

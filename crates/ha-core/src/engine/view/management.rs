@@ -115,7 +115,7 @@ impl View<'_> {
 
     /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset that
     /// is not in service.
-    pub fn is_to_be_down(&self, member: &ResourceId) -> bool {
+    pub fn is_kept_stopped(&self, member: &ResourceId) -> bool {
         if self.groups.is_new(member) && !self.config.groups.contains_key(member.as_str()) {
             return true;
         }
@@ -129,7 +129,7 @@ impl View<'_> {
     }
 
     pub fn is_stopped_by_operator(&self, group: &Group) -> bool {
-        self.group_flags(&group.id).stopped || self.is_to_be_down(&group.root) || group.rules.is_stopped()
+        self.group_flags(&group.id).stopped || self.is_kept_stopped(&group.root) || group.rules.is_stopped()
     }
 
     pub fn in_maintenance(&self, host: &HostId) -> bool {

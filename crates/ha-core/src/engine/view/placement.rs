@@ -100,7 +100,7 @@ impl View<'_> {
     /// Returns true if a member affects the placement of its group. A member does not if an operator stopped
     /// it, or if it cannot run anywhere and is not the root.
     fn affects_placement(&self, now: Now, group: &Group, member: &ResourceId) -> bool {
-        if self.is_to_be_down(member) {
+        if self.is_kept_stopped(member) {
             return false;
         }
         *member == group.root

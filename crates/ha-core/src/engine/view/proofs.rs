@@ -1,7 +1,7 @@
 //! The start rule, which prevents a double mount.
 //!
 //! A resource may start on a host only if that host has no unfinished operation on it, and every other
-//! candidate host has a stopped-proof or an off-proof. `Engine::order` is the only function that sends a
+//! candidate host has a stopped-proof or an off-proof. `Engine::send_operation` is the only function that sends a
 //! start, and it asserts this rule.
 
 #[cfg(test)]
@@ -17,7 +17,7 @@ use crate::engine::parts::resources::{DefinitionId, StateOnHost};
 
 /// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Missing {
+pub enum MissingProof {
     /// The host is connected, and the resource must be probed there again.
     Probe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
@@ -34,7 +34,7 @@ pub enum Missing {
     /// After a takeover or leader change, the host has not yet reported which resources the previous manager
     /// started there. This wait has a timeout, because one dead host must not keep the groups of all other
     /// hosts down.
-    Seal(HostId),
+    Registration(HostId),
 }
 
 /// The period from which evidence counts as a proof.
@@ -58,7 +58,12 @@ pub enum OffProofState {
 impl View<'_> {
     /// Returns the proofs that a start of `definition` on `target` lacks. If there are none, the resource may
     /// start now.
-    pub fn missing_for_start(&self, definition: DefinitionId, target: &HostId, now: Mono) -> Vec<Missing> {
+    pub fn missing_for_start(
+        &self,
+        definition: DefinitionId,
+        target: &HostId,
+        now: Mono,
+    ) -> Vec<MissingProof> {
         let wanted_since = self.resources.get(&definition).and_then(|wanted| wanted.wanted_since);
         self.missing_proofs(definition, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
     }
@@ -69,7 +74,7 @@ impl View<'_> {
         definition: DefinitionId,
         target: &HostId,
         window: ProofWindow,
-    ) -> Vec<Missing> {
+    ) -> Vec<MissingProof> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&definition) else { return missing };
 
@@ -82,20 +87,20 @@ impl View<'_> {
                     Some(entry) if host != target => {
                         self.missing_while_disconnected(host, entry, known, window)
                     }
-                    _ => Some(Missing::Host(host.clone())),
+                    _ => Some(MissingProof::Host(host.clone())),
                 });
             }
         }
 
         // The previous manager may have started the resource on a host that is not a known candidate.
-        missing.extend(self.leadership.awaited_by_takeover().cloned().map(Missing::Seal));
+        missing.extend(self.leadership.awaited_by_takeover().cloned().map(MissingProof::Registration));
         if self.uses_etcd() {
-            missing.extend(self.leadership.awaited_by_succession().cloned().map(Missing::Seal));
+            missing.extend(self.leadership.awaited_by_succession().cloned().map(MissingProof::Registration));
         }
 
         // A start on a host that is no candidate would be unknown to the next manager.
         if !wanted.on.contains_key(target) {
-            missing.push(Missing::Host(target.clone()));
+            missing.push(MissingProof::Host(target.clone()));
         }
         missing
     }
@@ -108,21 +113,21 @@ impl View<'_> {
         host: &HostId,
         known: &StateOnHost,
         window: ProofWindow,
-    ) -> Option<Missing> {
+    ) -> Option<MissingProof> {
         if !known.is_quiet() {
-            return Some(Missing::Busy(host.clone(), definition));
+            return Some(MissingProof::Busy(host.clone(), definition));
         }
         let fresh = self.is_fresh(known.requested_at, known.received_at, window);
         if fresh && known.is_stopped() {
             return None;
         }
         if fresh && known.has_died() {
-            return Some(Missing::Stop(host.clone()));
+            return Some(MissingProof::Stop(host.clone()));
         }
         if fresh && (known.is_running() || known.is_failed()) {
-            return Some(Missing::Active(host.clone(), definition));
+            return Some(MissingProof::Active(host.clone(), definition));
         }
-        Some(Missing::Probe(host.clone(), definition))
+        Some(MissingProof::Probe(host.clone(), definition))
     }
 
     /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly shutdown.
@@ -132,14 +137,14 @@ impl View<'_> {
         entry: &HostEntry,
         known: &StateOnHost,
         window: ProofWindow,
-    ) -> Option<Missing> {
+    ) -> Option<MissingProof> {
         if entry.has_left() && known.left_stopped {
             return None;
         }
         match self.off_proof(host, window) {
             OffProofState::Valid => None,
-            OffProofState::Stale => Some(Missing::PowerStatus(host.clone())),
-            OffProofState::Absent => Some(Missing::Host(host.clone())),
+            OffProofState::Stale => Some(MissingProof::PowerStatus(host.clone())),
+            OffProofState::Absent => Some(MissingProof::Host(host.clone())),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::engine::parts::resources::KnownState;
 
 /// What a parent asks of a shared resource on one host. The highest value of all parents decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
+pub enum SharedNeed {
     /// The parent is not running there, or is about to be stopped. The shared resource must stop.
     Unneeded,
     /// The parent is starting, or its state is not certain. The shared resource is left as it is.
@@ -34,22 +34,22 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether an instance of a shared resource is needed. Returns `None` for any other group.
-    pub fn need_for(&self, instance: &Group) -> Option<Need> {
+    pub fn need_for(&self, instance: &Group) -> Option<SharedNeed> {
         instance.clone_of.as_ref()?;
         let parents = self.parents_of(instance);
         let need = parents.iter().map(|parent| self.need_of(parent, &instance.home)).max()?;
 
         // An operator who has unmanaged all parents expects that their dependents are left alone too.
         if parents.iter().all(|parent| !self.is_managed(&parent.group)) {
-            return Some(need.max(Need::Undecided));
+            return Some(need.max(SharedNeed::Undecided));
         }
         Some(need)
     }
 
     /// Returns whether an instance is needed by its parents other than `leaving`.
-    pub fn need_without(&self, instance: &Group, leaving: &ResourceId) -> Need {
+    pub fn need_without(&self, instance: &Group, leaving: &ResourceId) -> SharedNeed {
         let others = self.parents_of(instance).into_iter().filter(|parent| parent.spec.id != *leaving);
-        others.map(|parent| self.need_of(parent, &instance.home)).max().unwrap_or(Need::Unneeded)
+        others.map(|parent| self.need_of(parent, &instance.home)).max().unwrap_or(SharedNeed::Unneeded)
     }
 
     /// Returns the parents of an instance that may run on its host.
@@ -63,29 +63,33 @@ impl<'a> View<'a> {
             .collect()
     }
 
-    fn need_of(&self, parent: &Resource, host: &HostId) -> Need {
+    fn need_of(&self, parent: &Resource, host: &HostId) -> SharedNeed {
         let phase = self.groups.get(&parent.group).map(|entry| entry.phase);
         if !self.is_managed(&parent.group) || phase == Some(Phase::Frozen) {
-            return self.need_by_state(&parent.spec.id, host).min(Need::Unmanaged);
+            return self.need_by_state(&parent.spec.id, host).min(SharedNeed::Unmanaged);
         }
-        if phase == Some(Phase::Stopping) || self.is_to_be_down(&parent.spec.id) {
-            return Need::Unneeded;
+        if phase == Some(Phase::Stopping) || self.is_kept_stopped(&parent.spec.id) {
+            return SharedNeed::Unneeded;
         }
 
         // A running parent is about to be stopped if a resource above it has failed.
         let chain = self.with_ancestors(&parent.spec.id);
-        chain.map(|name| self.need_by_state(name, host)).min().unwrap_or(Need::Unneeded)
+        chain.map(|name| self.need_by_state(name, host)).min().unwrap_or(SharedNeed::Unneeded)
     }
 
-    fn need_by_state(&self, resource: &ResourceId, host: &HostId) -> Need {
-        let Some(known) = self.resources.known(resource, host) else { return Need::Unneeded };
+    fn need_by_state(&self, resource: &ResourceId, host: &HostId) -> SharedNeed {
+        let Some(known) = self.resources.known(resource, host) else { return SharedNeed::Unneeded };
         match (known.pending, known.state) {
-            (Some((_, Action::Stop)), _) => Need::Unneeded,
-            (Some((_, Action::Start)), _) | (_, KnownState::Unknown) => Need::Undecided,
-            (_, KnownState::Running { .. }) => Need::Needed,
+            (Some((_, Action::Stop)), _) => SharedNeed::Unneeded,
+            (Some((_, Action::Start)), _) | (_, KnownState::Unknown) => SharedNeed::Undecided,
+            (_, KnownState::Running { .. }) => SharedNeed::Needed,
             // A single report that a started resource is not running may be wrong.
-            (_, KnownState::Stopped) if known.unstopped && known.not_running_reports == 1 => Need::Undecided,
-            (_, KnownState::Stopped | KnownState::NotInstalled | KnownState::Failed(_)) => Need::Unneeded,
+            (_, KnownState::Stopped) if known.unstopped && known.not_running_reports == 1 => {
+                SharedNeed::Undecided
+            }
+            (_, KnownState::Stopped | KnownState::NotInstalled | KnownState::Failed(_)) => {
+                SharedNeed::Unneeded
+            }
         }
     }
 }

@@ -10,17 +10,18 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::ids::{CallId, HostId};
 
-use self::unfencing::Need;
+use self::unfencing::UnfencingNeed;
 
 pub use checks::{DeviceCheck, DeviceSlot};
 pub use run::{
-    Attempt, Course, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep, RunConditions,
+    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
+    RunConditions,
 };
 pub use unfencing::Unfencing;
 
 /// The receiver of a fence agent's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Caller {
+pub enum CallOrigin {
     Power(HostId, RunNumber),
     /// A check that the device works.
     Check(HostId, DeviceSlot),
@@ -28,7 +29,7 @@ pub enum Caller {
     Identify(HostId, DeviceSlot),
 }
 
-impl Caller {
+impl CallOrigin {
     fn host(&self) -> &HostId {
         match self {
             Self::Power(host, _) | Self::Check(host, _) | Self::Identify(host, _) => host,
@@ -46,10 +47,10 @@ pub struct Fencing {
     /// At most one run for each host.
     runs: BTreeMap<HostId, PowerRun>,
     last_run: RunNumber,
-    calls: BTreeMap<CallId, Caller>,
+    calls: BTreeMap<CallId, CallOrigin>,
     last_call: u64,
     /// Whether each fence agent needs unfencing, by the agent's name.
-    unfencing_needs: BTreeMap<String, Need>,
+    unfencing_needs: BTreeMap<String, UnfencingNeed>,
     to_power_on: BTreeSet<HostId>,
     checks: BTreeMap<HostId, DeviceCheck>,
     /// Hosts that their fence devices have reported as on since this manager process started. Such devices
@@ -75,7 +76,7 @@ impl Fencing {
 
 /// State transitions.
 impl Fencing {
-    pub fn begin_call(&mut self, caller: Caller) -> CallId {
+    pub fn begin_call(&mut self, caller: CallOrigin) -> CallId {
         self.last_call += 1;
         let call = CallId(self.last_call);
         self.calls.insert(call, caller);
@@ -83,7 +84,7 @@ impl Fencing {
     }
 
     /// Returns the receiver of an answer, and the answer to act on. `None` if the call was cancelled.
-    pub fn end_call(&mut self, call: CallId, answer: DeviceAnswer) -> Option<(Caller, DeviceAnswer)> {
+    pub fn end_call(&mut self, call: CallId, answer: DeviceAnswer) -> Option<(CallOrigin, DeviceAnswer)> {
         let caller = self.calls.remove(&call)?;
         let answer = match answer {
             DeviceAnswer::On => {
@@ -98,7 +99,7 @@ impl Fencing {
 
     /// Forgets the calls of a run, and returns them so that their fence agents can be killed.
     pub fn cancel_calls(&mut self, host: &HostId, run: &PowerRun) -> Vec<CallId> {
-        let caller = Caller::Power(host.clone(), run.number());
+        let caller = CallOrigin::Power(host.clone(), run.number());
         let calls = self.calls.iter().filter(|(_, other)| **other == caller).map(|(call, _)| *call).collect();
         self.calls.retain(|_, other| *other != caller);
         calls
@@ -108,7 +109,7 @@ impl Fencing {
     pub fn devices_replaced(&mut self, host: &HostId) {
         self.checks.remove(host);
         self.reported_on.remove(host);
-        self.calls.retain(|_, caller| matches!(caller, Caller::Power(..)) || caller.host() != host);
+        self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
     }
 
     pub fn schedule_power_on(&mut self, host: HostId) {

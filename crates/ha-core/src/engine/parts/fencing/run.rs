@@ -13,7 +13,7 @@ use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::PowerStatus;
 
-use super::{Caller, Fencing, RunNumber, Unfencing};
+use super::{CallOrigin, Fencing, RunNumber, Unfencing};
 use crate::power_change::PowerChange;
 
 /// The purpose of a run.
@@ -108,8 +108,8 @@ impl PowerRequest {
 
 /// One attempt of a run.
 #[derive(Debug)]
-pub struct Attempt {
-    pub course: Course,
+pub struct PowerAttempt {
+    pub procedure: AttemptProcedure,
     /// The stored intent. Every attempt that switches something has one.
     pub intent: Option<FenceId>,
     /// The other hosts that were connected when the attempt began. A fencing must not have hit any of them.
@@ -118,7 +118,7 @@ pub struct Attempt {
 
 /// The procedure that an attempt is following.
 #[derive(Debug)]
-pub enum Course {
+pub enum AttemptProcedure {
     Change(PowerChange),
     Unfence(Unfencing),
     /// The devices reported the host as off at `since`. That counts only after each of the `unheard` hosts has sent a message.
@@ -140,7 +140,7 @@ enum Activity {
 pub enum PowerStep {
     Call(Arc<FenceDevice>, DeviceAction),
     WaitUntil(Mono),
-    /// Check the progress of [`Course::Verify`].
+    /// Check the progress of [`AttemptProcedure::Verify`].
     Verify,
     UnfencingOver,
     Over(Verdict),
@@ -157,7 +157,7 @@ impl PowerStep {
 pub struct PowerRun {
     number: RunNumber,
     request: PowerRequest,
-    attempt: Attempt,
+    attempt: PowerAttempt,
     activity: Activity,
     /// When this attempt first switched a device off.
     switched_at: Option<Mono>,
@@ -179,7 +179,7 @@ impl PowerRun {
         &self.request
     }
 
-    pub fn attempt(&self) -> &Attempt {
+    pub fn attempt(&self) -> &PowerAttempt {
         &self.attempt
     }
 
@@ -206,7 +206,7 @@ impl PowerRun {
     }
 
     pub fn is_verifying(&self) -> bool {
-        matches!(self.attempt.course, Course::Verify { .. })
+        matches!(self.attempt.procedure, AttemptProcedure::Verify { .. })
     }
 
     /// Returns true if the run can give the host access to storage.
@@ -215,7 +215,7 @@ impl PowerRun {
     }
 
     pub(super) fn manager_paused(&mut self, now: Mono) {
-        if let Course::Verify { since, .. } = &mut self.attempt.course {
+        if let AttemptProcedure::Verify { since, .. } = &mut self.attempt.procedure {
             *since = now.max(*since);
         }
     }
@@ -236,7 +236,7 @@ impl Fencing {
         &mut self,
         host: HostId,
         request: PowerRequest,
-        attempt: Attempt,
+        attempt: PowerAttempt,
         not_before: Option<Mono>,
     ) {
         self.last_run.0 += 1;
@@ -273,10 +273,10 @@ impl Fencing {
             return Some(PowerStep::failure("the manager stopped managing the cluster during the attempt"));
         }
 
-        let change = match &mut run.attempt.course {
-            Course::Change(change) => change,
-            Course::Verify { .. } => return Some(PowerStep::Verify),
-            Course::Unfence(unfencing) => {
+        let change = match &mut run.attempt.procedure {
+            AttemptProcedure::Change(change) => change,
+            AttemptProcedure::Verify { .. } => return Some(PowerStep::Verify),
+            AttemptProcedure::Unfence(unfencing) => {
                 return Some(match unfencing.step(answer, &mut self.unfencing_needs) {
                     Some(device) => PowerStep::Call(device, DeviceAction::Unfence),
                     None => PowerStep::UnfencingOver,
@@ -321,7 +321,7 @@ impl Fencing {
         if action == DeviceAction::Off {
             run.switched_at.get_or_insert(now);
         }
-        let caller = Caller::Power(host.clone(), run.number);
+        let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))
     }
 
@@ -331,7 +331,7 @@ impl Fencing {
     }
 
     /// Continues a failed fencing with a new attempt that starts `at` a later time.
-    pub fn retry(&mut self, host: HostId, failed: PowerRun, why: String, attempt: Attempt, at: Mono) {
+    pub fn retry(&mut self, host: HostId, failed: PowerRun, why: String, attempt: PowerAttempt, at: Mono) {
         let run = PowerRun {
             attempt,
             activity: Activity::PausedUntil(at),
@@ -345,7 +345,7 @@ impl Fencing {
 
     /// Continues a fencing whose devices report success, until each of the `unheard` hosts has sent a message.
     pub fn verify(&mut self, host: HostId, mut run: PowerRun, unheard: BTreeSet<HostId>, now: Mono) {
-        run.attempt.course = Course::Verify { since: now, unheard };
+        run.attempt.procedure = AttemptProcedure::Verify { since: now, unheard };
         self.runs.insert(host, run);
     }
 
@@ -355,7 +355,7 @@ impl Fencing {
     pub fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {
-            if let Course::Verify { since, unheard } = &mut run.attempt.course
+            if let AttemptProcedure::Verify { since, unheard } = &mut run.attempt.procedure
                 && now >= *since + tolerance
                 && unheard.remove(heard)
                 && unheard.is_empty()

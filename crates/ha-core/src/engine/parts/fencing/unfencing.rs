@@ -11,7 +11,7 @@ use super::Fencing;
 
 /// Whether a fence agent must unfence a host that joins. Its metadata are queried only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum UnfencingNeed {
     /// The fence agent's first call, which determines the need, is running.
     Querying,
     Yes,
@@ -47,12 +47,13 @@ impl Unfencing {
     pub(super) fn step(
         &mut self,
         answer: Option<DeviceAnswer>,
-        needs: &mut BTreeMap<String, Need>,
+        needs: &mut BTreeMap<String, UnfencingNeed>,
     ) -> Option<Arc<FenceDevice>> {
         if let Some(answer) = answer
             && let Some(device) = self.next.checked_sub(1).and_then(|last| self.devices.get(last))
         {
-            let need = if answer == DeviceAnswer::Unsupported { Need::No } else { Need::Yes };
+            let need =
+                if answer == DeviceAnswer::Unsupported { UnfencingNeed::No } else { UnfencingNeed::Yes };
             needs.insert(device.agent.clone(), need);
             match answer {
                 DeviceAnswer::Unsupported | DeviceAnswer::Done => {}
@@ -70,37 +71,37 @@ impl Fencing {
     /// Returns the devices whose fence agents need unfencing or have not been queried yet.
     pub fn devices_to_unfence(&self, levels: &[FenceLevel]) -> Vec<Arc<FenceDevice>> {
         let devices = levels.iter().flat_map(|level| &level.devices);
-        devices.filter(|device| self.need_of(device) != Some(Need::No)).cloned().collect()
+        devices.filter(|device| self.need_of(device) != Some(UnfencingNeed::No)).cloned().collect()
     }
 
     /// Returns true if any device of an unfencing had something to undo.
     pub fn was_needed(&self, unfencing: &Unfencing) -> bool {
-        unfencing.devices.iter().any(|device| self.need_of(device) == Some(Need::Yes))
+        unfencing.devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Yes))
     }
 
     /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already making one, since its
     /// answer may make this unfencing unnecessary.
     pub fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
-        if devices.iter().any(|device| self.need_of(device) == Some(Need::Querying)) {
+        if devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Querying)) {
             return false;
         }
         for device in devices {
-            self.unfencing_needs.entry(device.agent.clone()).or_insert(Need::Querying);
+            self.unfencing_needs.entry(device.agent.clone()).or_insert(UnfencingNeed::Querying);
         }
         true
     }
 
     /// Releases the reservations of an aborted unfencing, whose calls will not be answered.
     pub fn release_agents(&mut self) {
-        self.unfencing_needs.retain(|_, need| *need != Need::Querying);
+        self.unfencing_needs.retain(|_, need| *need != UnfencingNeed::Querying);
     }
 
     /// Discards the cached needs, because fence agents may have been replaced and must be queried again.
     pub fn forget_agent_needs(&mut self) {
-        self.unfencing_needs.retain(|_, need| *need == Need::Querying);
+        self.unfencing_needs.retain(|_, need| *need == UnfencingNeed::Querying);
     }
 
-    fn need_of(&self, device: &FenceDevice) -> Option<Need> {
+    fn need_of(&self, device: &FenceDevice) -> Option<UnfencingNeed> {
         self.unfencing_needs.get(&device.agent).copied()
     }
 }

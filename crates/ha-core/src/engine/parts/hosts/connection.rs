@@ -6,7 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::Settings;
 use coordinatool_ha_model::ids::{BootId, HostId, LinkId};
 
-use super::{AgentFacts, HostEntry, Hosts, OffEvidence, Rejection, Stage};
+use super::{AgentFacts, HostEntry, Hosts, LinkStage, OffEvidence, Rejection};
 use crate::engine::event::ConnectError;
 use crate::engine::parts::fencing::PowerOutcome;
 
@@ -19,37 +19,37 @@ pub struct RefutedOffProof {
 }
 
 impl Hosts {
-    pub fn reset_redials(&mut self, id: &HostId) {
+    pub fn reset_connect_failures(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.redials = 0;
+        host.connect_failures = 0;
     }
 
     /// Counts a failed connection, and returns how many have failed in a row.
-    pub fn count_redial(&mut self, id: &HostId) -> u32 {
+    pub fn count_connect_failure(&mut self, id: &HostId) -> u32 {
         let Some(host) = self.entries.get_mut(id) else { return 0 };
-        host.redials = host.redials.saturating_add(1);
-        host.redials
+        host.connect_failures = host.connect_failures.saturating_add(1);
+        host.connect_failures
     }
 
     /// Begins a connection attempt, unless the host already has a connection or an attempt.
-    pub fn begin_dialling(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
+    pub fn begin_connecting(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
         let host = self.entries.get_mut(id).filter(|host| host.link.is_none())?;
         self.last_link += 1;
         let link = LinkId(self.last_link);
-        host.link = Some((link, Stage::Dialling));
-        host.dialled = now;
+        host.link = Some((link, LinkStage::Connecting));
+        host.connect_began = now;
         self.links.insert(link, id.clone());
         Some((link, host))
     }
 
     pub fn begin_greeting(&mut self, id: &HostId, link: LinkId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.link = Some((link, Stage::Greeting));
-        host.dialled = now;
+        host.link = Some((link, LinkStage::Greeting));
+        host.connect_began = now;
     }
 
     /// Removes a link that was never established, and returns its host.
-    pub fn dialling_failed(&mut self, link: LinkId) -> Option<HostId> {
+    pub fn connecting_failed(&mut self, link: LinkId) -> Option<HostId> {
         let id = self.links.remove(&link)?;
         if let Some(host) = self.entries.get_mut(&id) {
             host.link = None;
@@ -79,7 +79,8 @@ impl Hosts {
             // A problem of the manager's own machine is no evidence about the host, so keep its silence below
             // `detection_time`.
             ConnectError::Local(why) => {
-                host.last_sign = host.last_sign.map(|sign| sign.max(now - settings.detection_time / 2));
+                host.last_message_at =
+                    host.last_message_at.map(|sign| sign.max(now - settings.detection_time / 2));
                 self.explain(
                     id,
                     format!("cannot connect because of a problem on the manager's machine: {why}"),
@@ -107,12 +108,12 @@ impl Hosts {
     pub fn reject(&mut self, id: &HostId, rejection: Rejection, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.rejection = Some(rejection);
-        host.last_sign = Some(now);
+        host.last_message_at = Some(now);
         host.lost_at = None;
     }
 
     /// Records the boot id that the agent reported, and revokes any off-proof. Must precede
-    /// [`Self::begin_sealing`].
+    /// [`Self::begin_registration`].
     pub fn boot_reported(&mut self, id: &HostId, boot: &BootId) -> Option<RefutedOffProof> {
         let host = self.entries.get_mut(id)?;
         let same_boot = host.is_in_boot(boot);
@@ -126,7 +127,7 @@ impl Hosts {
         Some(RefutedOffProof { evidence, same_boot })
     }
 
-    /// Sets the lease that the host's watchdog may be using. Must precede [`Self::begin_sealing`].
+    /// Sets the lease that the host's watchdog may be using. Must precede [`Self::begin_registration`].
     ///
     /// A lease that is no longer configured ends with the epoch registration. If the lease has changed, the
     /// longer one counts.
@@ -142,26 +143,26 @@ impl Hosts {
         host.lease = configured.map(|new| previous.unwrap_or(new).max(new));
     }
 
-    pub fn begin_sealing(&mut self, id: &HostId, link: LinkId, agent: AgentFacts) {
+    pub fn begin_registration(&mut self, id: &HostId, link: LinkId, agent: AgentFacts) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.agent = Some(agent);
         host.rejection = None;
         // The host is running, so a watchdog lease that expired earlier is no proof that it is off.
         host.last_acknowledged = None;
-        host.link = Some((link, Stage::Sealing));
+        host.link = Some((link, LinkStage::Registering));
     }
 
-    pub fn sealed(&mut self, id: &HostId, link: LinkId, now: Mono) {
+    pub fn registered(&mut self, id: &HostId, link: LinkId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.link = Some((link, Stage::Up));
+        host.link = Some((link, LinkStage::Up));
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
-        host.redials = 0;
+        host.connect_failures = 0;
         host.seen = true;
         host.lost_at = None;
         host.booting = None;
         host.resumed = false;
         host.refused_since = None;
-        host.last_sign = Some(now);
+        host.last_message_at = Some(now);
     }
 
     pub fn heartbeat_received(&mut self, id: &HostId, number: u64, now: Mono) {
@@ -173,7 +174,7 @@ impl Hosts {
     /// Records that a message from the agent has arrived.
     pub fn heard(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.last_sign = Some(now);
+        host.last_message_at = Some(now);
         host.refused_since = None;
     }
 }

@@ -22,14 +22,14 @@ pub struct HostEntry {
     pub config: Option<Arc<Host>>,
     pub address: String,
     pub port: u16,
-    pub link: Option<(LinkId, Stage)>,
-    pub redials: u32,
+    pub link: Option<(LinkId, LinkStage)>,
+    pub connect_failures: u32,
     /// The facts that the agent reported in its latest handshake.
     pub agent: Option<AgentFacts>,
     /// The number of the last heartbeat.
     pub heartbeat: u64,
     /// When this manager process last received a message from the agent.
-    pub last_sign: Option<Mono>,
+    pub last_message_at: Option<Mono>,
     /// When a heartbeat was last acknowledged. Each acknowledgement extends the watchdog lease.
     pub last_acknowledged: Option<Mono>,
     /// How long the agent feeds the watchdog without an acknowledgement. This is the longest lease sent to it
@@ -59,7 +59,7 @@ pub struct HostEntry {
     /// The latest power state that the fence devices reported, and its time.
     pub power: Option<(PowerOutcome, Wall)>,
     /// When the last power run ended.
-    pub power_read: Option<Mono>,
+    pub power_queried_at: Option<Mono>,
     /// After a failed power query, the earliest time for the next one.
     pub power_query_retry_at: Option<Mono>,
     /// After the host was powered on by any means, the deadline for its agent to respond.
@@ -71,7 +71,7 @@ pub struct HostEntry {
     /// The error of a failed unfencing, and the time of the next attempt.
     pub unfencing_failed: Option<(String, Mono)>,
     /// When the latest connection attempt began, or when it was established.
-    pub dialled: Mono,
+    pub connect_began: Mono,
     /// Why the host's fence devices are not trusted.
     pub distrust: Option<String>,
     /// Why the host must be fenced although it is connected.
@@ -89,7 +89,7 @@ impl HostEntry {
             config,
             address,
             port,
-            dialled: now.mono,
+            connect_began: now.mono,
             detail: "not contacted yet".to_owned(),
             since: now.wall,
             ..Self::default()
@@ -98,7 +98,7 @@ impl HostEntry {
 
     /// Returns true if the host is connected and has this manager's epoch registered.
     pub fn is_up(&self) -> bool {
-        matches!(self.link, Some((_, Stage::Up)))
+        matches!(self.link, Some((_, LinkStage::Up)))
     }
 
     /// Returns true if the host completed an orderly shutdown and has not responded since.
@@ -121,7 +121,7 @@ impl HostEntry {
 
     /// Returns true if a connection is established, whether or not its handshake is complete.
     pub fn has_connection(&self) -> bool {
-        self.link.is_some_and(|(_, stage)| stage != Stage::Dialling)
+        self.link.is_some_and(|(_, stage)| stage != LinkStage::Connecting)
     }
 
     /// Returns true if the host has a configured fence device.
@@ -132,10 +132,10 @@ impl HostEntry {
 
 /// The stage of a connection to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    Dialling,
+pub enum LinkStage {
+    Connecting,
     Greeting,
-    Sealing,
+    Registering,
     Up,
 }
 

@@ -18,7 +18,7 @@ use coordinatool_ha_model::config::{Host, Settings};
 use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::state::record::CandidateHost;
 
-pub use entry::{AgentFacts, HostEntry, MustFence, OffEvidence, OffProof, Rejection, Silence, Stage};
+pub use entry::{AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection, Silence};
 pub use liveness::Liveness;
 pub use shutdown::{Departure, DepartureStage};
 
@@ -131,7 +131,7 @@ impl Hosts {
                 *time += length;
             }
             // Heartbeats may be queued in the socket, so leave time to read them.
-            if let Some(sign) = &mut host.last_sign {
+            if let Some(sign) = &mut host.last_message_at {
                 *sign = (*sign).max(now - settings.detection_time / 2);
             }
             if let Some(silence) = &mut host.silence {

@@ -73,7 +73,7 @@ impl Hosts {
     pub fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.power = Some((outcome, now.wall));
-        host.power_read = Some(now.mono);
+        host.power_queried_at = Some(now.mono);
     }
 
     /// A regular device check reported the host as on.
@@ -109,7 +109,7 @@ impl Hosts {
         }
         host.unfenced = None;
         host.unfencing_failed = None;
-        host.power_read = None;
+        host.power_queried_at = None;
         host.power_query_retry_at = None;
     }
 

@@ -23,7 +23,7 @@ pub struct Observation<'a> {
 
 /// Operations and their results.
 impl Resources {
-    pub fn order_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
+    pub fn operation_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
         let Some(definition) = self.definitions.get_mut(&sent.definition) else { return };
         let Some(known) = definition.on.get_mut(&sent.host) else { return };
         known.pending = Some((order, sent.action));
@@ -38,7 +38,7 @@ impl Resources {
     }
 
     /// Records that an operation has a result. Any processes that it left may run until `deadline`.
-    pub fn order_finished(&mut self, sent: &PendingOperation, finished: &Finished, deadline: Mono) {
+    pub fn operation_finished(&mut self, sent: &PendingOperation, finished: &Finished, deadline: Mono) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
         if sent.action == Action::Stop {
@@ -51,7 +51,7 @@ impl Resources {
         }
     }
 
-    pub fn order_refused(&mut self, sent: &PendingOperation) {
+    pub fn operation_refused(&mut self, sent: &PendingOperation) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
     }

@@ -11,7 +11,7 @@ use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::State;
 
-use super::Missing;
+use super::MissingProof;
 use crate::engine::event::{LostState, Start};
 use crate::engine::parts::commands::Commands;
 use crate::engine::parts::eligibility::Eligibility;
@@ -90,7 +90,7 @@ impl Fixture {
                 position: 0,
             };
             fixture.hosts.configure(&Arc::new(host), at(0));
-            let (link, _) = fixture.hosts.begin_dialling(&id, at(0).mono).unwrap();
+            let (link, _) = fixture.hosts.begin_connecting(&id, at(0).mono).unwrap();
             fixture.hosts.sealed(&id, link, at(0).mono);
         }
         let ost = spec("ost", "/dev/sdb");
@@ -142,7 +142,7 @@ impl Fixture {
             Some(Etcd { members: Vec::new(), certificate: None, lease: Duration::ZERO });
     }
 
-    fn missing(&self) -> Vec<Missing> {
+    fn missing(&self) -> Vec<MissingProof> {
         let view = View {
             config: &self.config,
             hsm: &Default::default(),
@@ -168,7 +168,7 @@ fn order_on_peer(action: Action) -> (OrderId, PendingOperation) {
 }
 
 /// A description, the events after the common setup, and the proof that is then missing.
-type Case = (&'static str, fn(&mut Fixture), Option<Missing>);
+type Case = (&'static str, fn(&mut Fixture), Option<MissingProof>);
 
 fn check(setup: fn(&mut Fixture), cases: &[Case]) {
     for (name, events, expected) in cases {
@@ -182,8 +182,8 @@ fn check(setup: fn(&mut Fixture), cases: &[Case]) {
 #[test]
 fn a_connected_peer_needs_a_stopped_proof() {
     use KnownState::{Failed, NotInstalled, Stopped};
-    let probe = || Some(Missing::Probe(peer(), OST));
-    let active = || Some(Missing::Active(peer(), OST));
+    let probe = || Some(MissingProof::Probe(peer(), OST));
+    let active = || Some(MissingProof::Active(peer(), OST));
     let cases: &[Case] = &[
         ("never probed", |_| {}, probe()),
         ("stopped", |f| f.probe_peer(&[Stopped]), None),
@@ -202,7 +202,7 @@ fn a_connected_peer_needs_a_stopped_proof() {
         (
             "was running, then two probes report stopped",
             |f| f.probe_peer(&[RUNNING, Stopped, Stopped]),
-            Some(Missing::Stop(peer())),
+            Some(MissingProof::Stop(peer())),
         ),
     ];
     check(|_| {}, cases);
@@ -217,9 +217,9 @@ fn a_stop_counts_only_after_a_probe() {
         f.resources.await_probe(&sent, "", Wall(0));
     };
     let cases: &[Case] = &[
-        ("exit code alone", |_| {}, Some(Missing::Probe(peer(), OST))),
+        ("exit code alone", |_| {}, Some(MissingProof::Probe(peer(), OST))),
         ("confirmed", |f| f.probe_peer(&[KnownState::Stopped]), None),
-        ("refuted", |f| f.probe_peer(&[RUNNING]), Some(Missing::Active(peer(), OST))),
+        ("refuted", |f| f.probe_peer(&[RUNNING]), Some(MissingProof::Active(peer(), OST))),
     ];
     check(stop, cases);
 }
@@ -227,14 +227,14 @@ fn a_stop_counts_only_after_a_probe() {
 #[test]
 fn a_disconnected_peer_needs_an_off_proof() {
     use OffEvidence::{FenceDevice, Operator, Watchdog};
-    let unknown = || Some(Missing::Host(peer()));
+    let unknown = || Some(MissingProof::Host(peer()));
     let cases: &[Case] = &[
         ("silent", |f| f.disconnect(&peer()), unknown()),
         ("fresh device report", |f| f.power_off(&peer(), FenceDevice, FRESH), None),
         (
             "aged device report",
             |f| f.power_off(&peer(), FenceDevice, AGED),
-            Some(Missing::PowerStatus(peer())),
+            Some(MissingProof::PowerStatus(peer())),
         ),
         ("old confirmation", |f| f.power_off(&peer(), Operator, 1), None),
         ("old watchdog reset", |f| f.power_off(&peer(), Watchdog, 1), None),
@@ -246,8 +246,8 @@ fn a_disconnected_peer_needs_an_off_proof() {
 
 #[test]
 fn an_off_proof_can_be_lost() {
-    let unknown = || Some(Missing::Host(peer()));
-    let stale = || Some(Missing::PowerStatus(peer()));
+    let unknown = || Some(MissingProof::Host(peer()));
+    let stale = || Some(MissingProof::PowerStatus(peer()));
     let cases: &[Case] = &[
         ("powered on", |f| f.hosts.revoke_off_proof(&peer(), at(FRESH).mono), unknown()),
         (
@@ -270,14 +270,14 @@ fn an_off_proof_can_be_lost() {
 
 #[test]
 fn a_stopped_peer_is_not_always_enough() {
-    let busy = || Some(Missing::Busy(peer(), OST));
-    let second = || Some(Missing::Probe(peer(), SECOND));
+    let busy = || Some(MissingProof::Busy(peer(), OST));
+    let second = || Some(MissingProof::Probe(peer(), SECOND));
     let cases: &[Case] = &[
         (
             "pending operation",
             |f| {
                 let (id, sent) = order_on_peer(Action::Probe);
-                f.resources.order_sent(id, &sent, Wall(0));
+                f.resources.operation_sent(id, &sent, Wall(0));
             },
             busy(),
         ),
@@ -286,16 +286,20 @@ fn a_stopped_peer_is_not_always_enough() {
             |f| f.resources.adopt_unfinished(OST, &peer(), order_on_peer(Action::Start).0, Mono::MAX),
             busy(),
         ),
-        ("reconnected", |f| f.resources.forget_host(&peer(), Wall(0)), Some(Missing::Probe(peer(), OST))),
+        (
+            "reconnected",
+            |f| f.resources.forget_host(&peer(), Wall(0)),
+            Some(MissingProof::Probe(peer(), OST)),
+        ),
         (
             "the target is off",
             |f| f.power_off(&target(), OffEvidence::Operator, FRESH),
-            Some(Missing::Host(target())),
+            Some(MissingProof::Host(target())),
         ),
         (
             "the target is not a candidate",
             |f| f.resources.remove_candidate(OST, &target()),
-            Some(Missing::Host(target())),
+            Some(MissingProof::Host(target())),
         ),
         ("same device, old name", |f| f.add_former_on_peer(&spec("old", "/dev/sdb")), second()),
         ("same name, old device", |f| f.add_former_on_peer(&spec("ost", "/dev/sdc")), second()),
@@ -311,11 +315,11 @@ fn a_takeover_blocks_starts_until_all_hosts_are_sealed_or_it_times_out() {
         f.leadership.begin_takeover(["a".into(), "b".into()].into());
     };
     let cases: &[Case] = &[
-        ("no host registered", |_| {}, Some(Missing::Seal("a".into()))),
+        ("no host registered", |_| {}, Some(MissingProof::Registration("a".into()))),
         (
             "one host registered",
             |f| assert!(!f.leadership.take_over_host(&"a".into())),
-            Some(Missing::Seal("b".into())),
+            Some(MissingProof::Registration("b".into())),
         ),
         (
             "both hosts registered",
@@ -345,7 +349,7 @@ fn with_etcd_a_new_leader_waits_for_all_hosts() {
         f.leadership.begin_succession(["a".into()].into(), BTreeMap::new());
     };
     let cases: &[Case] = &[
-        ("unheard", |_| {}, Some(Missing::Seal("a".into()))),
+        ("unheard", |_| {}, Some(MissingProof::Registration("a".into()))),
         ("heard", |f| assert!(f.leadership.hear_from(&"a".into())), None),
         ("timed out", |f| f.leadership.time_out_succession(), None),
         ("without etcd", |f| f.config.settings.etcd = None, None),

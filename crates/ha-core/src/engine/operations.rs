@@ -12,7 +12,7 @@ use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusa
 use coordinatool_ha_model::status::Failure;
 
 use super::event::Effect;
-use super::failures::Fault;
+use super::failures::OperationFailure;
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
 use super::parts::resources::{DefinitionId, KnownState, Observation, StateOnHost};
@@ -31,7 +31,7 @@ const REFUSED_STOP_RETRY_HEARTBEATS: u32 = 5;
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
     /// a required proof.
-    pub(super) fn order(
+    pub(super) fn send_operation(
         &mut self,
         now: Now,
         definition: DefinitionId,
@@ -65,17 +65,17 @@ impl Engine {
             action,
             timeout_ms: self.timeout_of(definition, action),
         };
-        let Some(id) = self.send_order(host, operation) else { return false };
+        let Some(id) = self.send_unchecked(host, operation) else { return false };
 
         let sent = PendingOperation { host: host.clone(), definition, action, at: now.mono };
-        self.resources.order_sent(id, &sent, now.wall);
-        self.operations.order_sent(id, sent);
+        self.resources.operation_sent(id, &sent, now.wall);
+        self.operations.operation_sent(id, sent);
         true
     }
 
     /// Sends an operation without any safety checks and returns its id, or `None` if the host is not
     /// connected.
-    pub(super) fn send_order(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
+    pub(super) fn send_unchecked(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
         let host = self.hosts.get(host).filter(|host| host.is_up())?;
         let link = host.link()?;
         let agent = host.agent.as_ref()?;
@@ -124,7 +124,7 @@ impl Engine {
             self.start_refused_by_disk(now, &finished.resource, host, &finished.reason);
         }
 
-        let sent = self.operations.end_order(finished.order, host);
+        let sent = self.operations.take_pending(finished.order, host);
         if !finished.unfinished {
             // Another definition with the same name may have waited for this operation.
             self.last_process_exited(now, host, finished.order);
@@ -148,7 +148,7 @@ impl Engine {
         }
         let Some(name) = self.name_on_candidate(sent) else { return };
 
-        self.resources.order_finished(sent, finished, self.unfinished_deadline(now));
+        self.resources.operation_finished(sent, finished, self.unfinished_deadline(now));
         match sent.action {
             Action::Probe | Action::Monitor { .. } => self.monitor_finished(now, sent, finished),
             Action::Start => self.start_finished(now, sent, &name, finished),
@@ -168,7 +168,11 @@ impl Engine {
         if !finished.outcome.succeeded() {
             // A refusal by the disk is already recorded, as a fatal failure.
             if finished.outcome != Outcome::DISK_IN_USE {
-                self.record_failure(now, sent, Fault::of_start(&finished.outcome, &finished.reason));
+                self.record_failure(
+                    now,
+                    sent,
+                    OperationFailure::of_start(&finished.outcome, &finished.reason),
+                );
             }
 
             // A failed start may have left the resource active.
@@ -225,7 +229,7 @@ impl Engine {
             if self.recheck_before_failing(now, sent, state, finished) {
                 return;
             }
-            self.record_failure(now, sent, Fault::of_monitor(&finished.outcome, &finished.reason));
+            self.record_failure(now, sent, OperationFailure::of_monitor(&finished.outcome, &finished.reason));
         }
 
         let comment = comment_on(state, finished);
@@ -234,7 +238,7 @@ impl Engine {
 
         self.schedule_probe(now, definition, host);
         self.cancel_required_fencing_if_resolved(now, definition, host);
-        self.settle_former(now, definition, host);
+        self.drop_former_candidate_if_stopped(now, definition, host);
         self.probe_same_name(now, definition, host);
     }
 
@@ -334,7 +338,7 @@ impl Engine {
     /// because the agent reports its unfinished operations during registration.
     pub(super) fn is_overdue(&self, now: Now, definition: DefinitionId, host: &HostId) -> bool {
         let known = self.resources.known_on(definition, host);
-        let sent = known.and_then(|known| self.operations.orders().get(&known.pending?.0));
+        let sent = known.and_then(|known| self.operations.pending().get(&known.pending?.0));
         sent.is_some_and(|sent| now.mono >= sent.at + self.max_duration(definition, sent.action))
     }
 
@@ -343,9 +347,9 @@ impl Engine {
         if self.eligibility.test_of(order).is_some() {
             return self.test_refused(now, order, refusal);
         }
-        let Some(sent) = self.operations.end_order(order, host) else { return };
+        let Some(sent) = self.operations.take_pending(order, host) else { return };
         let Some(name) = self.name_on_candidate(&sent) else { return };
-        self.resources.order_refused(&sent);
+        self.resources.operation_refused(&sent);
 
         match refusal {
             // An operation that this manager did not know about is running. The agent will report its
@@ -387,7 +391,9 @@ impl Engine {
             self.resources.known_on(sent.definition, &sent.host).is_some_and(StateOnHost::is_running);
 
         match sent.action {
-            Action::Start => self.record_failure(now, sent, Fault { action: Failure::START, what, recovery }),
+            Action::Start => {
+                self.record_failure(now, sent, OperationFailure { action: Failure::START, what, recovery })
+            }
             Action::Stop => {
                 // The stop was not attempted, so this is not a failed stop. The resource may still be running
                 // normally.
