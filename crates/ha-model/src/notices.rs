@@ -141,13 +141,14 @@ impl Notices {
         self.check_alerts(now, &status.cluster, &status.alerts)
     }
 
-    /// Like [`Self::poll_alerts`], for alerts that have no ids. Their kind, object and position identify them.
+    /// Like [`Self::poll_alerts`], for alerts that have no ids. Their kind, object and position identify
+    /// them.
     pub fn check_alerts(&mut self, now: Now, sender: &str, alerts: &[Alert]) -> Option<Message> {
         self.poll_alerts(now, sender, &DetailedAlert::from_released(alerts.iter().cloned()))
     }
 
-    /// Like [`Self::poll_cluster`], for a sender that has alerts but no cluster. `sender` replaces the cluster's
-    /// name.
+    /// Like [`Self::poll_cluster`], for a sender that has alerts but no cluster. `sender` replaces the
+    /// cluster's name.
     pub fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[DetailedAlert]) -> Option<Message> {
         if self.sent.is_some() {
             return None;
@@ -256,8 +257,8 @@ impl Notices {
         Changes { raised, cleared, happened: self.happened.iter().cloned().collect(), more: self.more }
     }
 
-    /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone is
-    /// no news, because it may contain a duration or a count.
+    /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone
+    /// is no news, because it may contain a duration or a count.
     fn is_news(&self, alert: &DetailedAlert) -> bool {
         self.notified
             .get(&alert.id)

@@ -225,7 +225,7 @@ mod tests {
         }
     }
 
-    fn send_operation(link: u64) -> Effect {
+    fn order(link: u64) -> Effect {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
         let order = protocol::Order {
             id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },

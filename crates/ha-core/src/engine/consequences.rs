@@ -1,7 +1,7 @@
 //! The preview of a reload: its effect on running resources.
 //!
-//! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code as
-//! the reload.
+//! The preview applies the new configuration to a scratch engine, so it identifies resources by the same code
+//! as the reload.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::{Config, Group};
@@ -65,7 +65,8 @@ impl View<'_> {
             run: self.leadership.run(),
         };
 
-        // Whether the manager may act decides what happens to each group, so the scratch engine needs that too.
+        // Whether the manager may act decides what happens to each group, so the scratch engine needs that
+        // too.
         let mut scratch = Engine::idle(now, start, self.resources.clone());
         if let Some(epoch) = self.leadership.superseded() {
             scratch.leadership.supersede(epoch);
@@ -175,7 +176,8 @@ impl View<'_> {
             ));
         } else if !may_stay {
             consequences.push(format!(
-                "{id} stays on {host} until it is managed again, although {host} is no longer one of its hosts"
+                "{id} stays on {host} until it is managed again, although {host} is no longer one of its \
+                 hosts"
             ));
         } else if old.is_some_and(|old| old.rules.level != group.rules.level) {
             consequences.push(format!(

@@ -51,8 +51,8 @@ impl DrainEnd {
 
 /// The checks before a stop.
 impl Engine {
-    /// Drains HSM work before the planned stop of a group. Returns the group's phase while it must keep running,
-    /// or `None` if it may stop.
+    /// Drains HSM work before the planned stop of a group. Returns the group's phase while it must keep
+    /// running, or `None` if it may stop.
     pub(super) fn drain_before_group_stop(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -66,7 +66,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the status.
+    /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the
+    /// status.
     pub(super) fn wait_for_drain(&mut self, pass: &mut GroupPass<'_>, resource: &ResourceId) -> bool {
         let Some(waits) = self.drain_for(pass.now, pass.group, resource, DrainOrigin::Group) else {
             return false;
@@ -77,8 +78,8 @@ impl Engine {
         must_wait
     }
 
-    /// Makes a job wait for the drain before it marks a resource as stopped. If the command is cancelled in the
-    /// meantime, the MDT then keeps running.
+    /// Makes a job wait for the drain before it marks a resource as stopped. If the command is cancelled in
+    /// the meantime, the MDT then keeps running.
     pub(super) fn await_drain_for_job(&mut self, now: Now, resource: &ResourceId) -> Result<(), JobHalt> {
         let group =
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
@@ -89,8 +90,8 @@ impl Engine {
         }
     }
 
-    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains that
-    /// are incomplete, or `None` if there is no such MDT.
+    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains
+    /// that are incomplete, or `None` if there is no such MDT.
     fn drain_for(
         &mut self,
         now: Now,
@@ -126,8 +127,8 @@ impl Engine {
 
 /// The progress of drains and reconciliations.
 impl Engine {
-    /// Notices the start of a group's MDTs. A new manager also counts the MDTs that it finds running, because its
-    /// predecessor may have died before it could request the reconciliation.
+    /// Notices the start of a group's MDTs. A new manager also counts the MDTs that it finds running, because
+    /// its predecessor may have died before it could request the reconciliation.
     pub(super) fn locate_mdts(&mut self, now: Now, group: &Group) {
         let acts = self.view().acts();
         for mdt in hsm_mdts(&self.config).filter(|mdt| group.members.contains(mdt.resource)) {

@@ -2,11 +2,11 @@
 //!
 //! The code has three layers, and each uses only the layers listed before it:
 //!
-//! | layer | contents | can change |
-//! |---|---|---|
-//! | `parts/` | the state, and every transition of it | only its own part |
-//! | `view/` | decisions and reports: start rule, fencing policy, liveness, placement, status, alerts | nothing |
-//! | all other modules | event handlers on [`Engine`]; `commands/` first plans each command on the view | the state through transitions; timers; effects |
+//! 1. `parts/` has the state, and every transition of it. A part changes only itself.
+//! 2. `view/` has decisions and reports: start rule, fencing policy, liveness, placement, status and alerts.
+//!    It changes nothing.
+//! 3. All other modules are event handlers on [`Engine`]. They change the state through its transitions, set
+//!    timers and produce effects. `commands/` first plans each command on the view.
 //!
 //! The engine is level-triggered. An event updates the state and marks ("touches") the affected groups. Each
 //! marked group is then reconciled as a whole (`groups`, `steps`) to find its next operations, so no sequence
@@ -14,6 +14,8 @@
 //!
 //! To audit safety, read `view/proofs.rs` and `view/fence_policy.rs`, then the transitions that feed them:
 //! `parts/resources/observations.rs` and `parts/hosts/power.rs`.
+
+#![warn(unreachable_pub)]
 
 mod absent_hosts;
 mod candidates;

@@ -1,9 +1,9 @@
 //! Uses the multi-mount protection of disks as evidence that is independent of the manager's proofs
 //! ([`coordinatool_ha_model::multi_mount`]).
 //!
-//! A disk that refuses a start shows that a proof was wrong. Another attempt would be dangerous on any host: the
-//! disk accepts it as soon as the other user hangs for a few seconds. The refusal is therefore stored as a fatal
-//! failure, which managers of earlier versions respect too.
+//! A disk that refuses a start shows that a proof was wrong. Another attempt would be dangerous on any host:
+//! the disk accepts it as soon as the other user hangs for a few seconds. The refusal is therefore stored as
+//! a fatal failure, which managers of earlier versions respect too.
 
 use std::time::Duration;
 
@@ -29,8 +29,8 @@ const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// Starts that a disk has refused.
 impl Engine {
-    /// Blocks all starts of a resource, because its disk has refused a start on `host`. `user` describes who is
-    /// using the disk.
+    /// Blocks all starts of a resource, because its disk has refused a start on `host`. `user` describes who
+    /// is using the disk.
     pub(super) fn start_refused_by_disk(&mut self, now: Now, name: &ResourceId, host: &HostId, user: &str) {
         self.record_event(now, EventKind::DiskInUse, name.as_str(), Some(host), Some(user.to_owned()));
         let Some(resource) = self.config.resources.get(name) else { return };
@@ -47,8 +47,8 @@ impl Engine {
         self.groups.touch(resource.group.clone());
     }
 
-    /// Ends the block of each member that is running on a connected host. That host is the disk's user, and the
-    /// proofs cover it from now on.
+    /// Ends the block of each member that is running on a connected host. That host is the disk's user, and
+    /// the proofs cover it from now on.
     pub(super) fn end_explained_refusals(&mut self, group: &Group) {
         for member in &group.members {
             if self.view().disk_refusal(member).is_some() && self.resources.running_on(member).is_some() {

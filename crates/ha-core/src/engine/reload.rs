@@ -12,7 +12,8 @@ impl Engine {
         // A manager process keeps the store that it started with.
         config.settings.etcd.clone_from(&self.config.settings.etcd);
 
-        // Remember what the agents were told and which fence devices were used, to find the changes afterwards.
+        // Remember what the agents were told and which fence devices were used, to find the changes
+        // afterwards.
         let old_hellos: Vec<(HostId, Hello)> =
             self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
         let old_devices: Vec<_> = self
@@ -36,7 +37,8 @@ impl Engine {
         self.fencing.forget_agent_needs();
         self.apply_configuration(now);
 
-        // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the handshake.
+        // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
+        // handshake.
         for (id, old_hello) in old_hellos {
             if self.hosts.contains_key(&id) && self.hello(&id) != old_hello {
                 self.lose_link(now, &id, "reconnecting to send changed settings to the agent");

@@ -1,9 +1,10 @@
 //! Links each removed resource definition to the configured resources that may use the same storage.
 //!
-//! Normally a [`StorageName`] means one device in the whole cluster, and a removed definition is linked to every resource that
-//! uses the name. A host-local name such as `tank` can mean a different device on each server pair. For such a name the state
-//! holds a *scope* per candidate host: the hosts that may see the same device. The scope is stored because the candidates alone do
-//! not show, after a restart, whether a resource was removed from one pair or renamed and moved to another.
+//! Normally a [`StorageName`] means one device in the whole cluster, and a removed definition is linked to
+//! every resource that uses the name. A host-local name such as `tank` can mean a different device on each
+//! server pair. For such a name the state holds a *scope* per candidate host: the hosts that may see the same
+//! device. The scope is stored because the candidates alone do not show, after a restart, whether a resource
+//! was removed from one pair or renamed and moved to another.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,8 +183,8 @@ impl<'a> StorageUsers<'a> {
         scopes
     }
 
-    /// Returns the configured resources that may use the device of a removed definition: those with its name or
-    /// with a host in its `scope`.
+    /// Returns the configured resources that may use the device of a removed definition: those with its name
+    /// or with a host in its `scope`.
     fn successors(
         &self,
         removed: &StorageUser<'a>,

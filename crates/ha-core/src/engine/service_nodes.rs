@@ -182,7 +182,8 @@ impl Engine {
         }
     }
 
-    /// Recomputes the hosts on which each group must not start, because clients would not find its targets there.
+    /// Recomputes the hosts on which each group must not start, because clients would not find its targets
+    /// there.
     fn exclude_hosts(&mut self) {
         let nodes = self.view().service_nodes();
         let mut excluded = Exclusions::new();

@@ -10,8 +10,8 @@ use super::steps::GroupPass;
 use super::view::shared::SharedNeed;
 
 impl Engine {
-    /// Returns true if a resource's stop must wait for a shared resource that no other parent keeps on the host,
-    /// and adds the reason to the status. The shared resource is stopped by its own reconciliation.
+    /// Returns true if a resource's stop must wait for a shared resource that no other parent keeps on the
+    /// host, and adds the reason to the status. The shared resource is stopped by its own reconciliation.
     pub(super) fn wait_for_shared_dependent(
         &mut self,
         pass: &mut GroupPass<'_>,

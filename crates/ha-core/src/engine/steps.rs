@@ -504,7 +504,8 @@ impl Engine {
         view.observed_phase(group, None)
     }
 
-    /// Returns the phase of a group whose start is waiting. It counts as planned once it is known to be stopped.
+    /// Returns the phase of a group whose start is waiting. It counts as planned once it is known to be
+    /// stopped.
     fn phase_before_start(&self, group: &Group) -> Phase {
         match self.view().observed_phase(group, None) {
             Phase::Unknown => Phase::Unknown,

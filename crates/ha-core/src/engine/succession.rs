@@ -71,7 +71,8 @@ impl Engine {
         let boot = agent.boot.clone();
 
         // If this host is in the same boot as under the previous manager, the site has kept its power, and
-        // the other expected hosts must respond too. Otherwise they may be booting, and are no longer expected.
+        // the other expected hosts must respond too. Otherwise they may be booting, and are no longer
+        // expected.
         for (other, other_boot) in self.leadership.compare_boot(id, &boot) {
             if self.leadership.site_stayed_up() {
                 self.record_joined(&other, Some(other_boot));

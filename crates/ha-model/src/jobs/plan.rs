@@ -90,7 +90,8 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
     let mut new: BTreeSet<&str> =
         names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
     for target in config.file_systems.values().flat_map(|system| &system.targets) {
-        // A target may lack `format` by mistake. That does not show that a pool with `vdevs` has been created.
+        // A target may lack `format` by mistake. That does not show that a pool with `vdevs` has been
+        // created.
         if let Some(pool) = config.zpool_of(target)
             && !is_new(target, state)
             && (target.format.is_some() || pool.vdevs.is_empty())
@@ -368,7 +369,8 @@ impl<'a> Site<'a> {
     }
 
     fn stop(&self, system: &'a FileSystem) -> Planned {
-        // A separate MGT keeps running for another file system that uses it. A combined MGS stops with its MDT.
+        // A separate MGT keeps running for another file system that uses it. A combined MGS stops with its
+        // MDT.
         let other_user = self.other_user_of_mgs(system);
         let targets = self.in_use(system).filter(|target| other_user.is_none() || target.role != Role::Mgt);
         let jobs = targets.map(|target| stopped(target, stop_stage(target)));
@@ -420,7 +422,8 @@ impl<'a> Site<'a> {
                 "the MGS regenerates the configuration logs, so pools and conf_param settings are lost";
             planned.notes.push(loss.to_owned());
         }
-        let task = "when all targets have stopped, configure the new NIDs on the servers; the command waits for that";
+        let task = "when all targets have stopped, configure the new NIDs on the servers; the command \
+                    waits for that";
         Ok(planned
             .note(task.to_owned())
             .note(system.source().map(|source| format!("afterwards, clients must mount {source}"))))
@@ -512,7 +515,8 @@ impl<'a> Site<'a> {
         if let Some(pool) = target.zpool() {
             return conflict(format!(
                 "{name} is on ZFS, which has no offline check. Run `zpool scrub {pool}` on the host that has \
-                 imported the pool, and read the result with `zpool status {pool}`. The target can keep running."
+                 imported the pool, and read the result with `zpool status {pool}`. The target can keep \
+                 running."
             ));
         }
         if !self.is_stopped(target) {

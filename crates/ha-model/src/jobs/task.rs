@@ -42,8 +42,8 @@ pub enum Query {
     Plugin(PluginAction),
 }
 
-/// A query for listings, which must not wait for a ZFS import. It is encoded as [`Query::Survey`] with one more
-/// field, which an older agent ignores.
+/// A query for listings, which must not wait for a ZFS import. It is encoded as [`Query::Survey`] with one
+/// more field, which an older agent ignores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListingQuery {

@@ -1,8 +1,8 @@
 //! The multi-mount protection (MMP) of ldiskfs and ext4.
 //!
 //! The host that has mounted a device rewrites the MMP block every few seconds, with its name and the time
-//! (`kmmpd` in Linux's `fs/ext4/mmp.c`). Unless the block is marked as clean, a mount watches it for at least 11
-//! seconds, and fails if it changes (`ext4_multi_mount_protect`).
+//! (`kmmpd` in Linux's `fs/ext4/mmp.c`). Unless the block is marked as clean, a mount watches it for at least
+//! 11 seconds, and fails if it changes (`ext4_multi_mount_protect`).
 //!
 //! `e2mmpstatus` would wait as long again after each power loss. The agent therefore does not wait itself: it
 //! compares the block from before a start with the block after that start has failed.
@@ -42,8 +42,8 @@ pub fn protection(output: &str) -> Option<Protection> {
     Some(if features.any(|feature| feature == "mmp") { Protection::On } else { Protection::Off })
 }
 
-/// Returns who else is using a device, given its MMP block `before` and `after` a start that failed on the host
-/// named `own_node`.
+/// Returns who else is using a device, given its MMP block `before` and `after` a start that failed on the
+/// host named `own_node`.
 pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -> Option<DiskUser> {
     if after.sequence == SEQUENCE_FSCK {
         return Some(DiskUser::new(&after.node, DiskUsage::Maintenance));
@@ -52,8 +52,9 @@ pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -
         return None;
     }
 
-    // A host that has lost power leaves its name in the block, so only an update shows that it is alive. A new
-    // sequence number does not: our own mount writes one, and keeps the name and the time until it succeeds.
+    // A host that has lost power leaves its name in the block, so only an update shows that it is alive. A
+    // new sequence number does not: our own mount writes one, and keeps the name and the time until it
+    // succeeds.
     let was_updated = before?.update_time != after.update_time;
     if !was_updated {
         return None;

@@ -1,8 +1,8 @@
-//! Multi-mount protection: ldiskfs (MMP) and ZFS (`multihost`) record on the disk that a host is using it, and
-//! refuse a second host.
+//! Multi-mount protection: ldiskfs (MMP) and ZFS (`multihost`) record on the disk that a host is using it,
+//! and refuse a second host.
 //!
-//! The kernel enforces this protection. The agent recognizes its refusal ([`DiskUser`]), and reports whether it
-//! is turned on ([`DiskQuery`]).
+//! The kernel enforces this protection. The agent recognizes its refusal ([`DiskUser`]), and reports whether
+//! it is turned on ([`DiskQuery`]).
 
 pub mod ldiskfs;
 pub mod zfs;
@@ -106,8 +106,8 @@ pub enum DiskQuery {
 }
 
 impl DiskQuery {
-    /// Wraps the query in an operation. An agent runs one operation of each name at a time, so queries that hang
-    /// on a disk do not pile up.
+    /// Wraps the query in an operation. An agent runs one operation of each name at a time, so queries that
+    /// hang on a disk do not pile up.
     pub fn operation(&self) -> Operation {
         task::operation(ResourceId::from("query disk protection"), Action::Query, self, task::QUERY_TIME)
     }

@@ -1,21 +1,22 @@
 //! The multi-mount protection of ZFS: the pool property `multihost`.
 //!
-//! `zpool import` watches a pool that another hostid has imported, and fails if that host is still writing, also
-//! with `-f` (`spa_activity_check` in OpenZFS's `module/zfs/spa.c`).
+//! `zpool import` watches a pool that another hostid has imported, and fails if that host is still writing,
+//! also with `-f` (`spa_activity_check` in OpenZFS's `module/zfs/spa.c`).
 
 use std::time::Duration;
 
 use super::{DiskUsage, DiskUser, Protection};
 
 /// The longest time for which imports can postpone the timeout of an operation on a pool or dataset. With the
-/// defaults of ZFS, it is enough for a failover of 24 pools that are imported one after another, in 50 s each.
+/// defaults of ZFS, it is enough for a failover of 24 pools that are imported one after another, in 50 s
+/// each.
 pub const MAX_IMPORT_DELAY: Duration = Duration::from_secs(20 * 60);
 
 /// The timeout of an operation on a pool or dataset. All times count from the start of the operation.
 ///
-/// During a failover, the operation can wait for the imports of all other pools. Killing it would only make the
-/// imports start over, or stop a healthy target. The timeout therefore begins again whenever an import makes
-/// progress. An import that hangs makes none.
+/// During a failover, the operation can wait for the imports of all other pools. Killing it would only make
+/// the imports start over, or stop a healthy target. The timeout therefore begins again whenever an import
+/// makes progress. An import that hangs makes none.
 #[derive(Debug)]
 pub struct ImportAwareTimeout {
     timeout: Duration,
@@ -59,7 +60,8 @@ pub fn hostid(content: &str) -> Option<u32> {
 /// Returns the host that `zpool import` has found writing to the pool, given the standard error of a failed
 /// start.
 ///
-/// `zpool` exits with 1 for every error, so its message is the only evidence. The agent runs it with `LC_ALL=C`.
+/// `zpool` exits with 1 for every error, so its message is the only evidence. The agent runs it with
+/// `LC_ALL=C`.
 pub fn other_user(errors: &str) -> Option<DiskUser> {
     let (_, rest) = errors.lines().find_map(|line| line.split_once("': pool is imported on "))?;
 

@@ -13,7 +13,7 @@
 //!               ◀───────────────────────────    Heartbeat n, n + 1, ...
 //!    Acknowledge───────────────────────────▶
 //!    Order      ───────────────────────────▶       the intent is stored and synced, then executed
-//!               ◀───────────────────────────    Refused, or Finished, then Emptied when all processes have exited
+//!               ◀───────────────────────────    Refused, or Finished, then Emptied when no process is left
 //!    Forget     ───────────────────────────▶       the result has arrived, so the intent can be deleted
 //!               ◀───────────────────────────    Leaving: the machine is shutting down
 //!    Leave      ───────────────────────────▶       all resources on the host are stopped
@@ -31,8 +31,8 @@ use super::ocf::Outcome;
 
 /// The protocol version. Both sides use the lower of their versions, down to [`OLDEST_VERSION`].
 pub const VERSION: u32 = 5;
-/// The first version with tasks for ZFS pools and datasets ([`crate::file_system::zfs`]). They are never sent to an
-/// older agent.
+/// The first version with tasks for ZFS pools and datasets ([`crate::file_system::zfs`]). They are never sent
+/// to an older agent.
 pub const CREATES_ZFS: u32 = 5;
 /// The first version with [`crate::multi_mount::DiskQuery`]. It is never sent to an older agent.
 pub const CHECKS_DISKS: u32 = 4;

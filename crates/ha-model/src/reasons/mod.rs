@@ -1,8 +1,8 @@
 //! Why a group waits, why a host cannot run it, and why a host is or is not fenced.
 //!
-//! The engine decides from these types. Their `Display` gives the text for operators. The names of the variants
-//! and fields are part of the API: add new ones, but never rename or reuse one. Each enum has a variant
-//! `Unknown` for the reasons of a newer manager.
+//! The engine decides from these types. Their `Display` gives the text for operators. The names of the
+//! variants and fields are part of the API: add new ones, but never rename or reuse one. Each enum has a
+//! variant `Unknown` for the reasons of a newer manager.
 
 mod fencing;
 mod obstacle;

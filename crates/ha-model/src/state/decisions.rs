@@ -162,7 +162,8 @@ impl State {
         self.apply(&record);
     }
 
-    /// Converts a deadline from the clock of `other` to that of this state, so that it keeps its remaining time.
+    /// Converts a deadline from the clock of `other` to that of this state, so that it keeps its remaining
+    /// time.
     fn convert_deadline(&self, other: &Self, deadline: Option<i64>) -> Option<i64> {
         let shift = self.clock.zip(other.clock).map_or(0, |(ours, theirs)| ours.saturating_sub(theirs));
         deadline.map(|deadline| deadline.saturating_add(shift))

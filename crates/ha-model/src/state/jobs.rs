@@ -9,7 +9,7 @@ use crate::jobs::order::ParameterChange;
 use crate::jobs::status::{Control, Step};
 
 /// The number of changes that are kept per parameter.
-pub const PARAMETER_CHANGES: usize = 20;
+const PARAMETER_CHANGES: usize = 20;
 
 /// A change to the job-related part of the durable state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

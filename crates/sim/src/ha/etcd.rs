@@ -132,8 +132,8 @@ impl World {
         }
     }
 
-    /// Executes a request at etcd. `incarnation` identifies the process that receives the response; it is `None` if
-    /// the response is lost.
+    /// Executes a request at etcd. `incarnation` identifies the process that receives the response; it is
+    /// `None` if the response is lost.
     pub(super) fn at_etcd(
         &mut self,
         manager: usize,

@@ -1,5 +1,5 @@
-//! The multi-mount protection of ldiskfs, and the mistakes that only this protection can catch: mounts outside
-//! the cluster, fence devices that lie about an unreachable host, and a wrong `confirm-off`.
+//! The multi-mount protection of ldiskfs, and the mistakes that only this protection can catch: mounts
+//! outside the cluster, fence devices that lie about an unreachable host, and a wrong `confirm-off`.
 //!
 //! The MMP block and the kernel's check are models. The agent's conclusion from the block is production code.
 

@@ -34,7 +34,8 @@ pub struct Scenario {
     pub sync_delay: u64,
     /// The hardware of each host, indexed by host number.
     pub wiring: Vec<Wiring>,
-    /// The volumes that have multi-mount protection. If there are any, faults also defeat the manager's proofs.
+    /// The volumes that have multi-mount protection. If there are any, faults also defeat the manager's
+    /// proofs.
     pub protected_volumes: BTreeSet<String>,
     /// The names of the initial volumes are this prefix and the name of their resource.
     pub volume_prefix: &'static str,

@@ -170,7 +170,8 @@ impl Engine {
         self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
     }
 
-    /// Handles the final result of a run's fence devices. A fencing may continue with a retry or a verification.
+    /// Handles the final result of a run's fence devices. A fencing may continue with a retry or a
+    /// verification.
     fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let outcome = PowerOutcome::from(&verdict);

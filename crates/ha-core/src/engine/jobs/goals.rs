@@ -186,7 +186,8 @@ impl Engine {
             }
         }
 
-        // The secrets of a plugin action are never stored, so only the process that accepted the command has them.
+        // The secrets of a plugin action are never stored, so only the process that accepted the command has
+        // them.
         if is_plugin && self.jobs.get(&context.command).is_none_or(|open| open.secrets.is_none()) {
             return Err(JobHalt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
@@ -205,7 +206,8 @@ impl Engine {
         self.send_step_if_allowed(context, &host, change)
     }
 
-    /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last forever.
+    /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last
+    /// forever.
     fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), JobHalt> {
         let is_stopped = self.view().group_flags(&self.group_for_job(resource)?).stopped;
         if !is_stopped && !self.view().is_kept_stopped(resource) {
@@ -285,8 +287,8 @@ impl Engine {
                 }
             }
             Some(end) if end.outcome != Outcome::Lost => return Err(JobHalt::Fails(end.to_string())),
-            // There was no request yet, or its result was lost. Until the first heartbeat, the agent may still
-            // report that result.
+            // There was no request yet, or its result was lost. Until the first heartbeat, the agent may
+            // still report that result.
             _ if is_in_progress || host.heartbeat == 0 => {}
             _ => return self.send_step_if_allowed(context, id, &Change::PowerOff),
         }

@@ -2,8 +2,8 @@
 //! device is unfinished. A held group counts as unmanaged, except that it does not prevent the fencing of a
 //! host.
 //!
-//! A ZFS pool may hold targets that are in service. A new dataset therefore does not hold its group, but is only
-//! left out when the group starts.
+//! A ZFS pool may hold targets that are in service. A new dataset therefore does not hold its group, but is
+//! only left out when the group starts.
 
 use std::collections::BTreeSet;
 
@@ -84,8 +84,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if a step on the pool of a target, or on one of its datasets, is unfinished. Other servers may
-    /// have another pool of the same name.
+    /// Returns true if a step on the pool of a target, or on one of its datasets, is unfinished. Other
+    /// servers may have another pool of the same name.
     fn is_pool_being_changed(&self, target: &Target) -> bool {
         let Some(pool) = target.zpool() else { return false };
         let name = task::operation_on(&pool_key(pool));

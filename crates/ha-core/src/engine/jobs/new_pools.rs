@@ -4,8 +4,8 @@
 //!   blank disks ── zpool create ──▶ imported ── partners read the partition tables ──▶ in service
 //! ```
 //!
-//! A pool without `vdevs` must be imported already. The manager does not import it, because the resource agent
-//! would force the import, and nothing shows yet that `multihost` would stop it.
+//! A pool without `vdevs` must be imported already. The manager does not import it, because the resource
+//! agent would force the import, and nothing shows yet that `multihost` would stop it.
 
 use std::sync::Arc;
 
@@ -46,8 +46,8 @@ impl Engine {
         }
         let Some(importer) = importer else {
             return Err(JobHalt::Fails(format!(
-                "the pool is not imported on any of its connected hosts; import it on one of them with `zpool \
-                 import -o cachefile=none {name}`, or add `vdevs` to create it"
+                "the pool is not imported on any of its connected hosts; import it on one of them with \
+                 `zpool import -o cachefile=none {name}`, or add `vdevs` to create it"
             )));
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
@@ -116,8 +116,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Makes sure that each failover host finds the disks of a created pool as its home host does. A host that is
-    /// off reads the partition tables when it boots.
+    /// Makes sure that each failover host finds the disks of a created pool as its home host does. A host
+    /// that is off reads the partition tables when it boots.
     fn share_pool(
         &mut self,
         context: &JobContext,
@@ -149,8 +149,8 @@ impl Engine {
                     // The local disks of cloned virtual machines share a serial.
                     _ => {
                         return Err(JobHalt::Fails(format!(
-                            "{} does not show the new pool on {host}: that host sees a different disk with the \
-                             same serial, or reads stale data from a cache",
+                            "{} does not show the new pool on {host}: that host sees a different disk with \
+                             the same serial, or reads stale data from a cache",
                             member.path
                         )));
                     }
@@ -236,8 +236,8 @@ impl Engine {
         }
     }
 
-    /// Checks the pool of a target before its dataset is created on `host`. The pool may have been put into service
-    /// without a job, or changed since.
+    /// Checks the pool of a target before its dataset is created on `host`. The pool may have been put into
+    /// service without a job, or changed since.
     pub(super) fn check_pool_of(
         &mut self,
         context: &JobContext,

@@ -1,6 +1,6 @@
 //! Brings a new target from a blank device into service. The condition of the device, as reported by the home
-//! host, decides the next step. For a ZFS dataset, the host that has imported its pool takes the place of the home
-//! host.
+//! host, decides the next step. For a ZFS dataset, the host that has imported its pool takes the place of the
+//! home host.
 //!
 //! ```text
 //!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service

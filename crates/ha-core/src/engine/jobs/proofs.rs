@@ -72,8 +72,8 @@ impl Engine {
         first_halt(halts)
     }
 
-    /// Gathers all proofs for a step on a dataset. Only a host that has imported the `pool` can use the dataset, so
-    /// the disks need no proofs.
+    /// Gathers all proofs for a step on a dataset. Only a host that has imported the `pool` can use the
+    /// dataset, so the disks need no proofs.
     pub(super) fn prove_dataset_unused(
         &mut self,
         context: &JobContext,
@@ -125,7 +125,8 @@ impl Engine {
             Freshness { since: context.since, age: self.config.settings.proof_age },
         )?;
 
-        // A disk with partitions always counts as in use. Its partitions also report any other use of the disk.
+        // A disk with partitions always counts as in use. Its partitions also report any other use of the
+        // disk.
         let mut same: Vec<_> =
             survey.devices.iter().filter(|device| device.is_partition_of(serial)).collect();
         if partitions == Partitions::AreForeign || same.is_empty() {

@@ -14,7 +14,7 @@ use coordinatool_ha_model::jobs::task::Printed;
 
 /// The subject of a job's query to a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum QueryTopic {
+pub(crate) enum QueryTopic {
     Survey,
     /// The block device with this serial, or the dataset with this name.
     Device(String),
@@ -26,7 +26,7 @@ pub enum QueryTopic {
 }
 
 #[derive(Debug, Clone)]
-pub enum QueryAnswer {
+pub(crate) enum QueryAnswer {
     Survey(Arc<Survey>),
     Condition(Condition),
     Imports(Arc<Imports>),
@@ -37,7 +37,7 @@ pub enum QueryAnswer {
 
 /// The freshness that an answer needs in order to be used.
 #[derive(Debug, Clone, Copy)]
-pub struct Freshness {
+pub(crate) struct Freshness {
     /// The query must have been sent at this time or later.
     pub since: Mono,
     /// The maximum time since the answer arrived.
@@ -54,7 +54,7 @@ struct Entry {
 
 /// The cache of answers. It is cleared when no command with jobs is running.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub(crate) struct Answers {
     hosts: BTreeMap<HostId, BTreeMap<QueryTopic, Entry>>,
     /// When the last answered device survey of each host was requested. This is kept across reconnects.
     surveyed: BTreeMap<HostId, Mono>,
@@ -64,35 +64,35 @@ pub struct Answers {
 
 impl Answers {
     /// Returns true if a host has answered a survey that was requested at `since` or later.
-    pub fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
+    pub(crate) fn was_surveyed(&self, host: &HostId, since: Mono) -> bool {
         self.surveyed.get(host).is_some_and(|requested_at| *requested_at >= since)
     }
 
     /// The hosts that have reported a device with this serial.
-    pub fn hosts_seeing(&self, serial: &str) -> BTreeSet<HostId> {
+    pub(crate) fn hosts_seeing(&self, serial: &str) -> BTreeSet<HostId> {
         self.seen_by.get(serial).cloned().unwrap_or_default()
     }
 
     /// Discards the answers of a host. Answers from a closed connection are not proofs.
-    pub fn outdate(&mut self, host: &HostId) {
+    pub(crate) fn outdate(&mut self, host: &HostId) {
         self.hosts.remove(host);
     }
 
     /// Discards the device conditions, because a new configuration may assign different targets to the
     /// devices.
-    pub fn forget_conditions(&mut self) {
+    pub(crate) fn forget_conditions(&mut self) {
         for all in self.hosts.values_mut() {
             all.retain(|topic, _| !matches!(topic, QueryTopic::Device(_) | QueryTopic::PoolMembers(_)));
         }
     }
 
     /// Clears the cache after the last command with jobs has finished.
-    pub fn forget_all(&mut self) {
+    pub(crate) fn forget_all(&mut self) {
         *self = Self::default();
     }
 
     /// The last answer of a host, if it succeeded and is fresh enough.
-    pub fn usable(
+    pub(crate) fn usable(
         &self,
         host: &HostId,
         topic: &QueryTopic,
@@ -105,7 +105,7 @@ impl Answers {
     }
 
     /// Why and when the last query failed, if it did.
-    pub fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(String, Mono)> {
+    pub(crate) fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(String, Mono)> {
         match &self.hosts.get(host)?.get(topic)?.received_at {
             Some((QueryAnswer::Failed(why), _, received_at)) => Some((why.clone(), *received_at)),
             _ => None,
@@ -113,15 +113,16 @@ impl Answers {
     }
 
     /// Registers a query. Returns false if one is already pending for this topic.
-    pub fn begin_query(&mut self, host: &HostId, topic: &QueryTopic, now: Mono) -> bool {
+    pub(crate) fn begin_query(&mut self, host: &HostId, topic: &QueryTopic, now: Mono) -> bool {
         let entry = self.hosts.entry(host.clone()).or_default().entry(topic.clone()).or_default();
         let is_new = entry.pending.is_none();
         entry.pending.get_or_insert(now);
         is_new
     }
 
-    /// Stores the answer to the query that was sent at `requested_at`. Returns false if that query is no longer pending.
-    pub fn end_query(
+    /// Stores the answer to the query that was sent at `requested_at`. Returns false if that query is no
+    /// longer pending.
+    pub(crate) fn end_query(
         &mut self,
         host: &HostId,
         (topic, requested_at): (QueryTopic, Mono),

@@ -1,4 +1,5 @@
-//! Operator commands that are still in progress: their goals, interrupted moves, and the ends of maintenances.
+//! Operator commands that are still in progress: their goals, interrupted moves, and the ends of
+//! maintenances.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use coordinatool_ha_model::state::State;
 
 /// The scope of a maintenance period.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MaintenanceScope {
+pub(crate) enum MaintenanceScope {
     Cluster,
     Host(HostId),
     Group(GroupId),
@@ -29,7 +30,7 @@ impl std::fmt::Display for MaintenanceScope {
 
 /// A move that a previous manager process began. No command tracks it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum InterruptedMove {
+pub(crate) enum InterruptedMove {
     Open(HostId),
     GivenUp {
         destination: HostId,
@@ -47,7 +48,7 @@ struct MaintenanceEnd {
 }
 
 #[derive(Debug, Default)]
-pub struct Commands {
+pub(crate) struct Commands {
     goals: BTreeMap<CommandId, Goal>,
     interrupted_moves: BTreeMap<GroupId, InterruptedMove>,
     maintenance_ends: BTreeMap<MaintenanceScope, MaintenanceEnd>,
@@ -55,19 +56,19 @@ pub struct Commands {
 
 /// Read-only accessors.
 impl Commands {
-    pub fn goals(&self) -> &BTreeMap<CommandId, Goal> {
+    pub(crate) fn goals(&self) -> &BTreeMap<CommandId, Goal> {
         &self.goals
     }
 
-    pub fn interrupted_moves(&self) -> &BTreeMap<GroupId, InterruptedMove> {
+    pub(crate) fn interrupted_moves(&self) -> &BTreeMap<GroupId, InterruptedMove> {
         &self.interrupted_moves
     }
 
-    pub fn next_maintenance_end(&self) -> Option<Mono> {
+    pub(crate) fn next_maintenance_end(&self) -> Option<Mono> {
         self.maintenance_ends.values().map(|end| end.at).min()
     }
 
-    pub fn ended_maintenances(&self, now: Mono) -> Vec<MaintenanceScope> {
+    pub(crate) fn ended_maintenances(&self, now: Mono) -> Vec<MaintenanceScope> {
         self.maintenance_ends
             .iter()
             .filter(|(_, end)| end.at <= now)
@@ -78,37 +79,37 @@ impl Commands {
 
 /// State transitions.
 impl Commands {
-    pub fn follow(&mut self, command: CommandId, goal: Goal) {
+    pub(crate) fn follow(&mut self, command: CommandId, goal: Goal) {
         self.goals.insert(command, goal);
     }
 
-    pub fn stop_following(&mut self, command: CommandId) {
+    pub(crate) fn stop_following(&mut self, command: CommandId) {
         self.goals.remove(&command);
     }
 
     /// Resumes tracking the goals that a previous manager process stored.
-    pub fn resume_goals(&mut self, state: &State) {
+    pub(crate) fn resume_goals(&mut self, state: &State) {
         self.goals.extend(state.goals.clone());
     }
 
     /// Loads the unfinished moves that a previous manager process stored.
-    pub fn resume_moves(&mut self, state: &State) {
+    pub(crate) fn resume_moves(&mut self, state: &State) {
         let moves =
             state.groups.iter().filter_map(|(id, flags)| Some((id.clone(), flags.wanted_on.clone()?)));
         self.interrupted_moves = moves.map(|(id, host)| (id, InterruptedMove::Open(host))).collect();
     }
 
-    pub fn give_up_move(&mut self, group: GroupId, destination: HostId, why: Obstacle, now: Wall) {
+    pub(crate) fn give_up_move(&mut self, group: GroupId, destination: HostId, why: Obstacle, now: Wall) {
         self.interrupted_moves.insert(group, InterruptedMove::GivenUp { destination, why, since: now.0 });
     }
 
-    pub fn forget_move(&mut self, group: &GroupId) {
+    pub(crate) fn forget_move(&mut self, group: &GroupId) {
         self.interrupted_moves.remove(group);
     }
 
-    /// Replaces the maintenances. Each stored end is converted to the monotonic clock only once, so that setting the wall
-    /// clock does not end a maintenance early.
-    pub fn schedule_maintenances(&mut self, maintained: Vec<(MaintenanceScope, i64)>, now: Now) {
+    /// Replaces the maintenances. Each stored end is converted to the monotonic clock only once, so that
+    /// setting the wall clock does not end a maintenance early.
+    pub(crate) fn schedule_maintenances(&mut self, maintained: Vec<(MaintenanceScope, i64)>, now: Now) {
         let before = std::mem::take(&mut self.maintenance_ends);
         for (scope, stored) in maintained {
             let unchanged = before.get(&scope).filter(|end| end.stored == stored);

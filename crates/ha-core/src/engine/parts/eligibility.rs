@@ -7,13 +7,13 @@ use coordinatool_ha_model::ids::{GroupId, HostId, OrderId};
 
 /// Test results, and the tests that are running.
 #[derive(Debug, Default)]
-pub struct Eligibility {
+pub(crate) struct Eligibility {
     results: BTreeMap<GroupId, BTreeMap<HostId, TestResult>>,
     running: BTreeMap<OrderId, (GroupId, HostId)>,
 }
 
 #[derive(Debug)]
-pub struct TestResult {
+pub(crate) struct TestResult {
     pub at: Mono,
     pub failure: Option<String>,
     /// The group has run on the host since, so the next start needs a new test.
@@ -22,57 +22,57 @@ pub struct TestResult {
 
 /// Read-only accessors.
 impl Eligibility {
-    pub fn result(&self, group: &GroupId, host: &HostId) -> Option<&TestResult> {
+    pub(crate) fn result(&self, group: &GroupId, host: &HostId) -> Option<&TestResult> {
         self.results.get(group)?.get(host)
     }
 
-    pub fn results(&self, group: &GroupId) -> impl Iterator<Item = (&HostId, &TestResult)> {
+    pub(crate) fn results(&self, group: &GroupId) -> impl Iterator<Item = (&HostId, &TestResult)> {
         self.results.get(group).into_iter().flatten()
     }
 
     /// Why the test of a group last failed on a host.
-    pub fn failure(&self, group: &GroupId, host: &HostId) -> Option<&String> {
+    pub(crate) fn failure(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.result(group, host)?.failure.as_ref()
     }
 
-    pub fn failures(&self, group: &GroupId) -> BTreeMap<HostId, String> {
+    pub(crate) fn failures(&self, group: &GroupId) -> BTreeMap<HostId, String> {
         self.results(group)
             .filter_map(|(host, result)| Some((host.clone(), result.failure.clone()?)))
             .collect()
     }
 
     /// Returns the group and host of an operation, if it is a running test.
-    pub fn test_of(&self, order: OrderId) -> Option<&(GroupId, HostId)> {
+    pub(crate) fn test_of(&self, order: OrderId) -> Option<&(GroupId, HostId)> {
         self.running.get(&order)
     }
 
-    pub fn is_running(&self, group: &GroupId, host: &HostId) -> bool {
+    pub(crate) fn is_running(&self, group: &GroupId, host: &HostId) -> bool {
         self.running.values().any(|running| (&running.0, &running.1) == (group, host))
     }
 }
 
 /// State transitions.
 impl Eligibility {
-    pub fn test_begun(&mut self, order: OrderId, group: GroupId, host: HostId) {
+    pub(crate) fn test_begun(&mut self, order: OrderId, group: GroupId, host: HostId) {
         self.running.insert(order, (group, host));
     }
 
-    pub fn test_ended(&mut self, order: OrderId, failure: Option<String>, now: Mono) {
+    pub(crate) fn test_ended(&mut self, order: OrderId, failure: Option<String>, now: Mono) {
         let Some((group, host)) = self.running.remove(&order) else { return };
         self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
     }
 
     /// Marks the test result on a host as used, because the group is running there.
-    pub fn use_result(&mut self, group: &GroupId, host: &HostId, now: Mono) {
+    pub(crate) fn use_result(&mut self, group: &GroupId, host: &HostId, now: Mono) {
         let results = self.results.entry(group.clone()).or_default();
         results.entry(host.clone()).or_insert(TestResult { at: now, failure: None, used: true }).used = true;
     }
 
-    pub fn forget_group(&mut self, group: &GroupId) {
+    pub(crate) fn forget_group(&mut self, group: &GroupId) {
         self.results.remove(group);
     }
 
-    pub fn forget_host(&mut self, host: &HostId) {
+    pub(crate) fn forget_host(&mut self, host: &HostId) {
         self.running.retain(|_, (_, on)| on != host);
         self.results.values_mut().for_each(|hosts| drop(hosts.remove(host)));
     }

@@ -1,5 +1,5 @@
-//! The structured details of the events that this manager process has recorded. The stored events have no field
-//! for them.
+//! The structured details of the events that this manager process has recorded. The stored events have no
+//! field for them.
 
 use std::collections::BTreeMap;
 
@@ -22,14 +22,14 @@ impl EventKey {
 }
 
 #[derive(Debug, Default)]
-pub struct EventDetails(BTreeMap<EventKey, EventDetail>);
+pub(crate) struct EventDetails(BTreeMap<EventKey, EventDetail>);
 
 impl EventDetails {
-    pub fn of(&self, event: &Event) -> Option<&EventDetail> {
+    pub(crate) fn of(&self, event: &Event) -> Option<&EventDetail> {
         self.0.get(&EventKey::of(event))
     }
 
-    pub fn insert(&mut self, event: &Event, detail: EventDetail) {
+    pub(crate) fn insert(&mut self, event: &Event, detail: EventDetail) {
         self.0.insert(EventKey::of(event), detail);
         if self.0.len() > EVENTS {
             self.0.pop_first();

@@ -13,7 +13,7 @@ use super::resources::Resources;
 
 /// The state of a group that is not stored.
 #[derive(Debug)]
-pub struct GroupEntry {
+pub(crate) struct GroupEntry {
     pub phase: Phase,
     /// The reasons why the group is waiting, shown in the status.
     pub waits_for: Vec<WaitReason>,
@@ -49,11 +49,11 @@ impl GroupEntry {
 
 /// All configured groups. Dereferences to their map for reading.
 #[derive(Debug, Default)]
-pub struct Groups {
+pub(crate) struct Groups {
     entries: BTreeMap<GroupId, GroupEntry>,
     by_host: BTreeMap<HostId, BTreeSet<GroupId>>,
-    /// Groups to reconcile. With a thousand hosts, reconciling all groups after each of many losses would take longer than
-    /// `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
+    /// Groups to reconcile. With a thousand hosts, reconciling all groups after each of many losses would
+    /// take longer than `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
     touched: BTreeSet<GroupId>,
     /// Groups that wait for another group to start or stop.
     held_back: BTreeSet<GroupId>,
@@ -75,70 +75,70 @@ impl Deref for Groups {
 /// Read-only accessors.
 impl Groups {
     /// The groups that have a host as a candidate.
-    pub fn of_host(&self, host: &HostId) -> impl Iterator<Item = &GroupId> + use<'_> {
+    pub(crate) fn of_host(&self, host: &HostId) -> impl Iterator<Item = &GroupId> + use<'_> {
         self.by_host.get(host).into_iter().flatten()
     }
 
-    /// Returns true if a group is fully running and not waiting. Successful monitors then trigger a reconciliation
-    /// only for the group's root resource.
-    pub fn is_steady(&self, group: &GroupId) -> bool {
+    /// Returns true if a group is fully running and not waiting. Successful monitors then trigger a
+    /// reconciliation only for the group's root resource.
+    pub(crate) fn is_steady(&self, group: &GroupId) -> bool {
         self.entries
             .get(group)
             .is_some_and(|entry| entry.phase == Phase::Running && entry.waits_for.is_empty())
     }
 
-    pub fn is_touched(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_touched(&self, group: &GroupId) -> bool {
         self.touched.contains(group)
     }
 
     /// Returns true if jobs hold the group, because its target is not in service or a change to its device is
     /// unfinished.
-    pub fn is_held(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_held(&self, group: &GroupId) -> bool {
         self.held_by_jobs.contains(group)
     }
 
     /// Returns true for the resource of a ZFS pool or dataset that is not in service. Such a dataset is never
     /// started, although the rest of its group is managed.
-    pub fn is_new(&self, resource: &ResourceId) -> bool {
+    pub(crate) fn is_new(&self, resource: &ResourceId) -> bool {
         self.new_resources.contains(resource)
     }
 
-    pub fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
+    pub(crate) fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
         self.retries.get(&(resource.clone(), host.clone())).copied()
     }
 }
 
 /// The queue of groups to reconcile.
 impl Groups {
-    pub fn touch(&mut self, group: GroupId) {
+    pub(crate) fn touch(&mut self, group: GroupId) {
         self.touched.insert(group);
     }
 
-    pub fn touch_host(&mut self, host: &HostId) {
+    pub(crate) fn touch_host(&mut self, host: &HostId) {
         self.touched.extend(self.by_host.get(host).into_iter().flatten().cloned());
     }
 
     /// Marks the groups of a host for reconciliation, except those that are running and not waiting.
-    pub fn touch_unsteady(&mut self, host: &HostId) {
+    pub(crate) fn touch_unsteady(&mut self, host: &HostId) {
         let unsteady: Vec<GroupId> =
             self.of_host(host).filter(|group| !self.is_steady(group)).cloned().collect();
         self.touched.extend(unsteady);
     }
 
-    pub fn touch_all(&mut self) {
+    pub(crate) fn touch_all(&mut self) {
         self.touched.extend(self.entries.keys().cloned());
     }
 
-    pub fn take_touched(&mut self) -> BTreeSet<GroupId> {
+    pub(crate) fn take_touched(&mut self) -> BTreeSet<GroupId> {
         std::mem::take(&mut self.touched)
     }
 
     /// Defers a group until the next [`Self::touch_held_back`].
-    pub fn hold_back(&mut self, group: GroupId) {
+    pub(crate) fn hold_back(&mut self, group: GroupId) {
         self.held_back.insert(group);
     }
 
-    pub fn touch_held_back(&mut self) {
+    pub(crate) fn touch_held_back(&mut self) {
         self.touched.append(&mut self.held_back);
     }
 }
@@ -146,7 +146,7 @@ impl Groups {
 /// State transitions.
 impl Groups {
     /// Adds and removes groups to match the configuration.
-    pub fn configure(&mut self, config: &Config, now: Now) {
+    pub(crate) fn configure(&mut self, config: &Config, now: Now) {
         self.entries.retain(|id, _| config.groups.contains_key(id));
         for id in config.groups.keys() {
             self.entries.entry(id.clone()).or_insert_with(|| GroupEntry::new(now));
@@ -154,7 +154,7 @@ impl Groups {
     }
 
     /// Rebuilds [`Self::of_host`] from the candidates of all definitions of each configured resource.
-    pub fn index_hosts(&mut self, config: &Config, resources: &Resources) {
+    pub(crate) fn index_hosts(&mut self, config: &Config, resources: &Resources) {
         self.by_host.clear();
         for (name, resource) in &config.resources {
             let Some((id, _)) = resources.definition_of(name) else { continue };
@@ -164,12 +164,12 @@ impl Groups {
         }
     }
 
-    pub fn add_host(&mut self, group: &GroupId, host: &HostId) {
+    pub(crate) fn add_host(&mut self, group: &GroupId, host: &HostId) {
         self.by_host.entry(host.clone()).or_default().insert(group.clone());
     }
 
     /// Stores the result of a reconciliation, and returns the previous phase.
-    pub fn reconciled(
+    pub(crate) fn reconciled(
         &mut self,
         group: &GroupId,
         phase: Phase,
@@ -191,25 +191,31 @@ impl Groups {
         Some(was)
     }
 
-    pub fn plan_on(&mut self, group: &GroupId, host: Option<&HostId>) {
+    pub(crate) fn plan_on(&mut self, group: &GroupId, host: Option<&HostId>) {
         let Some(entry) = self.entries.get_mut(group) else { return };
         entry.planned = host.cloned();
     }
 
     /// Makes a host the first choice for restarting a group.
-    pub fn settle_on(&mut self, group: &GroupId, host: HostId) {
+    pub(crate) fn settle_on(&mut self, group: &GroupId, host: HostId) {
         let Some(entry) = self.entries.get_mut(group) else { return };
         entry.place = Some(host);
     }
 
     /// Stops preferring the host on which the group last ran.
-    pub fn forget_place(&mut self, group: &GroupId) {
+    pub(crate) fn forget_place(&mut self, group: &GroupId) {
         let Some(entry) = self.entries.get_mut(group) else { return };
         entry.place = None;
     }
 
     /// Updates the times of a clone instance. Returns true if it has come up or gone down.
-    pub fn track_instance(&mut self, instance: &GroupId, is_up: bool, should_run: bool, now: Mono) -> bool {
+    pub(crate) fn track_instance(
+        &mut self,
+        instance: &GroupId,
+        is_up: bool,
+        should_run: bool,
+        now: Mono,
+    ) -> bool {
         let Some(entry) = self.entries.get_mut(instance) else { return false };
         // Time for which an operator stopped the instance does not count as downtime.
         entry.wanted_since = if should_run && !is_up { entry.wanted_since.or(Some(now)) } else { None };
@@ -221,28 +227,28 @@ impl Groups {
     }
 
     /// Replaces the set of groups that jobs hold. Returns the groups that have entered or left the set.
-    pub fn hold_for_jobs(&mut self, held: BTreeSet<GroupId>) -> Vec<GroupId> {
+    pub(crate) fn hold_for_jobs(&mut self, held: BTreeSet<GroupId>) -> Vec<GroupId> {
         let before = std::mem::replace(&mut self.held_by_jobs, held);
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
     }
 
     /// Replaces the set behind [`Self::is_new`]. Returns the resources that have entered or left it.
-    pub fn set_new_resources(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
+    pub(crate) fn set_new_resources(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
         let before = std::mem::replace(&mut self.new_resources, new);
         before.symmetric_difference(&self.new_resources).cloned().collect()
     }
 
-    pub fn delay_retry(&mut self, resource: ResourceId, host: HostId, until: Mono) {
+    pub(crate) fn delay_retry(&mut self, resource: ResourceId, host: HostId, until: Mono) {
         self.retries.insert((resource, host), until);
     }
 
-    pub fn forget_retry_delays(&mut self, resource: &ResourceId) {
+    pub(crate) fn forget_retry_delays(&mut self, resource: &ResourceId) {
         self.retries.retain(|(name, _), _| name != resource);
     }
 
     /// Ends the retry delays of all instances of the same clone, and marks those instances for
     /// reconciliation.
-    pub fn retry_siblings(&mut self, instance: &Group, config: &Config, now: Mono) {
+    pub(crate) fn retry_siblings(&mut self, instance: &Group, config: &Config, now: Mono) {
         for ((resource, _), at) in self.retries.iter_mut().filter(|(_, at)| **at > now) {
             let group = config.resources.get(resource).and_then(|one| config.groups.get(&one.group));
             if let Some(sibling) = group.filter(|group| group.clone_of == instance.clone_of) {

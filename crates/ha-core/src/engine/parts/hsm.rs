@@ -15,12 +15,12 @@ const RECONCILE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a drain waits for a daemon that does not respond. It covers a takeover by a standby daemon.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest time for which HSM work stays held after the drain, while MDTs stop and start.
-pub const MAX_HOLD_AFTER_DRAIN: Duration = Duration::from_secs(600);
+pub(crate) const MAX_HOLD_AFTER_DRAIN: Duration = Duration::from_secs(600);
 /// How long the alert for an incomplete drain lasts.
 const INCOMPLETE_ALERT_TIME: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DrainStage {
+pub(crate) enum DrainStage {
     /// HSM work is held, and the MDTs wait for the running requests.
     Draining,
     /// HSM work is held, and the MDTs may stop.
@@ -31,7 +31,7 @@ pub enum DrainStage {
 
 /// What has begun a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DrainOrigin {
+pub(crate) enum DrainOrigin {
     /// The reconciliation of a group that is about to stop or move.
     Group,
     /// A job. `ctool` or the web UI may have drained already.
@@ -40,7 +40,7 @@ pub enum DrainOrigin {
 
 /// One planned interruption of a file system's MDTs.
 #[derive(Debug)]
-pub struct Drain {
+pub(crate) struct Drain {
     pub stage: DrainStage,
     /// The end of the stage.
     deadline: Mono,
@@ -60,7 +60,7 @@ pub struct Drain {
 
 impl Drain {
     /// Returns the time at which the stage ends at the latest.
-    pub fn ends_at(&self) -> Mono {
+    pub(crate) fn ends_at(&self) -> Mono {
         match self.stage {
             DrainStage::Draining => self.deadline.min(self.answered + UNAVAILABLE_TIMEOUT),
             DrainStage::Held => self.deadline,
@@ -71,14 +71,14 @@ impl Drain {
 
 /// A problem for an alert.
 #[derive(Debug)]
-pub struct HsmProblem {
+pub(crate) struct HsmProblem {
     pub text: String,
     pub since: Now,
 }
 
 /// The HSM state of one file system.
 #[derive(Debug, Default)]
-pub struct HsmEntry {
+pub(crate) struct HsmEntry {
     pub drain: Option<Drain>,
     /// The next `Drain` or `Undrain` call, with the time at which it is due.
     next_hold_call: Option<(HsmRequest, Mono)>,
@@ -96,7 +96,7 @@ pub struct HsmEntry {
 
 impl HsmEntry {
     /// Returns the problem of the last drain, if that was recent and incomplete.
-    pub fn not_drained(&self, now: Mono) -> Option<&HsmProblem> {
+    pub(crate) fn not_drained(&self, now: Mono) -> Option<&HsmProblem> {
         self.not_drained.as_ref().filter(|problem| now < problem.since.mono + INCOMPLETE_ALERT_TIME)
     }
 
@@ -110,7 +110,7 @@ impl HsmEntry {
 
 /// The file systems that have HSM daemons. Dereferences to their map for reading.
 #[derive(Debug, Default)]
-pub struct HsmState {
+pub(crate) struct HsmState {
     entries: BTreeMap<String, HsmEntry>,
     /// Groups whose last reconciliation wanted to stop an MDT.
     stopping: BTreeSet<GroupId>,
@@ -128,35 +128,35 @@ impl Deref for HsmState {
 
 /// Read-only accessors.
 impl HsmState {
-    pub fn drain(&self, system: &str) -> Option<&Drain> {
+    pub(crate) fn drain(&self, system: &str) -> Option<&Drain> {
         self.entries.get(system)?.drain.as_ref()
     }
 
-    pub fn is_stopping(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_stopping(&self, group: &GroupId) -> bool {
         self.stopping.contains(group)
     }
 
-    pub fn next_deadline(&self) -> Option<Mono> {
+    pub(crate) fn next_deadline(&self) -> Option<Mono> {
         self.entries.values().filter_map(HsmEntry::next_deadline).min()
     }
 }
 
 /// Drains.
 impl HsmState {
-    pub fn retain(&mut self, is_configured: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, is_configured: impl Fn(&str) -> bool) {
         self.entries.retain(|system, _| is_configured(system));
     }
 
-    pub fn want_stop(&mut self, group: &GroupId) {
+    pub(crate) fn want_stop(&mut self, group: &GroupId) {
         self.stopping.insert(group.clone());
     }
 
-    pub fn forget_stop(&mut self, group: &GroupId) {
+    pub(crate) fn forget_stop(&mut self, group: &GroupId) {
         self.stopping.remove(group);
     }
 
     /// Adds an MDT to the drain of its file system. Returns true if this began a new drain.
-    pub fn join(
+    pub(crate) fn join(
         &mut self,
         system: &str,
         (mdt, host): (&ResourceId, &HostId),
@@ -193,7 +193,7 @@ impl HsmState {
     }
 
     /// Lets the MDTs stop. `outcome` raises an alert unless the drain `is_expected` to end this way.
-    pub fn end_draining(&mut self, system: &str, now: Now, outcome: String, is_expected: bool) {
+    pub(crate) fn end_draining(&mut self, system: &str, now: Now, outcome: String, is_expected: bool) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
         entry.not_drained =
@@ -204,25 +204,25 @@ impl HsmState {
     }
 
     /// Ends the hold. The drain stays, so that the same MDTs do not begin another one.
-    pub fn set_overdue(&mut self, system: &str, now: Mono) {
+    pub(crate) fn set_overdue(&mut self, system: &str, now: Mono) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
         drain.stage = DrainStage::Overdue;
         entry.next_hold_call = Some((HsmRequest::Undrain, now));
     }
 
-    pub fn end_drain(&mut self, system: &str, now: Mono) {
+    pub(crate) fn end_drain(&mut self, system: &str, now: Mono) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         if entry.drain.take().is_some_and(|drain| drain.stage != DrainStage::Overdue) {
             entry.next_hold_call = Some((HsmRequest::Undrain, now));
         }
     }
 
-    pub fn note(&mut self, command: CommandId, system: &str, outcome: String) {
+    pub(crate) fn note(&mut self, command: CommandId, system: &str, outcome: String) {
         self.notes.entry(command).or_default().insert(system.to_owned(), outcome);
     }
 
-    pub fn take_notes(&mut self, command: CommandId) -> impl Iterator<Item = String> + use<> {
+    pub(crate) fn take_notes(&mut self, command: CommandId) -> impl Iterator<Item = String> + use<> {
         self.notes.remove(&command).unwrap_or_default().into_values()
     }
 }
@@ -230,7 +230,7 @@ impl HsmState {
 /// Calls to the daemons.
 impl HsmState {
     /// Returns the calls that are due, and marks them as running.
-    pub fn begin_calls(&mut self, now: Mono) -> Vec<(String, HsmRequest)> {
+    pub(crate) fn begin_calls(&mut self, now: Mono) -> Vec<(String, HsmRequest)> {
         let mut calls = Vec::new();
         for (system, entry) in &mut self.entries {
             if !entry.is_hold_call_running
@@ -253,7 +253,7 @@ impl HsmState {
     }
 
     /// Records the result of a `Drain` call: the number of running requests, or an error.
-    pub fn drain_answered(&mut self, system: &str, now: Mono, running: Result<u64, &str>) {
+    pub(crate) fn drain_answered(&mut self, system: &str, now: Mono, running: Result<u64, &str>) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         entry.is_hold_call_running = false;
         entry.is_held |= running.is_ok();
@@ -266,14 +266,14 @@ impl HsmState {
     }
 
     /// Records the end of an `Undrain` call. Returns whether a daemon had confirmed the hold.
-    pub fn undrain_answered(&mut self, system: &str) -> bool {
+    pub(crate) fn undrain_answered(&mut self, system: &str) -> bool {
         let Some(entry) = self.entries.get_mut(system) else { return false };
         entry.is_hold_call_running = false;
         std::mem::take(&mut entry.is_held)
     }
 
     /// Records where an MDT is running, and schedules a reconciliation if it was not running there before.
-    pub fn locate(&mut self, system: &str, mdt: &ResourceId, host: Option<&HostId>, now: Mono) {
+    pub(crate) fn locate(&mut self, system: &str, mdt: &ResourceId, host: Option<&HostId>, now: Mono) {
         let entry = self.entries.entry(system.to_owned()).or_default();
         match host {
             Some(host) if entry.locations.get(mdt) == Some(host) => {}
@@ -292,7 +292,7 @@ impl HsmState {
     }
 
     /// Records the end of a `Reconcile` call. After a `failure`, the call is repeated.
-    pub fn reconcile_answered(&mut self, system: &str, now: Now, failure: Option<String>) {
+    pub(crate) fn reconcile_answered(&mut self, system: &str, now: Now, failure: Option<String>) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         entry.is_reconcile_call_running = false;
         let since = entry.not_reconciled.take().map_or(now, |problem| problem.since);

@@ -8,7 +8,7 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::task::Secrets;
 
 #[derive(Debug)]
-pub struct OpenCommand {
+pub(crate) struct OpenCommand {
     /// When this manager process began to track the command.
     pub begun: Mono,
     /// `None` if the command was resumed or retried. Secrets are never stored, so they are then unavailable.
@@ -21,7 +21,7 @@ pub struct OpenCommand {
 }
 
 #[derive(Debug, Default)]
-pub struct OpenJob {
+pub(crate) struct OpenJob {
     /// Since when the job has had no step in progress. Only queries sent after this time count as proofs.
     pub quiet_since: Option<Mono>,
     /// The job has requested the power-on of its host.
@@ -32,7 +32,7 @@ pub struct OpenJob {
 
 /// The reason why a job cannot complete now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum JobHalt {
+pub(crate) enum JobHalt {
     /// The job is in progress or waiting, as the text describes.
     Waits(String),
     /// The job has failed for this reason, and continues only if an operator retries it.
@@ -41,7 +41,7 @@ pub enum JobHalt {
 
 /// The commands whose jobs are being followed. Dereferences to their map for reading.
 #[derive(Debug, Default)]
-pub struct Jobs {
+pub(crate) struct Jobs {
     open: BTreeMap<CommandId, OpenCommand>,
 }
 
@@ -55,50 +55,50 @@ impl Deref for Jobs {
 
 impl Jobs {
     /// Starts to follow a command, and discards any earlier progress of it.
-    pub fn open(&mut self, command: CommandId, secrets: Option<Secrets>, now: Mono) {
+    pub(crate) fn open(&mut self, command: CommandId, secrets: Option<Secrets>, now: Mono) {
         let open = OpenCommand { begun: now, secrets, jobs: BTreeMap::new(), surveys: None, failovers: None };
         self.open.insert(command, open);
     }
 
-    pub fn close(&mut self, command: CommandId) {
+    pub(crate) fn close(&mut self, command: CommandId) {
         self.open.remove(&command);
     }
 
     /// Begins a pass over the jobs of a command. The checks that they share must be made again.
-    pub fn begin_pass(&mut self, command: CommandId) {
+    pub(crate) fn begin_pass(&mut self, command: CommandId) {
         let Some(open) = self.open.get_mut(&command) else { return };
         open.surveys = None;
         open.failovers = None;
     }
 
-    pub fn surveys_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
+    pub(crate) fn surveys_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
         let Some(open) = self.open.get_mut(&command) else { return };
         open.surveys = Some(result);
     }
 
-    pub fn failovers_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
+    pub(crate) fn failovers_checked(&mut self, command: CommandId, result: Result<(), JobHalt>) {
         let Some(open) = self.open.get_mut(&command) else { return };
         open.failovers = Some(result);
     }
 
     /// Returns the start of a job's proof window, and opens the window if necessary. Call this only while no
     /// step of the job is running.
-    pub fn request_proofs(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
+    pub(crate) fn request_proofs(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
         self.job_mut(command, index).map_or(now, |job| *job.quiet_since.get_or_insert(now))
     }
 
     /// Closes a job's proof window. A step may be changing the device, so earlier answers no longer count.
-    pub fn discard_proofs(&mut self, command: CommandId, index: usize) {
+    pub(crate) fn discard_proofs(&mut self, command: CommandId, index: usize) {
         let Some(job) = self.job_mut(command, index) else { return };
         job.quiet_since = None;
     }
 
-    pub fn power_on_begun(&mut self, command: CommandId, index: usize) {
+    pub(crate) fn power_on_begun(&mut self, command: CommandId, index: usize) {
         let Some(job) = self.job_mut(command, index) else { return };
         job.switched_on = true;
     }
 
-    pub fn explain(&mut self, command: CommandId, index: usize, detail: String) {
+    pub(crate) fn explain(&mut self, command: CommandId, index: usize, detail: String) {
         let Some(job) = self.job_mut(command, index) else { return };
         job.detail = detail;
     }

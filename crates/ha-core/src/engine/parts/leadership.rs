@@ -1,4 +1,5 @@
-//! This manager's identity, its authority to act, and the hosts that it must hear from before it starts a resource.
+//! This manager's identity, its authority to act, and the hosts that it must hear from before it starts a
+//! resource.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,13 +19,14 @@ enum Takeover {
     Inactive,
     /// These hosts have not reported what the other manager started there, so every start is blocked.
     BlockingStarts(BTreeSet<HostId>),
-    /// These hosts did not answer in time. Starts proceed, because one dead host must not keep all groups down.
+    /// These hosts did not answer in time. Starts proceed, because one dead host must not keep all groups
+    /// down.
     TimedOut(BTreeSet<HostId>),
 }
 
 /// The identity, mode and takeover state of this manager process.
 #[derive(Debug)]
-pub struct Leadership {
+pub(crate) struct Leadership {
     manager: ManagerId,
     /// The identity of the managers that use etcd, if this process has detached its copy from them.
     detached_from: Option<ManagerId>,
@@ -38,64 +40,66 @@ pub struct Leadership {
     begun: Mono,
     begun_at: i64,
     clock: Now,
-    /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection time.
+    /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection
+    /// time.
     unheard: BTreeSet<HostId>,
     /// Hosts that were up under the previous manager and have not been reached yet, with their boot ids.
     expected: BTreeMap<HostId, BootId>,
-    /// One expected host was found in the same boot. So the site kept its power, and the others are lost rather than booting.
+    /// One expected host was found in the same boot. So the site kept its power, and the others are lost
+    /// rather than booting.
     site_stayed_up: bool,
 }
 
 /// Read-only accessors.
 impl Leadership {
-    pub fn manager(&self) -> ManagerId {
+    pub(crate) fn manager(&self) -> ManagerId {
         self.manager
     }
 
-    pub fn detached_from(&self) -> Option<ManagerId> {
+    pub(crate) fn detached_from(&self) -> Option<ManagerId> {
         self.detached_from
     }
 
-    pub fn run(&self) -> ManagerRun {
+    pub(crate) fn run(&self) -> ManagerRun {
         self.run
     }
 
     /// False in observe mode.
-    pub fn manages(&self) -> bool {
+    pub(crate) fn manages(&self) -> bool {
         self.manage
     }
 
     /// The mode that applies if the configuration sets none.
-    pub fn manages_by_default(&self) -> bool {
+    pub(crate) fn manages_by_default(&self) -> bool {
         self.manage_by_default
     }
 
-    pub fn lost_state(&self) -> &LostState {
+    pub(crate) fn lost_state(&self) -> &LostState {
         &self.lost
     }
 
     /// The epoch of another manager that has taken over.
-    pub fn superseded(&self) -> Option<Epoch> {
+    pub(crate) fn superseded(&self) -> Option<Epoch> {
         self.superseded
     }
 
     /// Returns the start time of this manager process, moved forward by the length of each pause.
-    pub fn begun(&self) -> Mono {
+    pub(crate) fn begun(&self) -> Mono {
         self.begun
     }
 
     /// Returns the wall-clock start time of this manager process, for display.
-    pub fn begun_at(&self) -> i64 {
+    pub(crate) fn begun_at(&self) -> i64 {
         self.begun_at
     }
 
     /// When the wall clock was last recorded.
-    pub fn clock(&self) -> Now {
+    pub(crate) fn clock(&self) -> Now {
         self.clock
     }
 
     /// Returns true if the next epoch registration with a host may replace another manager.
-    pub fn is_taking_over(&self, host: &HostId) -> bool {
+    pub(crate) fn is_taking_over(&self, host: &HostId) -> bool {
         match &self.takeover {
             Takeover::Inactive => false,
             Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts) => hosts.contains(host),
@@ -103,7 +107,7 @@ impl Leadership {
     }
 
     /// Returns the first host whose epoch registration a takeover is still waiting for.
-    pub fn awaited_by_takeover(&self) -> Option<&HostId> {
+    pub(crate) fn awaited_by_takeover(&self) -> Option<&HostId> {
         match &self.takeover {
             Takeover::BlockingStarts(hosts) => hosts.first(),
             Takeover::Inactive | Takeover::TimedOut(_) => None,
@@ -112,23 +116,24 @@ impl Leadership {
 
     /// Returns the first host with which this manager process has not registered yet. Always `None` after the
     /// first `detection_time`.
-    pub fn awaited_by_succession(&self) -> Option<&HostId> {
+    pub(crate) fn awaited_by_succession(&self) -> Option<&HostId> {
         self.unheard.first()
     }
 
-    /// Returns true if a host that has not been reached gets no time to boot, because the site kept its power.
-    pub fn must_answer(&self, host: &HostId) -> bool {
+    /// Returns true if a host that has not been reached gets no time to boot, because the site kept its
+    /// power.
+    pub(crate) fn must_answer(&self, host: &HostId) -> bool {
         self.site_stayed_up && self.expected.contains_key(host)
     }
 
-    pub fn site_stayed_up(&self) -> bool {
+    pub(crate) fn site_stayed_up(&self) -> bool {
         self.site_stayed_up
     }
 }
 
 /// State transitions.
 impl Leadership {
-    pub fn new(now: Now, start: &Start) -> Self {
+    pub(crate) fn new(now: Now, start: &Start) -> Self {
         Self {
             manager: start.state.manager.unwrap_or(start.new_manager),
             detached_from: None,
@@ -148,18 +153,19 @@ impl Leadership {
     }
 
     /// Continues from a copy of etcd's state as a different manager.
-    pub fn detach(&mut self, identity: ManagerId) {
+    pub(crate) fn detach(&mut self, identity: ManagerId) {
         self.detached_from = Some(self.manager);
         self.manager = identity;
         self.lost = LostState::Absent;
     }
 
-    pub fn configure(&mut self, settings: &Settings) {
+    pub(crate) fn configure(&mut self, settings: &Settings) {
         self.manage = settings.manage.unwrap_or(self.manage_by_default);
     }
 
-    /// Stops acting because another manager leads, and ends any takeover. Returns false if that was already known.
-    pub fn supersede(&mut self, epoch: Epoch) -> bool {
+    /// Stops acting because another manager leads, and ends any takeover. Returns false if that was already
+    /// known.
+    pub(crate) fn supersede(&mut self, epoch: Epoch) -> bool {
         self.takeover = Takeover::Inactive;
         let is_new = self.superseded.is_none();
         self.superseded.get_or_insert(epoch);
@@ -167,20 +173,20 @@ impl Leadership {
     }
 
     /// Begins a takeover of the `unregistered` hosts, which an operator has confirmed.
-    pub fn begin_takeover(&mut self, unregistered: BTreeSet<HostId>) {
+    pub(crate) fn begin_takeover(&mut self, unregistered: BTreeSet<HostId>) {
         self.superseded = None;
         self.takeover =
             if unregistered.is_empty() { Takeover::Inactive } else { Takeover::BlockingStarts(unregistered) };
     }
 
-    pub fn time_out_takeover(&mut self) {
+    pub(crate) fn time_out_takeover(&mut self) {
         if let Takeover::BlockingStarts(hosts) = &mut self.takeover {
             self.takeover = Takeover::TimedOut(std::mem::take(hosts));
         }
     }
 
     /// Removes a registered host from the takeover. Returns true if that completes the takeover.
-    pub fn take_over_host(&mut self, host: &HostId) -> bool {
+    pub(crate) fn take_over_host(&mut self, host: &HostId) -> bool {
         let (Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts)) = &mut self.takeover else {
             return false;
         };
@@ -191,24 +197,24 @@ impl Leadership {
         is_complete
     }
 
-    pub fn begin_succession(&mut self, hosts: BTreeSet<HostId>, expected: BTreeMap<HostId, BootId>) {
+    pub(crate) fn begin_succession(&mut self, hosts: BTreeSet<HostId>, expected: BTreeMap<HostId, BootId>) {
         self.unheard = hosts;
         self.expected = expected;
     }
 
-    pub fn time_out_succession(&mut self) {
+    pub(crate) fn time_out_succession(&mut self) {
         self.unheard.clear();
     }
 
     /// Removes a registered host from the hosts that a new manager waits for. Returns true if it was the last
     /// one.
-    pub fn hear_from(&mut self, host: &HostId) -> bool {
+    pub(crate) fn hear_from(&mut self, host: &HostId) -> bool {
         self.unheard.remove(host) && self.unheard.is_empty()
     }
 
     /// Compares the boot id of a registered host with its boot id under the previous manager. Returns the
     /// hosts that are still expected, unless an earlier host has already shown that the site stayed up.
-    pub fn compare_boot(&mut self, host: &HostId, boot: &BootId) -> BTreeMap<HostId, BootId> {
+    pub(crate) fn compare_boot(&mut self, host: &HostId, boot: &BootId) -> BTreeMap<HostId, BootId> {
         let before = self.expected.remove(host);
         if self.site_stayed_up {
             return BTreeMap::new();
@@ -218,15 +224,15 @@ impl Leadership {
     }
 
     /// Discards the list of expected hosts, which is unreliable after etcd has lost data.
-    pub fn forget_expected_hosts(&mut self) {
+    pub(crate) fn forget_expected_hosts(&mut self) {
         self.expected.clear();
     }
 
-    pub fn clock_recorded(&mut self, now: Now) {
+    pub(crate) fn clock_recorded(&mut self, now: Now) {
         self.clock = now;
     }
 
-    pub fn manager_paused(&mut self, length: Duration) {
+    pub(crate) fn manager_paused(&mut self, length: Duration) {
         self.begun += length;
     }
 }

@@ -16,7 +16,7 @@ use super::service_nodes::NidSource;
 
 /// An operation on a resource that has no result yet.
 #[derive(Debug, Clone)]
-pub struct PendingOperation {
+pub(crate) struct PendingOperation {
     pub host: HostId,
     pub definition: DefinitionId,
     pub action: Action,
@@ -25,7 +25,7 @@ pub struct PendingOperation {
 
 /// The receiver of a query's answer.
 #[derive(Debug)]
-pub enum QueryOrigin {
+pub(crate) enum QueryOrigin {
     Operator(ReplyToken),
     /// The topic of the query, and when it was sent.
     Jobs(QueryTopic, Mono),
@@ -36,7 +36,7 @@ pub enum QueryOrigin {
 
 /// Why a query has no answer.
 #[derive(Debug)]
-pub enum QueryError {
+pub(crate) enum QueryError {
     Failed { host: HostId, outcome: Outcome, reason: String },
     Refused { host: HostId, refusal: Refusal },
     Disconnected { host: HostId },
@@ -58,11 +58,12 @@ impl fmt::Display for QueryError {
 
 /// A job step that may still have processes.
 #[derive(Debug)]
-pub struct UnfinishedChange {
+pub(crate) struct UnfinishedChange {
     pub host: HostId,
     /// The name of the operation. It holds the serial of the device, if the change has one.
     pub name: ResourceId,
-    /// The device by its path, which still identifies the target after a reload has dropped or changed its serial.
+    /// The device by its path, which still identifies the target after a reload has dropped or changed its
+    /// serial.
     pub storage: Option<StorageName>,
     /// The serials of the disks of a pool that is being created.
     pub members: Vec<String>,
@@ -70,7 +71,7 @@ pub struct UnfinishedChange {
 
 /// All operations on connected hosts. Those of a host are forgotten when its connection ends.
 #[derive(Debug, Default)]
-pub struct Operations {
+pub(crate) struct Operations {
     last_number: u64,
     pending: BTreeMap<OrderId, PendingOperation>,
     queries: BTreeMap<OrderId, (HostId, QueryOrigin)>,
@@ -79,80 +80,81 @@ pub struct Operations {
 
 /// Read-only accessors.
 impl Operations {
-    pub fn pending(&self) -> &BTreeMap<OrderId, PendingOperation> {
+    pub(crate) fn pending(&self) -> &BTreeMap<OrderId, PendingOperation> {
         &self.pending
     }
 
     /// Returns the unfinished job steps, including those that another manager requested.
-    pub fn changes(&self) -> &BTreeMap<OrderId, UnfinishedChange> {
+    pub(crate) fn changes(&self) -> &BTreeMap<OrderId, UnfinishedChange> {
         &self.changes
     }
 
     /// The number that the next operation will get.
-    pub fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.last_number + 1
     }
 }
 
 /// State transitions.
 impl Operations {
-    pub fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OrderId {
+    pub(crate) fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OrderId {
         self.last_number += 1;
         OrderId { epoch, run, number: self.last_number }
     }
 
-    pub fn operation_sent(&mut self, id: OrderId, sent: PendingOperation) {
+    pub(crate) fn operation_sent(&mut self, id: OrderId, sent: PendingOperation) {
         self.pending.insert(id, sent);
     }
 
     /// Removes a pending operation. Returns it only if it was sent to the host that reports its completion.
-    pub fn take_pending(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
+    pub(crate) fn take_pending(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
         self.pending.remove(&id).filter(|sent| sent.host == *host)
     }
 
-    pub fn abandon_pending(&mut self, host: &HostId) {
+    pub(crate) fn abandon_pending(&mut self, host: &HostId) {
         self.pending.retain(|_, sent| sent.host != *host);
     }
 
-    pub fn query_sent(&mut self, id: OrderId, host: HostId, origin: QueryOrigin) {
+    pub(crate) fn query_sent(&mut self, id: OrderId, host: HostId, origin: QueryOrigin) {
         self.queries.insert(id, (host, origin));
     }
 
-    pub fn end_query(&mut self, id: OrderId) -> Option<(HostId, QueryOrigin)> {
+    pub(crate) fn end_query(&mut self, id: OrderId) -> Option<(HostId, QueryOrigin)> {
         self.queries.remove(&id)
     }
 
     /// Removes the queries to a host, and returns their receivers in the order of sending.
-    pub fn abandon_queries(&mut self, host: &HostId) -> Vec<QueryOrigin> {
+    pub(crate) fn abandon_queries(&mut self, host: &HostId) -> Vec<QueryOrigin> {
         let lost = self.queries.iter().filter(|(_, (queried, _))| queried == host);
         let lost: Vec<OrderId> = lost.map(|(id, _)| *id).collect();
         lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, origin)| origin).collect()
     }
 
     /// Records a job step that was just sent, or that an agent reported during the epoch registration.
-    pub fn change_begun(&mut self, id: OrderId, change: UnfinishedChange) {
+    pub(crate) fn change_begun(&mut self, id: OrderId, change: UnfinishedChange) {
         self.changes.insert(id, change);
     }
 
-    /// Records that a job step has exited but left processes. An existing entry is kept, because it names the device.
-    pub fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
+    /// Records that a job step has exited but left processes. An existing entry is kept, because it names the
+    /// device.
+    pub(crate) fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
         self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None, members: Vec::new() });
     }
 
     /// Removes a job step whose last process has exited. Returns false if the step was not known.
-    pub fn end_change(&mut self, id: OrderId) -> bool {
+    pub(crate) fn end_change(&mut self, id: OrderId) -> bool {
         self.changes.remove(&id).is_some()
     }
 
     /// Returns true if the host had unfinished changes.
-    pub fn abandon_changes(&mut self, host: &HostId) -> bool {
+    pub(crate) fn abandon_changes(&mut self, host: &HostId) -> bool {
         let before = self.changes.len();
         self.changes.retain(|_, change| change.host != *host);
         self.changes.len() < before
     }
 
     /// Extends the timeouts of pending operations by `length`, the time for which the manager was stalled.
-    pub fn manager_paused(&mut self, length: Duration) {
+    pub(crate) fn manager_paused(&mut self, length: Duration) {
         for sent in self.pending.values_mut() {
             sent.at += length;
         }

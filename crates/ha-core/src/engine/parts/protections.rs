@@ -1,4 +1,5 @@
-//! What the agents have reported about the multi-mount protection of disks. Each manager process reads it again.
+//! What the agents have reported about the multi-mount protection of disks. Each manager process reads it
+//! again.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +10,27 @@ use coordinatool_ha_model::multi_mount::{Disk, Protection};
 
 /// The hostid that ZFS uses on a host.
 #[derive(Debug, Clone, Copy)]
-pub struct Hostid {
+pub(crate) struct Hostid {
     /// 0 if the host has none.
     pub value: u32,
     pub since: Wall,
 }
 
 #[derive(Debug, Default)]
-pub struct Protections {
-    /// Since when each disk is known to be unprotected. The key includes the group, because groups on different
-    /// hosts can use one name for different disks.
+pub(crate) struct Protections {
+    /// Since when each disk is known to be unprotected. The key includes the group, because groups on
+    /// different hosts can use one name for different disks.
     unprotected: BTreeMap<(GroupId, Disk), Wall>,
     hostids: BTreeMap<HostId, Hostid>,
 }
 
 /// Read-only accessors.
 impl Protections {
-    pub fn unprotected(&self) -> &BTreeMap<(GroupId, Disk), Wall> {
+    pub(crate) fn unprotected(&self) -> &BTreeMap<(GroupId, Disk), Wall> {
         &self.unprotected
     }
 
-    pub fn hostids(&self) -> &BTreeMap<HostId, Hostid> {
+    pub(crate) fn hostids(&self) -> &BTreeMap<HostId, Hostid> {
         &self.hostids
     }
 }
@@ -37,12 +38,12 @@ impl Protections {
 /// State transitions.
 impl Protections {
     /// Forgets removed groups and hosts.
-    pub fn configure(&mut self, config: &Config) {
+    pub(crate) fn configure(&mut self, config: &Config) {
         self.unprotected.retain(|(group, _), _| config.groups.contains_key(group));
         self.hostids.retain(|host, _| config.hosts.contains_key(host));
     }
 
-    pub fn disk_read(&mut self, group: GroupId, disk: Disk, protection: Protection, now: Wall) {
+    pub(crate) fn disk_read(&mut self, group: GroupId, disk: Disk, protection: Protection, now: Wall) {
         match protection {
             Protection::On => {
                 self.unprotected.remove(&(group, disk));
@@ -53,8 +54,9 @@ impl Protections {
         }
     }
 
-    /// Stores a host's hostid. `None` keeps the previous one: ZFS is not loaded, for example just after a boot.
-    pub fn hostid_read(&mut self, host: &HostId, value: Option<u32>, now: Wall) {
+    /// Stores a host's hostid. `None` keeps the previous one: ZFS is not loaded, for example just after a
+    /// boot.
+    pub(crate) fn hostid_read(&mut self, host: &HostId, value: Option<u32>, now: Wall) {
         let Some(value) = value else { return };
         if self.hostids.get(host).is_none_or(|known| known.value != value) {
             self.hostids.insert(host.clone(), Hostid { value, since: now });

@@ -8,21 +8,22 @@ use coordinatool_ha_model::ids::{GroupId, HostId};
 
 /// A source from which NIDs are read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum NidSource {
+pub(crate) enum NidSource {
     /// `lctl list_nids` on a host.
     Host(HostId),
     /// The client log of this file system, on its MGS.
     ClientLog(String),
-    /// The MGS NIDs with which MDT0000 of this file system is mounted. No log lists the NIDs of a separate MGT.
+    /// The MGS NIDs with which MDT0000 of this file system is mounted. No log lists the NIDs of a separate
+    /// MGT.
     MountOptions(String),
 }
 
 /// For each group, the hosts that it is not started on, each with a target that would be unreachable there.
-pub type Exclusions = BTreeMap<GroupId, BTreeMap<HostId, String>>;
+pub(crate) type Exclusions = BTreeMap<GroupId, BTreeMap<HostId, String>>;
 
 /// The data on service nodes that is not stored.
 #[derive(Debug, Default)]
-pub struct Nids {
+pub(crate) struct Nids {
     of_hosts: BTreeMap<HostId, Vec<String>>,
     /// When each source was queried last. A source without an entry is due.
     queried: BTreeMap<NidSource, Mono>,
@@ -33,20 +34,20 @@ pub struct Nids {
 
 /// Read-only accessors.
 impl Nids {
-    pub fn of_hosts(&self) -> &BTreeMap<HostId, Vec<String>> {
+    pub(crate) fn of_hosts(&self) -> &BTreeMap<HostId, Vec<String>> {
         &self.of_hosts
     }
 
-    pub fn last_queried(&self, source: &NidSource) -> Option<Mono> {
+    pub(crate) fn last_queried(&self, source: &NidSource) -> Option<Mono> {
         self.queried.get(source).copied()
     }
 
-    pub fn is_outdated(&self) -> bool {
+    pub(crate) fn is_outdated(&self) -> bool {
         self.is_outdated
     }
 
     /// A target of the group that clients would not find on the host.
-    pub fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
+    pub(crate) fn unreachable_target(&self, group: &GroupId, host: &HostId) -> Option<&String> {
         self.excluded.get(group)?.get(host)
     }
 }
@@ -54,21 +55,21 @@ impl Nids {
 /// State transitions.
 impl Nids {
     /// Forgets removed hosts, and makes all sources due.
-    pub fn configure(&mut self, config: &Config) {
+    pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
         self.queried.clear();
     }
 
-    pub fn query_sent(&mut self, source: NidSource, now: Mono) {
+    pub(crate) fn query_sent(&mut self, source: NidSource, now: Mono) {
         self.queried.insert(source, now);
     }
 
-    pub fn make_due(&mut self, source: &NidSource) {
+    pub(crate) fn make_due(&mut self, source: &NidSource) {
         self.queried.remove(source);
     }
 
     /// Stores the NIDs of a host, unless the list is empty. Returns true if they have changed.
-    pub fn host_answered(&mut self, host: HostId, nids: Vec<String>) -> bool {
+    pub(crate) fn host_answered(&mut self, host: HostId, nids: Vec<String>) -> bool {
         let has_changed = !nids.is_empty() && self.of_hosts.get(&host) != Some(&nids);
         if has_changed {
             self.of_hosts.insert(host, nids);
@@ -77,12 +78,12 @@ impl Nids {
         has_changed
     }
 
-    pub fn target_nids_changed(&mut self) {
+    pub(crate) fn target_nids_changed(&mut self) {
         self.is_outdated = true;
     }
 
     /// Stores newly computed exclusions. Returns true if they have changed.
-    pub fn exclude(&mut self, excluded: Exclusions) -> bool {
+    pub(crate) fn exclude(&mut self, excluded: Exclusions) -> bool {
         self.is_outdated = false;
         std::mem::replace(&mut self.excluded, excluded) != self.excluded
     }

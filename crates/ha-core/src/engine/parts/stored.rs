@@ -9,7 +9,7 @@ use coordinatool_ha_model::state::{Record, State};
 
 /// The [`State`] that a successor would load. Dereferences to it for reading.
 #[derive(Debug, Default)]
-pub struct Stored {
+pub(crate) struct Stored {
     state: State,
     /// Records that are applied to `state` but not yet passed to the caller.
     records: Vec<Record>,
@@ -24,22 +24,23 @@ impl Deref for Stored {
 }
 
 impl Stored {
-    pub fn new(state: State) -> Self {
+    pub(crate) fn new(state: State) -> Self {
         Self { state, records: Vec::new() }
     }
 
     /// Applies a record and queues it for the journal.
-    pub fn record(&mut self, record: Record) {
+    pub(crate) fn record(&mut self, record: Record) {
         self.state.apply(&record);
         self.records.push(record);
     }
 
-    pub fn take_records(&mut self) -> Vec<Record> {
+    pub(crate) fn take_records(&mut self) -> Vec<Record> {
         std::mem::take(&mut self.records)
     }
 
-    /// Saves memory by replacing a candidate's own copy of a definition with an equal shared one. The value does not change.
-    pub fn share_spec(&mut self, identity: &Identity, host: &HostId, spec: &Arc<ResourceSpec>) {
+    /// Saves memory by replacing a candidate's own copy of a definition with an equal shared one. The value
+    /// does not change.
+    pub(crate) fn share_spec(&mut self, identity: &Identity, host: &HostId, spec: &Arc<ResourceSpec>) {
         let stored = self.state.candidates.get_mut(identity).and_then(|hosts| hosts.get_mut(host));
         if let Some(stored) = stored.filter(|stored| stored.spec == *spec) {
             stored.spec = Arc::clone(spec);

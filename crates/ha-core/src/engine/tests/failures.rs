@@ -205,7 +205,13 @@ fn a_resource_that_fails_everywhere_is_retried_with_backoff() {
     let alert = harness.status().alerts.into_iter().find(|alert| alert.object == "pool0").unwrap();
     assert_eq!(alert.kind, AlertKind::GroupFailed);
     let waits = harness.waits("pool0");
-    assert!(waits.iter().any(|wait| matches!(wait, WaitReason::Retrying { on_every_host: true, last_failure: Some(last), .. } if last.action == "start")), "{waits:?}");
+    let last_action = waits.iter().find_map(|wait| match wait {
+        WaitReason::Retrying { on_every_host: true, last_failure: Some(last), .. } => {
+            Some(last.action.as_str())
+        }
+        _ => None,
+    });
+    assert_eq!(last_action, Some("start"), "{waits:?}");
     assert_eq!(alert.command.as_deref(), Some("ctool ha clear pool0"));
     let tries = |harness: &Harness| count(harness, "start pool0 h0") + count(harness, "start pool0 h1");
     harness.run(Duration::from_secs(300));

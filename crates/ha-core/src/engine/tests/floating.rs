@@ -71,11 +71,9 @@ fn groups_keep_apart_and_together() {
     harness.crash("h0");
     assert_eq!(places(&mut harness), "- - h1");
     let occupied = Obstacle::OccupiedBy { other: "c".into(), host: "h1".into() };
-    assert!(
-        matches!(&harness.waits("b")[0], WaitReason::NoHost { obstacles, .. } if obstacles.contains(&occupied)),
-        "{:?}",
-        harness.group("b")
-    );
+    let waits = harness.waits("b");
+    let WaitReason::NoHost { obstacles, .. } = &waits[0] else { panic!("{waits:?}") };
+    assert!(obstacles.contains(&occupied), "{obstacles:?}");
     harness.submit(Command::Stop { target: "c".into() }).unwrap();
     assert_eq!(places(&mut harness), "h1 h1 -");
     harness.boot("h0");

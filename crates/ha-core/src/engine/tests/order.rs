@@ -29,7 +29,8 @@ fn a_group_waits_for_its_predecessor_on_another_host() {
     harness.run(Duration::from_secs(20));
     assert_eq!((at(&harness, "start pool1 h1"), harness.group("pool1").phase), (None, Phase::Planned));
     let waits = harness.waits("pool1");
-    assert!(waits.iter().any(|wait| matches!(wait, WaitReason::Predecessor { resource, predecessor, .. } if resource.as_str() == "pool1" && predecessor.as_str() == "ost0")), "{waits:?}");
+    let [WaitReason::Predecessor { resource, predecessor, .. }] = &waits[..] else { panic!("{waits:?}") };
+    assert_eq!((resource.as_str(), predecessor.as_str()), ("pool1", "ost0"));
     harness.end("h0", 0);
     harness.runs_on("h0", "h1");
 }

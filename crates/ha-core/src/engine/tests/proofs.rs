@@ -43,7 +43,11 @@ fn every_code_of_a_probe_on_the_other_candidate() {
             assert_eq!(harness.group("pool0").phase, Phase::Frozen, "{code}");
             assert!(harness.has_alert(AlertKind::GroupFrozen, "pool0"), "{code}");
             let waits = harness.waits("pool0");
-            assert!(waits.iter().any(|wait| matches!(wait, WaitReason::ProbeFailed { resource, host, .. } if resource.as_str() == "ost0" && host.as_str() == "h1")), "{waits:?}");
+            let failed_probe = waits.iter().find_map(|wait| match wait {
+                WaitReason::ProbeFailed { resource, host, .. } => Some((resource.as_str(), host.as_str())),
+                _ => None,
+            });
+            assert_eq!(failed_probe, Some(("ost0", "h1")), "{waits:?}");
             assert!(harness.is_on("pool1", "h1") && harness.calls.is_empty());
             // Once the cause is fixed, the group starts without operator action.
             harness.host("h1").codes.clear();

@@ -23,7 +23,7 @@ use crate::engine::parts::hosts::HostEntry;
 
 impl View<'_> {
     /// Returns all alerts, the most urgent first.
-    pub fn alerts(&self, now: Now) -> Vec<DetailedAlert> {
+    pub(crate) fn alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut alerts = self.cluster_alerts();
         for (id, host) in self.hosts.iter() {
             alerts.extend(self.liveness_alert(id, host));
@@ -271,7 +271,7 @@ fn host_alert(kind: AlertKind, id: &HostId, host: &HostEntry, text: impl Into<St
 
 /// Alerts about groups, resources and targets.
 impl View<'_> {
-    pub fn group_alerts(&self, now: Now) -> impl Iterator<Item = DetailedAlert> {
+    pub(crate) fn group_alerts(&self, now: Now) -> impl Iterator<Item = DetailedAlert> {
         self.groups.iter().filter_map(move |(id, group)| self.group_alert(now, id, group))
     }
 

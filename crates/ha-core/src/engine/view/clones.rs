@@ -10,13 +10,13 @@ use super::View;
 
 impl View<'_> {
     /// Returns true if a group is an instance of a clone.
-    pub fn is_instance(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_instance(&self, group: &GroupId) -> bool {
         self.config.groups.get(group).is_some_and(|group| group.clone_of.is_some())
     }
 
     /// Returns true if a clone instance indicates the health of its host. An instance that is stopped by an
     /// operator or unmanaged does not.
-    pub fn instance_counts(&self, instance: &Group) -> bool {
+    pub(crate) fn instance_counts(&self, instance: &Group) -> bool {
         self.acts() && self.is_managed(&instance.id) && !self.is_stopped_by_operator(instance)
     }
 
@@ -28,7 +28,12 @@ impl View<'_> {
 
     /// Returns the preferred clone instance that has been down the longest on a connected host, and since
     /// when.
-    pub fn down_on<'a>(&'a self, now: Now, group: &'a Group, host: &'a HostId) -> Option<(Mono, &'a Group)> {
+    pub(crate) fn down_on<'a>(
+        &'a self,
+        now: Now,
+        group: &'a Group,
+        host: &'a HostId,
+    ) -> Option<(Mono, &'a Group)> {
         let connected_since = self.hosts.get(host)?.connected_since?;
         let down = self.preferred_on(group, host).filter_map(|instance| {
             let entry = self.groups.get(&instance.id).filter(|entry| entry.up_since.is_none())?;
@@ -38,7 +43,7 @@ impl View<'_> {
     }
 
     /// Returns since when a host has been connected with all of a group's preferred clones running.
-    pub fn healthy_since(&self, group: &Group, host: &HostId) -> Option<Mono> {
+    pub(crate) fn healthy_since(&self, group: &Group, host: &HostId) -> Option<Mono> {
         let connected_since = self.hosts.get(host)?.connected_since?;
         self.preferred_on(group, host).try_fold(connected_since, |since, instance| {
             Some(since.max(self.groups.get(&instance.id)?.up_since?))
@@ -46,7 +51,7 @@ impl View<'_> {
     }
 
     /// Returns an obstacle if one of a group's preferred clones has been down on a host for `leave_after`.
-    pub fn unhealthy(&self, now: Now, group: &Group, host: &HostId) -> Option<Obstacle> {
+    pub(crate) fn unhealthy(&self, now: Now, group: &Group, host: &HostId) -> Option<Obstacle> {
         let (since, instance) = self.down_on(now, group, host)?;
         if now.mono < since + self.config.settings.leave_after {
             return None;
@@ -60,7 +65,7 @@ impl View<'_> {
 
     /// Returns a destination for a group whose host is unhealthy. The destination must have been healthy for
     /// `leave_after`.
-    pub fn healthier_host(&self, now: Now, group: &Group, location: &HostId) -> Option<HostId> {
+    pub(crate) fn healthier_host(&self, now: Now, group: &Group, location: &HostId) -> Option<HostId> {
         self.unhealthy(now, group, location)?;
         let (down_since, _) = self.down_on(now, group, location)?;
 
@@ -81,7 +86,7 @@ impl View<'_> {
 
     /// Returns the phase of a clone instance whose host is unavailable. The host has its own alert, so the
     /// instance gets none.
-    pub fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
+    pub(crate) fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
         if instance.clone_of.is_none() || self.can_take(instance, &instance.home).is_ok() {
             return None;
         }

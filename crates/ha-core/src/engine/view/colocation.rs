@@ -15,7 +15,7 @@ impl View<'_> {
     }
 
     /// Checks whether the placement of other groups allows a group to start on a host.
-    pub fn fits_beside_others(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
+    pub(crate) fn fits_beside_others(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
         if let Some(companion) = group.rules.together_with.clone() {
             match self.location_of(&companion) {
                 Some(there) if there == *host => {}
@@ -46,7 +46,7 @@ impl View<'_> {
 
     /// Returns the reason why a placement rule requires a group to leave its host. If two groups must
     /// separate, the one that comes later in the configuration moves.
-    pub fn misplaced(&self, group: &Group, location: &HostId) -> Option<Obstacle> {
+    pub(crate) fn misplaced(&self, group: &Group, location: &HostId) -> Option<Obstacle> {
         if let Some(companion) = &group.rules.together_with {
             let there = self.location_of(companion).filter(|there| there != location)?;
             return Some(Obstacle::CompanionElsewhere { companion: companion.clone(), host: there });

@@ -14,7 +14,7 @@ use super::View;
 
 impl View<'_> {
     /// Returns one alert for each set of groups that share a host and the reasons why they cannot fail over.
-    pub fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
+    pub(crate) fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
         for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {
             let Some(location) = self.location(group) else { continue };

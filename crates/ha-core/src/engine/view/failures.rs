@@ -13,12 +13,12 @@ use super::View;
 
 impl View<'_> {
     /// Returns true if a resource stays stopped because of a fatal error or too many failures.
-    pub fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
+    pub(crate) fn is_given_up(&self, now: Now, resource: &ResourceId) -> bool {
         self.given_up_until(now, resource).is_some()
     }
 
     /// Returns why a resource stays stopped ([`Self::is_given_up`]).
-    pub fn why_given_up(&self, resource: &ResourceId) -> WaitReason {
+    pub(crate) fn why_given_up(&self, resource: &ResourceId) -> WaitReason {
         let resource = resource.clone();
         match self.disk_refusal(&resource) {
             Some(refusal) => {
@@ -29,7 +29,11 @@ impl View<'_> {
     }
 
     /// Returns the failures of a resource that still count. Soft failures expire after the configured window.
-    pub fn counting_failures(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
+    pub(crate) fn counting_failures(
+        &self,
+        now: Now,
+        resource: &ResourceId,
+    ) -> impl Iterator<Item = &Failure> {
         let window =
             self.config.resources.get(resource).map(|resource| resource.failures.window).unwrap_or_default();
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
@@ -39,7 +43,7 @@ impl View<'_> {
     }
 
     /// Returns how a resource's failures rule out a host, if they do.
-    pub fn exhaustion(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<Exhaustion> {
+    pub(crate) fn exhaustion(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<Exhaustion> {
         let policy = self.config.resources.get(resource)?.failures;
 
         let mut soft_failures = 0;
@@ -56,32 +60,37 @@ impl View<'_> {
         if soft_failures > policy.retries { Some(Exhaustion::TooManyFailures) } else { None }
     }
 
-    /// Returns the failures that still count, except failed stops. Those do not show where the resource can run.
+    /// Returns the failures that still count, except failed stops. Those do not show where the resource can
+    /// run.
     fn failures_to_run(&self, now: Now, resource: &ResourceId) -> impl Iterator<Item = &Failure> {
         self.counting_failures(now, resource).filter(|failure| !failure.is_stop())
     }
 
     /// Returns how many failures of a resource on a host still count.
-    pub fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
+    pub(crate) fn failures_on(&self, now: Now, resource: &ResourceId, host: &HostId) -> usize {
         self.counting_failures(now, resource).filter(|failure| failure.host == *host).count()
     }
 
     /// Returns true if a resource's failures rule out every host of its group. The resource is still retried.
     ///
-    /// This is the rule for decisions: it sets the phase [`Failed`](coordinatool_ha_model::status::Phase::Failed),
-    /// and releases the resources that wait for this one. It counts unavailable hosts too, on which the resource
-    /// may never have been tried.
-    /// not failed is unavailable. [`Self::failure_on_available_hosts`] covers that case, for the alert only.
-    pub fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
+    /// This is the rule for decisions: it sets the phase
+    /// [`Failed`](coordinatool_ha_model::status::Phase::Failed), and releases the resources that wait for
+    /// this one. It counts unavailable hosts too, on which the resource may never have been tried. not failed
+    /// is unavailable. [`Self::failure_on_available_hosts`] covers that case, for the alert only.
+    pub(crate) fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
         self.state.failures.contains_key(resource) && self.has_failed_on_all(now, resource, group.hosts())
     }
 
-    /// Like [`Self::has_failed_everywhere`], but ignores the hosts that are unavailable. This is what a failover
-    /// looks like if the surviving host cannot start the group. Returns the first such member of a group, with
-    /// its last failure.
+    /// Like [`Self::has_failed_everywhere`], but ignores the hosts that are unavailable. This is what a
+    /// failover looks like if the surviving host cannot start the group. Returns the first such member of a
+    /// group, with its last failure.
     ///
     /// It raises the alert for a failed group, but changes no decision and not the phase.
-    pub fn failure_on_available_hosts(&self, now: Now, id: &GroupId) -> Option<(&ResourceId, &Failure)> {
+    pub(crate) fn failure_on_available_hosts(
+        &self,
+        now: Now,
+        id: &GroupId,
+    ) -> Option<(&ResourceId, &Failure)> {
         let group = self.config.groups.get(id)?;
         let available: Vec<&HostId> =
             group.hosts().filter(|host| self.check_available(group, host).is_ok()).collect();
@@ -113,7 +122,7 @@ impl View<'_> {
     /// Returns until when a resource stays stopped because it has a configuration error or has reached its
     /// failure `threshold`. That is when its oldest failure expires, or `Mono::MAX` if only `ctool ha clear`
     /// can end the wait.
-    pub fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
+    pub(crate) fn given_up_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let policy = self.config.resources.get(resource)?.failures;
 
         let mut total = 0;
@@ -138,7 +147,7 @@ impl View<'_> {
     }
 
     /// Returns true if the failed members of a group are retried without operator action.
-    pub fn is_retried(&self, now: Now, group: &Group) -> bool {
+    pub(crate) fn is_retried(&self, now: Now, group: &Group) -> bool {
         !group.members.iter().any(|member| self.is_given_up(now, member))
     }
 }

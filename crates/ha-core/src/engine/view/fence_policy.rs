@@ -21,7 +21,7 @@ const MAX_CONCURRENT_FENCINGS: usize = 10;
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(120);
 
 /// Why a host is not fenced now, and what the manager does instead.
-pub enum FenceDelay {
+pub(crate) enum FenceDelay {
     /// Decide again at this time.
     Until(Mono, FenceWait),
     /// Too many hosts are lost. Query the fence devices, in case the host is already off.
@@ -31,7 +31,7 @@ pub enum FenceDelay {
 }
 
 impl FenceDelay {
-    pub fn into_wait(self) -> FenceWait {
+    pub(crate) fn into_wait(self) -> FenceWait {
         match self {
             Self::Until(_, wait) | Self::Outage(wait) | Self::Indefinite(wait) => wait,
         }
@@ -41,7 +41,7 @@ impl FenceDelay {
 impl View<'_> {
     /// Decides whether a host may be fenced automatically on behalf of a group. Returns the reason for
     /// fencing it.
-    pub fn may_fence(&self, now: Now, id: &HostId, group: &Group) -> Result<FenceReason, FenceDelay> {
+    pub(crate) fn may_fence(&self, now: Now, id: &HostId, group: &Group) -> Result<FenceReason, FenceDelay> {
         let host = self.hosts.get(id).ok_or(FenceDelay::Indefinite(FenceWait::UnknownHost))?;
         let reason = self.reason_to_fence(id, host, group).map_err(FenceDelay::Indefinite)?;
 
@@ -93,7 +93,8 @@ impl View<'_> {
                 wait_until(now, lost_at + settings.heartbeat_interval, FenceWait::JustLost)?;
             }
 
-            // The agent has responded on a new connection. Wait until the registration completes or times out.
+            // The agent has responded on a new connection. Wait until the registration completes or times
+            // out.
             if matches!(host.link, Some((_, LinkStage::Registering))) {
                 wait_until(now, host.connect_began + settings.detection_time, FenceWait::Reconnecting)?;
             }
@@ -183,7 +184,7 @@ impl View<'_> {
 
     /// Checks whether an operator may fence a host. `force` skips the checks of its partners and of earlier
     /// fencings.
-    pub fn check_operator_fence(&self, host: &HostId, force: bool) -> Result<(), Denial> {
+    pub(crate) fn check_operator_fence(&self, host: &HostId, force: bool) -> Result<(), Denial> {
         self.require_acting()?;
         self.require_host(host)?;
         let fence = DeniedOperation::Fence { host: host.clone() };
@@ -222,14 +223,14 @@ impl View<'_> {
     }
 
     /// Returns true if `ctool ha fence` would be accepted without `--force`.
-    pub fn would_fence(&self, host: &HostId) -> bool {
+    pub(crate) fn would_fence(&self, host: &HostId) -> bool {
         self.check_operator_fence(host, false).is_ok()
     }
 
     /// Returns true if the power state of an unreachable host may be queried. If the host was never seen, its
     /// fence devices are untested. It must then have had `detection_time` to respond, and its kernel must be
     /// silent.
-    pub fn may_query_power(&self, now: Now, id: &HostId) -> bool {
+    pub(crate) fn may_query_power(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         let is_unreachable = matches!(host.state, HostState::Lost | HostState::Unseen) || host.has_left();
         if host.distrust.is_some() || !is_unreachable {
@@ -243,7 +244,7 @@ impl View<'_> {
 
     /// Returns an unmanaged group that was last seen active on a host. Such a group prevents automatic
     /// fencing of the host.
-    pub fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
+    pub(crate) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
         self.groups
             .of_host(host)
             .filter(|id| !self.is_managed(id) && !self.is_instance(id) && !self.groups.is_held(id))
@@ -274,7 +275,7 @@ impl View<'_> {
     }
 
     /// Returns how often a host was fenced automatically within the last `window`.
-    pub fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
+    pub(crate) fn fencings_within(&self, now: Now, host: &HostId, window: Duration) -> usize {
         let window = i64::try_from(window.as_nanos()).unwrap_or(i64::MAX);
         let automatic = self.state.fence_attempts(host).iter().filter(|attempt| attempt.automatic);
         automatic
@@ -283,7 +284,7 @@ impl View<'_> {
     }
 
     /// Returns the error of the last completed attempt to power off a host, if that attempt failed.
-    pub fn last_fence_error(&self, host: &HostId) -> Option<&str> {
+    pub(crate) fn last_fence_error(&self, host: &HostId) -> Option<&str> {
         let (success, result) =
             self.attempts_to_power_off(host).rev().find_map(|attempt| attempt.result.as_ref())?;
         if *success { None } else { Some(result) }
@@ -298,13 +299,13 @@ impl View<'_> {
 
     /// Returns HALO's "fenced" flag: since its last reset, the host was fenced or an automatic fencing was
     /// attempted.
-    pub fn is_fenced(&self, host: &HostId) -> bool {
+    pub(crate) fn is_fenced(&self, host: &HostId) -> bool {
         self.attempts_to_power_off(host).any(|attempt| attempt.automatic || attempt.has_succeeded())
     }
 
     /// Returns a reason not to fence if so many hosts are lost that this manager is more likely to be the one
     /// cut off.
-    pub fn widespread_outage(&self, now: Now) -> Option<WidespreadOutage> {
+    pub(crate) fn widespread_outage(&self, now: Now) -> Option<WidespreadOutage> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
 
         let visible = all.iter().filter(|host| is_visible(host)).count();
@@ -330,7 +331,7 @@ impl View<'_> {
     }
 
     /// Returns the configured fence levels of a host, except those that contain a distrusted device.
-    pub fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
+    pub(crate) fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
             return Vec::new();
         };
@@ -343,16 +344,16 @@ impl View<'_> {
     }
 
     /// Returns true if a host is connected and no resource requires it to be fenced.
-    pub fn is_back(&self, host: &HostId) -> bool {
+    pub(crate) fn is_back(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.is_up() && entry.must_fence.is_none())
     }
 
-    pub fn is_distrusted(&self, host: &HostId) -> bool {
+    pub(crate) fn is_distrusted(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.distrust.is_some())
     }
 
     /// Returns true if a group is still failing over and needs this host to stay off.
-    pub fn is_needed_off(&self, now: Now, host: &HostId) -> bool {
+    pub(crate) fn is_needed_off(&self, now: Now, host: &HostId) -> bool {
         let mut groups = self.groups.of_host(host).filter_map(|id| self.config.groups.get(id));
         groups.any(|group| {
             let is_settled = matches!(
@@ -367,7 +368,7 @@ impl View<'_> {
     }
 
     /// Returns true if a host must be unfenced before any resource may start on it.
-    pub fn awaits_unfencing(&self, host: &HostId) -> bool {
+    pub(crate) fn awaits_unfencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| {
             let boot = entry.agent.as_ref().map(|agent| &agent.boot);
             boot.is_some() && entry.unfenced.as_ref() != boot && entry.can_be_fenced()
@@ -375,19 +376,20 @@ impl View<'_> {
     }
 
     /// Returns true if a host's unfencing is pending and has not failed.
-    pub fn is_being_unfenced(&self, host: &HostId) -> bool {
+    pub(crate) fn is_being_unfenced(&self, host: &HostId) -> bool {
         self.awaits_unfencing(host)
             && self.hosts.get(host).is_some_and(|host| host.unfencing_failed.is_none())
     }
 
     /// Returns the error if a host needs unfencing and the last attempt failed.
-    pub fn unfencing_error(&self, host: &HostId) -> Option<&str> {
+    pub(crate) fn unfencing_error(&self, host: &HostId) -> Option<&str> {
         let (error, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
         if self.awaits_unfencing(host) { Some(error) } else { None }
     }
 }
 
-/// Returns true if a host shows that this manager is not cut off: it is connected, or its absence is explained.
+/// Returns true if a host shows that this manager is not cut off: it is connected, or its absence is
+/// explained.
 fn is_visible(host: &HostEntry) -> bool {
     // Watchdog resets do not count, because they also occur when this manager is cut off.
     let was_seen_off = host.off.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);

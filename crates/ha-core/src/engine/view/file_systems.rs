@@ -8,7 +8,7 @@ use super::View;
 
 impl View<'_> {
     /// Returns the status of a file system, which need not be part of the active configuration.
-    pub fn file_system_status(&self, system: &FileSystem) -> FileSystemStatus {
+    pub(crate) fn file_system_status(&self, system: &FileSystem) -> FileSystemStatus {
         FileSystemStatus {
             name: system.name.clone(),
             configured: self.config.file_systems.contains_key(&system.name),

@@ -10,7 +10,7 @@ use crate::engine::parts::resources::DefinitionId;
 
 impl View<'_> {
     /// Returns the hosts of a group, ordered by the number of other groups on them, fewest first.
-    pub fn by_load<'a>(&self, group: &'a Group) -> Vec<&'a HostId> {
+    pub(crate) fn by_load<'a>(&self, group: &'a Group) -> Vec<&'a HostId> {
         let mut load: BTreeMap<&HostId, usize> = BTreeMap::new();
         let others = self.groups.iter().filter(|(id, _)| **id != group.id && !self.is_instance(id));
         others
@@ -24,7 +24,7 @@ impl View<'_> {
     /// Returns true if it is too early to choose a host for a floating group. After a manager start, the
     /// first host to respond must not get all groups. A group that is still being probed on its previous host
     /// is probably running there.
-    pub fn is_too_early_to_float(&self, group: &Group) -> bool {
+    pub(crate) fn is_too_early_to_float(&self, group: &Group) -> bool {
         if !group.rules.floats {
             return false;
         }
@@ -39,7 +39,7 @@ impl View<'_> {
 
     /// Returns true if a resource belongs to a floating group and was never started or seen running on the
     /// host since its last stop.
-    pub fn is_only_chosen(&self, definition: DefinitionId, host: &HostId) -> bool {
+    pub(crate) fn is_only_chosen(&self, definition: DefinitionId, host: &HostId) -> bool {
         let group = self.group_of(definition).and_then(|group| self.config.groups.get(&group));
         let known = self.resources.known_on(definition, host);
         group.is_some_and(|group| group.rules.floats) && known.is_some_and(|known| !known.unstopped)

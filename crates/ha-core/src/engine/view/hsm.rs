@@ -21,14 +21,14 @@ use crate::engine::parts::hsm::{Drain, DrainStage};
 
 /// An MDT of a file system that has HSM daemons.
 #[derive(Debug, Clone, Copy)]
-pub struct HsmMdt<'a> {
+pub(crate) struct HsmMdt<'a> {
     pub system: &'a str,
     pub resource: &'a ResourceId,
     /// The file system's `hsm_wait`.
     pub wait: Duration,
 }
 
-pub fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
+pub(crate) fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
     let systems = config.file_systems.values().filter_map(|system| Some((system, system.hsm.as_ref()?.wait)));
     systems.flat_map(|(system, wait)| {
         // The OSTs are last, and there can be thousands.
@@ -39,15 +39,16 @@ pub fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
 }
 
 /// Returns true if stopping `resource` stops `mdt`.
-pub fn stops(config: &Config, resource: &ResourceId, mdt: &ResourceId) -> bool {
+pub(crate) fn stops(config: &Config, resource: &ResourceId, mdt: &ResourceId) -> bool {
     let mut with_ancestors =
         std::iter::successors(Some(mdt), |child| config.resources.get(*child)?.parent.as_ref());
     with_ancestors.any(|ancestor| ancestor == resource)
 }
 
 impl View<'_> {
-    /// Returns true if a group or its host has a failure. A stop is then part of a failover, and must not wait.
-    pub fn is_failing(&self, now: Now, group: &Group, host: &HostId) -> bool {
+    /// Returns true if a group or its host has a failure. A stop is then part of a failover, and must not
+    /// wait.
+    pub(crate) fn is_failing(&self, now: Now, group: &Group, host: &HostId) -> bool {
         let is_serving = self
             .hosts
             .get(host)
@@ -66,7 +67,7 @@ impl View<'_> {
     }
 
     /// Returns true if a group that wants to leave its host does so for a command or by its configuration.
-    pub fn is_planned_move(&self, group: &Group, from: &HostId, to: &HostId) -> bool {
+    pub(crate) fn is_planned_move(&self, group: &Group, from: &HostId, to: &HostId) -> bool {
         self.state.groups.get(&group.id).is_some_and(|flags| flags.wanted_on.as_ref() == Some(to))
             || !self.is_active(from)
             || !group.hosts().any(|host| host == from)
@@ -77,8 +78,9 @@ impl View<'_> {
         self.config.resources.get(mdt).map(|resource| &resource.group)
     }
 
-    /// Returns true while an MDT of the drain is about to stop, is stopping, or is on its way to another host.
-    pub fn needs_hold(&self, system: &str, drain: &Drain) -> bool {
+    /// Returns true while an MDT of the drain is about to stop, is stopping, or is on its way to another
+    /// host.
+    pub(crate) fn needs_hold(&self, system: &str, drain: &Drain) -> bool {
         if !self.acts() {
             return false;
         }
@@ -134,7 +136,7 @@ impl View<'_> {
     }
 
     /// Returns the running commands that stop an MDT of the drain.
-    pub fn commands_of(&self, drain: &Drain) -> Vec<CommandId> {
+    pub(crate) fn commands_of(&self, drain: &Drain) -> Vec<CommandId> {
         let goals = self.commands.goals().iter();
         let goals =
             goals.filter(|(_, goal)| drain.mdts.iter().any(|(mdt, host)| self.goal_stops(goal, mdt, host)));
@@ -146,7 +148,7 @@ impl View<'_> {
     }
 
     /// Describes the drains that a command with this goal and these jobs would cause.
-    pub fn consequences_for_hsm(&self, goal: &Goal, jobs: &[Job]) -> Vec<String> {
+    pub(crate) fn consequences_for_hsm(&self, goal: &Goal, jobs: &[Job]) -> Vec<String> {
         let mut drained: BTreeMap<&str, Duration> = BTreeMap::new();
         for mdt in hsm_mdts(self.config) {
             let Some(host) = self.resources.running_on(mdt.resource) else { continue };
@@ -169,7 +171,7 @@ impl View<'_> {
     }
 
     /// Returns the progress of a drain, or `None` if the MDTs of the file system need not wait.
-    pub fn draining(&self, system: &str) -> Option<WaitReason> {
+    pub(crate) fn draining(&self, system: &str) -> Option<WaitReason> {
         let drain = self.hsm.drain(system).filter(|drain| drain.stage == DrainStage::Draining)?;
         let progress = match (&drain.error, drain.running) {
             (Some(error), _) => DrainProgress::DaemonUnavailable { error: error.clone() },
@@ -179,7 +181,7 @@ impl View<'_> {
         Some(WaitReason::DrainingHsm { file_system: system.to_owned(), progress })
     }
 
-    pub fn hsm_alerts(&self, now: Now) -> Vec<DetailedAlert> {
+    pub(crate) fn hsm_alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for (system, entry) in self.hsm.iter() {
             alerts.extend(self.hold_alert(system));

@@ -9,14 +9,14 @@ use super::View;
 
 impl View<'_> {
     /// Returns the object of every unfinished job, with the id of its running command.
-    pub fn objects_with_open_jobs(&self) -> impl Iterator<Item = (&str, CommandId)> {
+    pub(crate) fn objects_with_open_jobs(&self) -> impl Iterator<Item = (&str, CommandId)> {
         let open = self.jobs.keys().filter_map(|id| Some((*id, self.state.jobs.get(id)?)));
         let left = open.flat_map(|(id, all)| all.jobs.iter().map(move |job| (job, id)));
         left.filter(|(job, _)| job.end.is_none()).map(|(job, id)| (job.object.as_str(), id))
     }
 
     /// Returns a command with its jobs and their steps, if it is still in the history.
-    pub fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
+    pub(crate) fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
         let all = self.state.jobs.get(&id);
         let jobs = all.into_iter().flat_map(|all| all.jobs.iter().enumerate());
         Some(JobsStatus {
@@ -50,7 +50,7 @@ impl View<'_> {
 
     /// Computes the progress of a command from its jobs. The command fails once a job has failed and no other
     /// job of that stage is running.
-    pub fn progress_of_jobs(&self, id: CommandId) -> Progress {
+    pub(crate) fn progress_of_jobs(&self, id: CommandId) -> Progress {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
         let Some(stage) = current_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
@@ -77,7 +77,7 @@ impl View<'_> {
 }
 
 /// Returns the lowest stage that has a job which has not succeeded yet.
-pub fn current_stage(jobs: &[Job]) -> Option<u32> {
+pub(crate) fn current_stage(jobs: &[Job]) -> Option<u32> {
     jobs.iter().find(|job| !job.is_done()).map(|job| job.stage)
 }
 

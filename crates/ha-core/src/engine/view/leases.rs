@@ -10,7 +10,7 @@ use super::View;
 
 impl View<'_> {
     /// Returns how long the agent should keep feeding the watchdog without a heartbeat acknowledgement.
-    pub fn lease(&self, host: &HostId) -> Option<Duration> {
+    pub(crate) fn lease(&self, host: &HostId) -> Option<Duration> {
         // A manager that only observes must not cause a reset.
         if !self.leadership.manages() {
             return None;
@@ -19,15 +19,15 @@ impl View<'_> {
     }
 
     /// Returns the lease that was sent to a host's agent and the watchdog timeout that the agent reported.
-    pub fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
+    pub(crate) fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
         let host = self.hosts.get(id)?;
         Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })
     }
 
-    /// Returns the time by which a self-protected host has certainly been reset. This is (L + 2W)(1 + 2 rho) +
-    /// margin after the last acknowledgement, where L is the lease, W is the watchdog timeout and rho is
+    /// Returns the time by which a self-protected host has certainly been reset. This is (L + 2W)(1 + 2 rho)
+    /// + margin after the last acknowledgement, where L is the lease, W is the watchdog timeout and rho is
     /// the clock drift.
-    pub fn watchdog_reset_deadline(&self, id: &HostId) -> Option<Mono> {
+    pub(crate) fn watchdog_reset_deadline(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
         // With etcd, an acknowledgement may never have been sent. Rely only on a watchdog that the agent has

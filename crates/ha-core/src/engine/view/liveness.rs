@@ -17,7 +17,7 @@ const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The liveness of a host, and when it can next change without an event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Assessment {
+pub(crate) struct Assessment {
     pub liveness: Liveness,
     pub recheck_at: Option<Mono>,
 }
@@ -41,14 +41,14 @@ enum FirstContact {
 
 impl View<'_> {
     /// Returns how long a connected host has been silent, once that has reached `detection_time`.
-    pub fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
+    pub(crate) fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
         let silent = now.since(host.last_message_at.unwrap_or(now));
         if silent >= self.config.settings.detection_time { Some(silent) } else { None }
     }
 
     /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.
-    pub fn assess(&self, id: &HostId, now: Mono) -> Option<Assessment> {
+    pub(crate) fn assess(&self, id: &HostId, now: Mono) -> Option<Assessment> {
         let host = self.hosts.get(id)?;
         let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::is_fence);
         if host.is_up() {
@@ -92,8 +92,8 @@ impl View<'_> {
             FirstContact::AwaitedUntil(_) | FirstContact::NotAwaited => {}
         }
 
-        // A host that refuses connections is running, and only its agent is down. It gets `agent_grace` instead
-        // of `detection_time`.
+        // A host that refuses connections is running, and only its agent is down. It gets `agent_grace`
+        // instead of `detection_time`.
         let Settings { detection_time, agent_grace, heartbeat_interval, .. } = self.config.settings;
         let last_heard = host.last_message_at.unwrap_or(self.leadership.begun());
         let (deadline, waiting, expired) = match host.refused_since {
@@ -128,7 +128,7 @@ impl View<'_> {
     }
 
     /// Returns the reason why a host cannot run a query or job step now, if there is one.
-    pub fn task_obstacle(&self, id: &HostId) -> Option<String> {
+    pub(crate) fn task_obstacle(&self, id: &HostId) -> Option<String> {
         let Some(host) = self.hosts.get(id) else { return Some(format!("host {id} does not exist")) };
         let agent = match &host.agent {
             Some(agent) if host.is_up() => agent,
@@ -144,7 +144,7 @@ impl View<'_> {
     }
 
     /// Like [`Self::task_obstacle`], for a task on a ZFS pool or dataset.
-    pub fn zfs_task_obstacle(&self, id: &HostId) -> Option<String> {
+    pub(crate) fn zfs_task_obstacle(&self, id: &HostId) -> Option<String> {
         if let Some(why) = self.task_obstacle(id) {
             return Some(why);
         }

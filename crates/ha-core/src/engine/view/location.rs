@@ -12,7 +12,7 @@ use crate::engine::parts::resources::StateOnHost;
 
 /// The location of a group, according to where its members are running, starting or stopping.
 #[derive(Debug, Clone, Copy)]
-pub enum GroupLocation<'a> {
+pub(crate) enum GroupLocation<'a> {
     Nowhere,
     On(&'a HostId),
     Several,
@@ -20,7 +20,7 @@ pub enum GroupLocation<'a> {
 
 impl View<'_> {
     /// Returns, for each host, the members of a group that are running, starting or stopping there.
-    pub fn members_by_host(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
+    pub(crate) fn members_by_host(&self, group: &Group) -> BTreeMap<HostId, Vec<ResourceId>> {
         let mut here: BTreeMap<HostId, Vec<ResourceId>> = BTreeMap::new();
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
@@ -37,7 +37,7 @@ impl View<'_> {
     }
 
     /// Returns whether a group is on no host, on one host or on several.
-    pub fn place(&self, group: &Group) -> GroupLocation<'_> {
+    pub(crate) fn place(&self, group: &Group) -> GroupLocation<'_> {
         if self.is_shared(group) {
             return self.place_of_shared(group);
         }
@@ -59,7 +59,7 @@ impl View<'_> {
 
     /// Returns true if a group consists only of remote file systems, which several hosts may safely mount at
     /// the same time.
-    pub fn is_shared(&self, group: &Group) -> bool {
+    pub(crate) fn is_shared(&self, group: &Group) -> bool {
         let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
         members.all(|resource| storage::is_remote(&resource.spec))
     }
@@ -84,7 +84,7 @@ impl View<'_> {
     }
 
     /// Returns the host of a group, if it is on exactly one.
-    pub fn location(&self, group: &Group) -> Option<HostId> {
+    pub(crate) fn location(&self, group: &Group) -> Option<HostId> {
         match self.place(group) {
             GroupLocation::On(host) => Some(host.clone()),
             GroupLocation::Nowhere | GroupLocation::Several => None,
@@ -93,7 +93,7 @@ impl View<'_> {
 
     /// Returns the host on which a group has failed or died, if there is exactly one. The group must be
     /// stopped there before it is restarted.
-    pub fn location_in_error(&self, group: &Group) -> Option<HostId> {
+    pub(crate) fn location_in_error(&self, group: &Group) -> Option<HostId> {
         let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
         let mut failed = definitions
             .flat_map(|(_, definition)| definition.on.keys().filter(|host| definition.is_broken_on(host)));
@@ -102,7 +102,7 @@ impl View<'_> {
     }
 
     /// Returns the phase of a group on which the manager takes no action now, from its observed state alone.
-    pub fn observed_phase(&self, group: &Group, location: Option<&HostId>) -> Phase {
+    pub(crate) fn observed_phase(&self, group: &Group, location: Option<&HostId>) -> Phase {
         if let Some(host) = location {
             let is_complete = group.members.iter().all(|member| self.resources.is_running(member, host));
             return if is_complete { Phase::Running } else { Phase::Partial };
@@ -118,17 +118,17 @@ impl View<'_> {
     }
 
     /// Returns the last reconciled phase of a group, or `None` if the group does not exist.
-    pub fn phase(&self, group: &GroupId) -> Option<Phase> {
+    pub(crate) fn phase(&self, group: &GroupId) -> Option<Phase> {
         self.groups.get(group).map(|entry| entry.phase)
     }
 
     /// Returns true if a resource was reported as not running on a host, or the host is off.
-    pub fn is_down(&self, host: &HostId, known: &StateOnHost) -> bool {
+    pub(crate) fn is_down(&self, host: &HostId, known: &StateOnHost) -> bool {
         known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
     }
 
     /// Returns the groups that are or were last seen on a host. Clones are excluded, because they never move.
-    pub fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
+    pub(crate) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let mut found = Vec::new();
         for group in self.config.groups.values().filter(|group| group.clone_of.is_none()) {
             let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
@@ -141,7 +141,7 @@ impl View<'_> {
 
     /// Returns true if any member of a group may still be on a host. This includes a member whose stop has
     /// failed or has not been confirmed by a probe.
-    pub fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
+    pub(crate) fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
         group
             .members
             .iter()
@@ -151,7 +151,7 @@ impl View<'_> {
 
     /// Returns true if all ancestors of a resource are running. Checking only the parent is not enough,
     /// because it may be about to stop for a failure higher up.
-    pub fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
+    pub(crate) fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
         self.with_ancestors(member).skip(1).all(|ancestor| {
             self.resources
                 .known(ancestor, host)
@@ -160,17 +160,20 @@ impl View<'_> {
     }
 
     /// Returns the dependents of a resource that are in its own group. Shared resources are not.
-    pub fn children_in_group(&self, member: &ResourceId) -> impl Iterator<Item = &ResourceId> + use<'_> {
+    pub(crate) fn children_in_group(
+        &self,
+        member: &ResourceId,
+    ) -> impl Iterator<Item = &ResourceId> + use<'_> {
         let children = self.config.resources.get(member).into_iter().flat_map(|resource| &resource.children);
         children.filter(|child| !self.config.groups.contains_key(child.as_str()))
     }
 
-    pub fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
+    pub(crate) fn children_are_down(&self, member: &ResourceId, host: &HostId) -> bool {
         self.children_in_group(member).all(|child| self.is_proven_stopped(child, host))
     }
 
     /// Returns true if a resource is stopped on a host under its current and all its former definitions.
-    pub fn is_proven_stopped(&self, resource: &ResourceId, host: &HostId) -> bool {
+    pub(crate) fn is_proven_stopped(&self, resource: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.resources.definition_of(resource) else { return true };
         self.resources
             .same_resource(current)

@@ -10,21 +10,21 @@ use crate::engine::parts::resources::DefinitionId;
 
 const OBSERVE_MODE_MESSAGE: &str = "The specified command can only be used when running in managed mode.";
 
-pub fn conflict<T>(message: impl Into<String>) -> Result<T, Denial> {
+pub(crate) fn conflict<T>(message: impl Into<String>) -> Result<T, Denial> {
     Err(Denial { kind: DeniedKind::Conflict, operation: None, reason: message.into() })
 }
 
-pub fn not_found<T>(message: impl Into<String>) -> Result<T, Denial> {
+pub(crate) fn not_found<T>(message: impl Into<String>) -> Result<T, Denial> {
     Err(Denial { kind: DeniedKind::NotFound, operation: None, reason: message.into() })
 }
 
 impl View<'_> {
     /// Returns true if this manager may start, stop and fence.
-    pub fn acts(&self) -> bool {
+    pub(crate) fn acts(&self) -> bool {
         self.leadership.manages() && self.leadership.superseded().is_none() && self.state.went_back.is_none()
     }
 
-    pub fn require_acting(&self) -> Result<(), Denial> {
+    pub(crate) fn require_acting(&self) -> Result<(), Denial> {
         if let Some(epoch) = self.leadership.superseded() {
             return conflict(format!(
                 "Another manager has taken over (epoch {epoch}); this manager is only observing."
@@ -38,20 +38,20 @@ impl View<'_> {
         if self.leadership.manages() { Ok(()) } else { conflict(OBSERVE_MODE_MESSAGE) }
     }
 
-    pub fn require_host(&self, id: &HostId) -> Result<(), Denial> {
+    pub(crate) fn require_host(&self, id: &HostId) -> Result<(), Denial> {
         if self.config.hosts.contains_key(id) { Ok(()) } else { not_found(format!("Host '{id}' not found.")) }
     }
 
-    pub fn group_flags(&self, group: &GroupId) -> GroupFlags {
+    pub(crate) fn group_flags(&self, group: &GroupId) -> GroupFlags {
         self.state.groups.get(group).cloned().unwrap_or_default()
     }
 
-    pub fn host_flags(&self, host: &HostId) -> HostFlags {
+    pub(crate) fn host_flags(&self, host: &HostId) -> HostFlags {
         self.state.hosts.get(host).cloned().unwrap_or_default()
     }
 
     /// Returns the other hosts that share a group with this host.
-    pub fn partners(&self, host: &HostId) -> Vec<HostId> {
+    pub(crate) fn partners(&self, host: &HostId) -> Vec<HostId> {
         let mut partners: Vec<HostId> = self
             .config
             .groups
@@ -64,17 +64,17 @@ impl View<'_> {
         partners
     }
 
-    pub fn is_active(&self, host: &HostId) -> bool {
+    pub(crate) fn is_active(&self, host: &HostId) -> bool {
         !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
     }
 
-    pub fn uses_etcd(&self) -> bool {
+    pub(crate) fn uses_etcd(&self) -> bool {
         self.config.settings.etcd.is_some()
     }
 
     /// Returns true if the manager may act on a group. The unmanaged flag overrides everything else, and
     /// maintenance makes a group temporarily unmanaged.
-    pub fn is_managed(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_managed(&self, group: &GroupId) -> bool {
         let flags = self.state.groups.get(group);
         if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
             return false;
@@ -92,30 +92,30 @@ impl View<'_> {
     }
 
     /// Returns true if a host has announced its shutdown, and has not returned from it.
-    pub fn is_shutting_down(&self, host: &HostId) -> bool {
+    pub(crate) fn is_shutting_down(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|host| host.departure.is_some())
     }
 
     /// Returns true if an operator has requested that no group or clone run on a host.
-    pub fn must_be_vacated(&self, host: &HostId) -> bool {
+    pub(crate) fn must_be_vacated(&self, host: &HostId) -> bool {
         self.state.hosts.get(host).is_some_and(|flags| flags.left)
     }
 
     /// Returns true if the manager is responsible for keeping this definition running.
-    pub fn is_definition_managed(&self, definition: DefinitionId) -> bool {
+    pub(crate) fn is_definition_managed(&self, definition: DefinitionId) -> bool {
         let current = self.resources.get(&definition).is_some_and(|definition| definition.current);
         current && self.acts() && self.group_of(definition).is_some_and(|group| self.is_managed(&group))
     }
 
     /// Returns true if it counts as a failure when this resource stops running on a host. It does not during
     /// a host shutdown, because the service manager unmounts all file systems.
-    pub fn should_run(&self, definition: DefinitionId, host: &HostId) -> bool {
+    pub(crate) fn should_run(&self, definition: DefinitionId, host: &HostId) -> bool {
         !self.is_shutting_down(host) && self.is_definition_managed(definition)
     }
 
-    /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset that
-    /// is not in service.
-    pub fn is_kept_stopped(&self, member: &ResourceId) -> bool {
+    /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset
+    /// that is not in service.
+    pub(crate) fn is_kept_stopped(&self, member: &ResourceId) -> bool {
         if self.groups.is_new(member) && !self.config.groups.contains_key(member.as_str()) {
             return true;
         }
@@ -124,20 +124,23 @@ impl View<'_> {
     }
 
     /// Returns a resource, its parent, and so on up to the root of its group.
-    pub fn with_ancestors<'a>(&'a self, resource: &'a ResourceId) -> impl Iterator<Item = &'a ResourceId> {
+    pub(crate) fn with_ancestors<'a>(
+        &'a self,
+        resource: &'a ResourceId,
+    ) -> impl Iterator<Item = &'a ResourceId> {
         std::iter::successors(Some(resource), |child| self.config.resources.get(*child)?.parent.as_ref())
     }
 
-    pub fn is_stopped_by_operator(&self, group: &Group) -> bool {
+    pub(crate) fn is_stopped_by_operator(&self, group: &Group) -> bool {
         self.group_flags(&group.id).stopped || self.is_kept_stopped(&group.root) || group.rules.is_stopped()
     }
 
-    pub fn in_maintenance(&self, host: &HostId) -> bool {
+    pub(crate) fn in_maintenance(&self, host: &HostId) -> bool {
         self.state.maintenance_until.is_some()
             || self.state.hosts.get(host).is_some_and(|flags| flags.maintenance_until.is_some())
     }
 
-    pub fn group_of(&self, definition: DefinitionId) -> Option<GroupId> {
+    pub(crate) fn group_of(&self, definition: DefinitionId) -> Option<GroupId> {
         let entry = self.resources.get(&definition)?;
         self.config.resources.get(&entry.spec.id).map(|resource| resource.group.clone())
     }

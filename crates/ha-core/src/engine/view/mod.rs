@@ -1,28 +1,29 @@
 //! Decisions and reports, as functions of a read-only view of the engine.
 //!
-//! A [`View`] has no timers and no effects, so no function here can change anything. The two rules that protect data are
-//! [`proofs`], which decides whether a resource may start, and [`fence_policy`], which decides whether a host may be fenced.
+//! A [`View`] has no timers and no effects, so no function here can change anything. The two rules that
+//! protect data are [`proofs`], which decides whether a resource may start, and [`fence_policy`], which
+//! decides whether a host may be fenced.
 
 mod alerts;
 mod clones;
 mod colocation;
 mod failover;
 mod failures;
-pub mod fence_policy;
+pub(crate) mod fence_policy;
 mod file_systems;
 mod floating;
-pub mod hsm;
-pub mod jobs;
+pub(crate) mod hsm;
+pub(crate) mod jobs;
 mod leases;
-pub mod liveness;
-pub mod location;
-pub mod management;
+pub(crate) mod liveness;
+pub(crate) mod location;
+pub(crate) mod management;
 mod multi_mount;
-pub mod placement;
+pub(crate) mod placement;
 mod processes;
-pub mod proofs;
+pub(crate) mod proofs;
 mod service_nodes;
-pub mod shared;
+pub(crate) mod shared;
 mod status;
 
 use coordinatool_ha_model::config::Config;
@@ -42,7 +43,7 @@ use super::parts::service_nodes::Nids;
 
 /// Shared references to the configuration and to the parts that decisions and reports read.
 #[derive(Debug, Clone, Copy)]
-pub struct View<'a> {
+pub(crate) struct View<'a> {
     pub config: &'a Config,
     pub state: &'a State,
     pub leadership: &'a Leadership,

@@ -12,7 +12,10 @@ use super::View;
 
 impl<'a> View<'a> {
     /// Returns the members of a group that have a target or pool, if more than one host can run the group.
-    pub fn shared_disks(&self, id: &GroupId) -> impl Iterator<Item = (&'a ResourceId, Disk)> + use<'a> {
+    pub(crate) fn shared_disks(
+        &self,
+        id: &GroupId,
+    ) -> impl Iterator<Item = (&'a ResourceId, Disk)> + use<'a> {
         let config = self.config;
         let group = config.groups.get(id).filter(|group| group.hosts().nth(1).is_some());
         let members = group.into_iter().flat_map(|group| &group.members);
@@ -20,16 +23,16 @@ impl<'a> View<'a> {
     }
 
     /// Returns the refusal by a resource's disk that blocks its start.
-    pub fn disk_refusal(&self, resource: &ResourceId) -> Option<&'a Failure> {
+    pub(crate) fn disk_refusal(&self, resource: &ResourceId) -> Option<&'a Failure> {
         self.state.failures.get(resource)?.iter().rfind(|failure| failure.is_refused_start())
     }
 
-    pub fn has_disk_refusal(&self, id: &GroupId) -> bool {
+    pub(crate) fn has_disk_refusal(&self, id: &GroupId) -> bool {
         let group = self.config.groups.get(id);
         group.is_some_and(|group| group.members.iter().any(|member| self.disk_refusal(member).is_some()))
     }
 
-    pub fn multi_mount_alerts(&self) -> Vec<DetailedAlert> {
+    pub(crate) fn multi_mount_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = self.refusal_alerts();
         alerts.extend(self.unprotected_disk_alerts());
         alerts.extend(self.hostid_alerts());
@@ -87,8 +90,8 @@ impl<'a> View<'a> {
         alerts.into_values().collect()
     }
 
-    /// Without a hostid, a host cannot import a protected pool. With the hostid of the pool's user, it imports
-    /// the pool without any check (`spa_activity_check_required` in OpenZFS).
+    /// Without a hostid, a host cannot import a protected pool. With the hostid of the pool's user, it
+    /// imports the pool without any check (`spa_activity_check_required` in OpenZFS).
     fn hostid_alerts_of(&self, group: &Group) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         let mut owners: BTreeMap<u32, &HostId> = BTreeMap::new();
@@ -98,7 +101,8 @@ impl<'a> View<'a> {
             let since = hostid.since.0;
 
             if hostid.value == 0 {
-                let text = "the host has no hostid, which ZFS needs for multi-mount protection; run `zgenhostid` there";
+                let text = "the host has no hostid, which ZFS needs for multi-mount protection; run \
+                            `zgenhostid` there";
                 alerts.push(DetailedAlert::new(AlertKind::DiskUnprotected, host.as_str(), text, since));
             } else if owner != host {
                 let text = format!(

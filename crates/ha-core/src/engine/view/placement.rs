@@ -10,7 +10,7 @@ use super::View;
 use crate::engine::parts::hosts::HostEntry;
 
 /// Whether a group should leave its current host.
-pub enum Relocation {
+pub(crate) enum Relocation {
     Stay,
     MoveTo(HostId),
     /// The group should leave, but cannot.
@@ -20,7 +20,7 @@ pub enum Relocation {
 impl View<'_> {
     /// Checks whether a group can be started on a host, taking earlier failures and the host's health into
     /// account.
-    pub fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub(crate) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         self.can_take(group, id)?;
 
         for member in group.members.iter().filter(|member| self.affects_placement(now, group, member)) {
@@ -33,7 +33,7 @@ impl View<'_> {
 
     /// Checks whether a group can be started on a host, ignoring earlier failures. Clones also run on
     /// deactivated hosts.
-    pub fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub(crate) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         if let Some(target) = self.nids.unreachable_target(&group.id, id) {
             return Err(Obstacle::NotServiceNode { host: id.clone(), target: target.clone() });
         }
@@ -42,7 +42,7 @@ impl View<'_> {
 
     /// Like [`Self::can_take`], but does not check whether clients would find the group's targets on the
     /// host.
-    pub fn check_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub(crate) fn check_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::UnknownHost { host: id.clone() }) };
 
         if let Some(flags) = self.state.hosts.get(id) {
@@ -91,7 +91,7 @@ impl View<'_> {
         }
     }
 
-    pub fn failed_test(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
+    pub(crate) fn failed_test(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
         group.rules.test.as_ref()?;
         let error = self.eligibility.failure(&group.id, host)?;
         Some(Obstacle::TestFailed { host: host.clone(), error: error.clone() })
@@ -130,7 +130,7 @@ impl View<'_> {
 
     /// Returns the best host for a group, excluding `except` and hosts where it failed too often. Otherwise
     /// returns the reasons why no host qualifies.
-    pub fn best_host(
+    pub(crate) fn best_host(
         &self,
         now: Now,
         group: &Group,
@@ -151,7 +151,7 @@ impl View<'_> {
 
     /// Returns the best host for a group that is not running. As a last resort, this is the host where it
     /// failed least often.
-    pub fn host_to_start_on(&self, now: Now, group: &Group) -> Result<HostId, Vec<Obstacle>> {
+    pub(crate) fn host_to_start_on(&self, now: Now, group: &Group) -> Result<HostId, Vec<Obstacle>> {
         let obstacles = match self.best_host(now, group, None) {
             Ok(host) => return Ok(host),
             Err(obstacles) => obstacles,
@@ -169,13 +169,13 @@ impl View<'_> {
 
     /// Returns when a group with `auto_failback` may return to its home host, provided that the host stays
     /// healthy.
-    pub fn returns_at(&self, group: &Group) -> Option<Mono> {
+    pub(crate) fn returns_at(&self, group: &Group) -> Option<Mono> {
         let since = self.healthy_since(group, &group.home)?;
         Some(since + self.config.settings.failback_after)
     }
 
     /// Decides whether a group should leave its current host.
-    pub fn relocation(&self, now: Now, group: &Group, location: &HostId) -> Relocation {
+    pub(crate) fn relocation(&self, now: Now, group: &Group, location: &HostId) -> Relocation {
         if group.clone_of.is_some() {
             return Relocation::Stay;
         }

@@ -17,14 +17,14 @@ impl View<'_> {
 
     /// Returns the first removed process of a group that is not known to be stopped on a host. The group's
     /// root is ignored.
-    pub fn retired_of(&self, group: &str, host: &HostId) -> Option<&Definition> {
+    pub(crate) fn retired_of(&self, group: &str, host: &HostId) -> Option<&Definition> {
         self.retired_on(host)
             .find(|definition| group_of(&definition.spec) == Some(group) && !definition.is_process_root())
     }
 
     /// Returns true if a removed process with the same name may still be running on a host. The agent
     /// identifies processes by name and would mistake the old one for the new one.
-    pub fn has_retired_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
+    pub(crate) fn has_retired_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
         definition.current && self.retired_on(host).any(|other| other.spec.id == definition.spec.id)
     }
 }

@@ -1,8 +1,8 @@
 //! The start rule, which prevents a double mount.
 //!
 //! A resource may start on a host only if that host has no unfinished operation on it, and every other
-//! candidate host has a stopped-proof or an off-proof. `Engine::send_operation` is the only function that sends a
-//! start, and it asserts this rule.
+//! candidate host has a stopped-proof or an off-proof. `Engine::send_operation` is the only function that
+//! sends a start, and it asserts this rule.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use crate::engine::parts::resources::{DefinitionId, StateOnHost};
 
 /// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum MissingProof {
+pub(crate) enum MissingProof {
     /// The host is connected, and the resource must be probed there again.
     Probe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
@@ -39,7 +39,7 @@ pub enum MissingProof {
 
 /// The period from which evidence counts as a proof.
 #[derive(Debug, Clone, Copy)]
-pub struct ProofWindow {
+pub(crate) struct ProofWindow {
     /// When the need for the proof arose. The evidence must have been requested at this time or later.
     pub since: Mono,
     /// The evidence must be at most `proof_age` old at this time.
@@ -48,7 +48,7 @@ pub struct ProofWindow {
 
 /// The state of a host's off-proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffProofState {
+pub(crate) enum OffProofState {
     Valid,
     /// The fence devices reported the host as off, but outside the window. They must be queried again.
     Stale,
@@ -58,7 +58,7 @@ pub enum OffProofState {
 impl View<'_> {
     /// Returns the proofs that a start of `definition` on `target` lacks. If there are none, the resource may
     /// start now.
-    pub fn missing_for_start(
+    pub(crate) fn missing_for_start(
         &self,
         definition: DefinitionId,
         target: &HostId,
@@ -69,7 +69,7 @@ impl View<'_> {
     }
 
     /// Like [`Self::missing_for_start`], for a job that has its own proof window.
-    pub fn missing_proofs(
+    pub(crate) fn missing_proofs(
         &self,
         definition: DefinitionId,
         target: &HostId,
@@ -78,7 +78,8 @@ impl View<'_> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&definition) else { return missing };
 
-        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for it.
+        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for
+        // it.
         let shared = storage::is_remote(&wanted.spec);
         for (id, other) in self.resources.same_resource(definition) {
             for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
@@ -130,7 +131,8 @@ impl View<'_> {
         Some(MissingProof::Probe(host.clone(), definition))
     }
 
-    /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly shutdown.
+    /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly
+    /// shutdown.
     fn missing_while_disconnected(
         &self,
         host: &HostId,
@@ -148,9 +150,9 @@ impl View<'_> {
         }
     }
 
-    /// Off-proof: the fence devices reported the host as off within the window, an operator confirmed it, or its watchdog has
-    /// fired. Any later sign of life has removed the proof.
-    pub fn off_proof(&self, host: &HostId, window: ProofWindow) -> OffProofState {
+    /// Off-proof: the fence devices reported the host as off within the window, an operator confirmed it, or
+    /// its watchdog has fired. Any later sign of life has removed the proof.
+    pub(crate) fn off_proof(&self, host: &HostId, window: ProofWindow) -> OffProofState {
         match self.hosts.get(host).and_then(|host| host.off.as_ref()) {
             Some(off) if off.stands() || self.is_fresh(off.read, off.read, window) => OffProofState::Valid,
             Some(_) => OffProofState::Stale,

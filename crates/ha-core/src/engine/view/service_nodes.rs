@@ -14,14 +14,14 @@ use super::View;
 
 impl View<'_> {
     /// Returns the NIDs of targets and hosts that have been read so far.
-    pub fn service_nodes(&self) -> ServiceNodes {
+    pub(crate) fn service_nodes(&self) -> ServiceNodes {
         ServiceNodes { targets: self.state.service_nodes.clone(), hosts: self.nids.of_hosts().clone() }
     }
 
     /// Returns a critical alert for each target that is running on a host that is not one of its service
     /// nodes. Returns a warning for each other host that is configured for a target without being its service
     /// node.
-    pub fn service_node_alerts(&self) -> Vec<DetailedAlert> {
+    pub(crate) fn service_node_alerts(&self) -> Vec<DetailedAlert> {
         let nodes = self.service_nodes();
         let systems = self.config.file_systems.values();
         systems.flat_map(|system| self.service_node_alerts_of(system, &nodes)).collect()

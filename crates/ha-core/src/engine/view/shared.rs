@@ -13,7 +13,7 @@ use crate::engine::parts::resources::KnownState;
 
 /// What a parent asks of a shared resource on one host. The highest value of all parents decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SharedNeed {
+pub(crate) enum SharedNeed {
     /// The parent is not running there, or is about to be stopped. The shared resource must stop.
     Unneeded,
     /// The parent is starting, or its state is not certain. The shared resource is left as it is.
@@ -26,7 +26,7 @@ pub enum SharedNeed {
 
 impl<'a> View<'a> {
     /// Returns the instances of the shared resources that depend on a resource, on all hosts.
-    pub fn shared_dependents(&self, parent: &ResourceId) -> impl Iterator<Item = &'a Group> + use<'a> {
+    pub(crate) fn shared_dependents(&self, parent: &ResourceId) -> impl Iterator<Item = &'a Group> + use<'a> {
         let config = self.config;
         let children = config.resources.get(parent).into_iter().flat_map(|parent| &parent.children);
         // Only the root of a group has the name of a group.
@@ -34,7 +34,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether an instance of a shared resource is needed. Returns `None` for any other group.
-    pub fn need_for(&self, instance: &Group) -> Option<SharedNeed> {
+    pub(crate) fn need_for(&self, instance: &Group) -> Option<SharedNeed> {
         instance.clone_of.as_ref()?;
         let parents = self.parents_of(instance);
         let need = parents.iter().map(|parent| self.need_of(parent, &instance.home)).max()?;
@@ -47,7 +47,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether an instance is needed by its parents other than `leaving`.
-    pub fn need_without(&self, instance: &Group, leaving: &ResourceId) -> SharedNeed {
+    pub(crate) fn need_without(&self, instance: &Group, leaving: &ResourceId) -> SharedNeed {
         let others = self.parents_of(instance).into_iter().filter(|parent| parent.spec.id != *leaving);
         others.map(|parent| self.need_of(parent, &instance.home)).max().unwrap_or(SharedNeed::Unneeded)
     }

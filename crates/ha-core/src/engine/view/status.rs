@@ -22,7 +22,7 @@ const MAX_LISTED_COMMANDS: usize = 50;
 
 impl View<'_> {
     /// Returns the current status of all hosts, groups, alerts and recent commands.
-    pub fn status(&self, now: Now) -> DetailedStatus {
+    pub(crate) fn status(&self, now: Now) -> DetailedStatus {
         // A host that is no longer configured comes last.
         let mut hosts: Vec<_> = self.hosts.iter().collect();
         hosts.sort_by_key(|(_, host)| host.config.as_ref().map_or(usize::MAX, |config| config.position));
@@ -51,7 +51,7 @@ impl View<'_> {
     }
 
     /// Returns the status of an operator command. Commands are kept for longer than the status lists them.
-    pub fn command_status(&self, id: CommandId) -> Option<CommandStatus> {
+    pub(crate) fn command_status(&self, id: CommandId) -> Option<CommandStatus> {
         self.state.commands.get(&id).map(|command| CommandStatus {
             id,
             what: command.what.clone(),
@@ -63,11 +63,11 @@ impl View<'_> {
     }
 
     /// Returns the reasons why a group is waiting, as one text.
-    pub fn waits_of(&self, group: &GroupId) -> String {
+    pub(crate) fn waits_of(&self, group: &GroupId) -> String {
         self.groups.get(group).map(|entry| join(&entry.waits_for, "; ")).unwrap_or_default()
     }
 
-    pub fn describe_group(&self, group: &GroupId) -> String {
+    pub(crate) fn describe_group(&self, group: &GroupId) -> String {
         let Some(entry) = self.groups.get(group) else { return format!("{group} no longer exists") };
         let phase = match entry.phase {
             Phase::Unknown => "is waiting for probes of its state",

@@ -204,7 +204,8 @@ impl World {
                 continue;
             }
 
-            // The agent feeds the watchdog until the lease expires, and the hardware can take twice its timeout.
+            // The agent feeds the watchdog until the lease expires, and the hardware can take twice its
+            // timeout.
             let mut configurations = self.configurations.iter();
             let lease = configurations.find_map(|config| config.hosts.get(&machine.id)?.self_protection);
             let lease = lease.unwrap_or_default().as_secs() * SECOND;

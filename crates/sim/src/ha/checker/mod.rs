@@ -496,8 +496,8 @@ impl World {
         facts.step = StepFacts::default();
         facts.refusals = RefusalFacts::default();
 
-        // An attempt whose intent was not durable counts only if the intent has survived the crash. An attempt
-        // without a stored result may be repeated after it expires.
+        // An attempt whose intent was not durable counts only if the intent has survived the crash. An
+        // attempt without a stored result may be repeated after it expires.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();

@@ -39,8 +39,8 @@ impl RefusalFacts {
 }
 
 impl World {
-    /// Checks an agent's report that another machine is using a volume. That machine must have written `block`
-    /// during the start, so that the block of a dead host never stops a failover.
+    /// Checks an agent's report that another machine is using a volume. That machine must have written
+    /// `block` during the start, so that the block of a dead host never stops a failover.
     pub(in crate::ha) fn check_reported_user(&mut self, host: usize, order: OrderId, block: &MmpBlock) {
         let machine = &self.hosts[host];
         let Some(start) = machine.cgroups.get(&order) else { return };

@@ -91,8 +91,8 @@ impl World {
         }
     }
 
-    /// Returns another host that has imported a pool or is importing it. Hosts whose fence devices have lied are
-    /// ignored.
+    /// Returns another host that has imported a pool or is importing it. Hosts whose fence devices have lied
+    /// are ignored.
     fn other_importer(&self, host: usize, pool: usize) -> Option<usize> {
         let name = &self.jobs.pools[pool].config.name;
         (0..self.hosts.len()).find(|other| {
@@ -220,8 +220,8 @@ impl World {
         !self.jobs.are_simulated() || self.jobs.disks.iter().any(|disk| disk.in_service)
     }
 
-    /// Returns a message as the host's agent interprets it. An old agent negotiates its own protocol version, the
-    /// lower of the two, and must not receive the tasks of later versions.
+    /// Returns a message as the host's agent interprets it. An old agent negotiates its own protocol version,
+    /// the lower of the two, and must not receive the tasks of later versions.
     pub(in crate::ha) fn as_agent_reads(&mut self, host: usize, mut message: ToAgent) -> ToAgent {
         let Some((_, version)) = self.jobs.plan.old_agent.filter(|(old, _)| *old == host) else {
             return message;

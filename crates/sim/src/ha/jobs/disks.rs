@@ -184,8 +184,8 @@ impl World {
         works
     }
 
-    /// Returns whether a disk of the jobs simulator has multi-mount protection. `mkfs.lustre` turns it on for a target
-    /// with service nodes.
+    /// Returns whether a disk of the jobs simulator has multi-mount protection. `mkfs.lustre` turns it on for
+    /// a target with service nodes.
     pub(in crate::ha) fn was_formatted_with_protection(&self, path: &str) -> bool {
         let disk = self.disk_at(path).map(|disk| &self.jobs.disks[disk]);
         let mut arguments = disk.into_iter().flat_map(|disk| disk.mountdata.iter().flatten());

@@ -163,8 +163,8 @@ impl World {
         false
     }
 
-    /// Counts the situations in which [`Self::missed_incident`] forbids a step. A correct manager sends no such
-    /// step, so they cannot be counted there.
+    /// Counts the situations in which [`Self::missed_incident`] forbids a step. A correct manager sends no
+    /// such step, so they cannot be counted there.
     fn count_forbidden_steps(&self, incident: Incident, phase: IncidentPhase) {
         match (incident, phase) {
             (Incident::NotCabled, _) if self.running_command().is_some() => {

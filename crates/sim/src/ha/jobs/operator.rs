@@ -465,7 +465,8 @@ impl World {
             }
         }
 
-        // The job cannot know that the MGS has the index from its own failed mount, so the operator deletes it there.
+        // The job cannot know that the MGS has the index from its own failed mount, so the operator deletes
+        // it there.
         let Some(mgt) = self.mgt() else { return };
         for disk in 0..self.jobs.disks.len() {
             let Disk { zfs: ZfsRole::Dataset { has_lost_intent, .. }, serial, has_data, .. } =

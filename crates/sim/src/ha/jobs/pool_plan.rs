@@ -13,8 +13,8 @@ use super::plan::{FS_NAME, JobPlan, Obstacle};
 use super::pools::{MemberDisk, MemberProgress, Pool, ZfsRole};
 use crate::rng::Rng;
 
-/// Turns the disks of the targets into datasets in one of three runs, and returns their pools. `targets` has the
-/// order of `disks`. The obstacle or incident of the last target moves to a random disk of its pool.
+/// Turns the disks of the targets into datasets in one of three runs, and returns their pools. `targets` has
+/// the order of `disks`. The obstacle or incident of the last target moves to a random disk of its pool.
 pub(super) fn move_to_zfs(
     plan: &mut JobPlan,
     targets: &[Target],

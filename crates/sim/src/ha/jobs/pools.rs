@@ -1,7 +1,7 @@
 //! The ground truth of ZFS pools, and the agent's tasks on them.
 //!
-//! The members and the datasets of a pool are [`Disk`]s, so the checks for disks apply to each of them. An imported
-//! pool is an active volume with the pool's name.
+//! The members and the datasets of a pool are [`Disk`]s, so the checks for disks apply to each of them. An
+//! imported pool is an active volume with the pool's name.
 
 use std::collections::BTreeMap;
 
@@ -329,7 +329,8 @@ impl World {
         }
     }
 
-    /// Executes the next part of `mkfs.lustre` on a dataset. `stage` is the stage of the intent that it creates.
+    /// Executes the next part of `mkfs.lustre` on a dataset. `stage` is the stage of the intent that it
+    /// creates.
     pub(super) fn advance_dataset(
         &mut self,
         disk: usize,

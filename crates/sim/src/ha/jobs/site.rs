@@ -106,8 +106,8 @@ impl World {
             return;
         }
 
-        // An operator's confirmation stays valid until the host responds, even if the host was powered on in the
-        // meantime.
+        // An operator's confirmation stays valid until the host responds, even if the host was powered on in
+        // the meantime.
         if self.checker.confirmed_off.get(&host).is_some_and(|boot| boot + 1 == machine.boot) {
             return;
         }

@@ -10,14 +10,14 @@ use super::Fencing;
 
 /// The position of a device in a host's fencing configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DeviceSlot {
+pub(crate) struct DeviceSlot {
     pub level: usize,
     pub device: usize,
 }
 
 /// The check results of one host.
 #[derive(Debug, Default)]
-pub struct DeviceCheck {
+pub(crate) struct DeviceCheck {
     /// The problem of each failing device, for operators.
     pub problems: BTreeMap<DeviceSlot, String>,
     /// When each device reported the host as off although it was connected.
@@ -26,7 +26,12 @@ pub struct DeviceCheck {
 
 impl Fencing {
     /// Stores the result of a check. Returns true if the device has started or stopped failing.
-    pub fn device_checked(&mut self, host: &HostId, slot: DeviceSlot, problem: Option<String>) -> bool {
+    pub(crate) fn device_checked(
+        &mut self,
+        host: &HostId,
+        slot: DeviceSlot,
+        problem: Option<String>,
+    ) -> bool {
         let check = self.checks.entry(host.clone()).or_default();
         check.off.remove(&slot);
         match problem {
@@ -36,14 +41,20 @@ impl Fencing {
     }
 
     /// Records that a device check has reported a connected host as off.
-    pub fn suspect_device(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
+    pub(crate) fn suspect_device(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
         self.checks.entry(host.clone()).or_default().off.insert(slot, now);
     }
 
     /// Records a message from the host. Removes and returns the devices whose "off" report it disproves.
     ///
-    /// A message that arrives within `tolerance` of a report may have been sent before it, and proves nothing.
-    pub fn refute_devices(&mut self, host: &HostId, now: Mono, tolerance: Duration) -> BTreeSet<DeviceSlot> {
+    /// A message that arrives within `tolerance` of a report may have been sent before it, and proves
+    /// nothing.
+    pub(crate) fn refute_devices(
+        &mut self,
+        host: &HostId,
+        now: Mono,
+        tolerance: Duration,
+    ) -> BTreeSet<DeviceSlot> {
         match self.checks.get_mut(host) {
             Some(check) if check.off.values().all(|received_at| now > *received_at + tolerance) => {
                 std::mem::take(&mut check.off).into_keys().collect()
@@ -53,13 +64,13 @@ impl Fencing {
     }
 
     /// Discards the suspicious "off" reports for a host. Its connection has ended, so they may be correct.
-    pub fn clear_suspicions(&mut self, host: &HostId) {
+    pub(crate) fn clear_suspicions(&mut self, host: &HostId) {
         if let Some(check) = self.checks.get_mut(host) {
             check.off.clear();
         }
     }
 
-    pub fn stop_checking(&mut self, host: &HostId) {
+    pub(crate) fn stop_checking(&mut self, host: &HostId) {
         self.checks.remove(host);
     }
 }

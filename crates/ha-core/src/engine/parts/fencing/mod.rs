@@ -12,16 +12,16 @@ use coordinatool_ha_model::ids::{CallId, HostId};
 
 use self::unfencing::UnfencingNeed;
 
-pub use checks::{DeviceCheck, DeviceSlot};
-pub use run::{
+pub(crate) use checks::{DeviceCheck, DeviceSlot};
+pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
     RunConditions,
 };
-pub use unfencing::Unfencing;
+pub(crate) use unfencing::Unfencing;
 
 /// The receiver of a fence agent's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CallOrigin {
+pub(crate) enum CallOrigin {
     Power(HostId, RunNumber),
     /// A check that the device works.
     Check(HostId, DeviceSlot),
@@ -39,11 +39,11 @@ impl CallOrigin {
 
 /// Identifies a power run, so that a late answer to a replaced run is ignored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RunNumber(u64);
+pub(crate) struct RunNumber(u64);
 
 /// Everything that is in progress on fence devices.
 #[derive(Debug, Default)]
-pub struct Fencing {
+pub(crate) struct Fencing {
     /// At most one run for each host.
     runs: BTreeMap<HostId, PowerRun>,
     last_run: RunNumber,
@@ -60,23 +60,23 @@ pub struct Fencing {
 
 /// Read-only accessors.
 impl Fencing {
-    pub fn runs(&self) -> &BTreeMap<HostId, PowerRun> {
+    pub(crate) fn runs(&self) -> &BTreeMap<HostId, PowerRun> {
         &self.runs
     }
 
-    pub fn check(&self, host: &HostId) -> Option<&DeviceCheck> {
+    pub(crate) fn check(&self, host: &HostId) -> Option<&DeviceCheck> {
         self.checks.get(host)
     }
 
     /// Fenced hosts that are powered on again once no group needs them to be off.
-    pub fn to_power_on(&self) -> &BTreeSet<HostId> {
+    pub(crate) fn to_power_on(&self) -> &BTreeSet<HostId> {
         &self.to_power_on
     }
 }
 
 /// State transitions.
 impl Fencing {
-    pub fn begin_call(&mut self, caller: CallOrigin) -> CallId {
+    pub(crate) fn begin_call(&mut self, caller: CallOrigin) -> CallId {
         self.last_call += 1;
         let call = CallId(self.last_call);
         self.calls.insert(call, caller);
@@ -84,7 +84,11 @@ impl Fencing {
     }
 
     /// Returns the receiver of an answer, and the answer to act on. `None` if the call was cancelled.
-    pub fn end_call(&mut self, call: CallId, answer: DeviceAnswer) -> Option<(CallOrigin, DeviceAnswer)> {
+    pub(crate) fn end_call(
+        &mut self,
+        call: CallId,
+        answer: DeviceAnswer,
+    ) -> Option<(CallOrigin, DeviceAnswer)> {
         let caller = self.calls.remove(&call)?;
         let answer = match answer {
             DeviceAnswer::On => {
@@ -98,7 +102,7 @@ impl Fencing {
     }
 
     /// Forgets the calls of a run, and returns them so that their fence agents can be killed.
-    pub fn cancel_calls(&mut self, host: &HostId, run: &PowerRun) -> Vec<CallId> {
+    pub(crate) fn cancel_calls(&mut self, host: &HostId, run: &PowerRun) -> Vec<CallId> {
         let caller = CallOrigin::Power(host.clone(), run.number());
         let calls = self.calls.iter().filter(|(_, other)| **other == caller).map(|(call, _)| *call).collect();
         self.calls.retain(|_, other| *other != caller);
@@ -106,23 +110,23 @@ impl Fencing {
     }
 
     /// The configuration has other devices for the host, so checks of the old ones no longer count.
-    pub fn devices_replaced(&mut self, host: &HostId) {
+    pub(crate) fn devices_replaced(&mut self, host: &HostId) {
         self.checks.remove(host);
         self.reported_on.remove(host);
         self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
     }
 
-    pub fn schedule_power_on(&mut self, host: HostId) {
+    pub(crate) fn schedule_power_on(&mut self, host: HostId) {
         self.to_power_on.insert(host);
     }
 
-    pub fn unschedule_power_on(&mut self, host: &HostId) {
+    pub(crate) fn unschedule_power_on(&mut self, host: &HostId) {
         self.to_power_on.remove(host);
     }
 
     /// Adjusts the verification times after the manager was stalled until `now`, because the next messages
     /// that it reads may be old.
-    pub fn manager_paused(&mut self, now: Mono) {
+    pub(crate) fn manager_paused(&mut self, now: Mono) {
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks
             .values_mut()

@@ -18,7 +18,7 @@ use crate::power_change::PowerChange;
 
 /// The purpose of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PowerKind {
+pub(crate) enum PowerKind {
     /// Power off, so that the host's groups may run elsewhere.
     Fence {
         automatic: bool,
@@ -34,7 +34,7 @@ pub enum PowerKind {
 
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PowerOutcome {
+pub(crate) enum PowerOutcome {
     On,
     Off,
     /// The devices gave no usable answer.
@@ -66,7 +66,7 @@ impl fmt::Display for PowerOutcome {
 
 /// Why a run was started.
 #[derive(Debug, Clone)]
-pub enum PowerReason {
+pub(crate) enum PowerReason {
     /// The reason for a fencing, or for any run that an operator has requested.
     Fence(FenceReason),
     ProofNeeded,
@@ -91,7 +91,7 @@ impl fmt::Display for PowerReason {
 
 /// Who has requested a run, and why.
 #[derive(Debug, Clone)]
-pub struct PowerRequest {
+pub(crate) struct PowerRequest {
     pub kind: PowerKind,
     /// The operator, or `manager`.
     pub by: String,
@@ -101,14 +101,14 @@ pub struct PowerRequest {
 }
 
 impl PowerRequest {
-    pub fn by_manager(kind: PowerKind, reason: PowerReason) -> Self {
+    pub(crate) fn by_manager(kind: PowerKind, reason: PowerReason) -> Self {
         Self { kind, by: Event::BY_MANAGER.to_owned(), reason, command: None }
     }
 }
 
 /// One attempt of a run.
 #[derive(Debug)]
-pub struct PowerAttempt {
+pub(crate) struct PowerAttempt {
     pub procedure: AttemptProcedure,
     /// The stored intent. Every attempt that switches something has one.
     pub intent: Option<FenceId>,
@@ -118,10 +118,11 @@ pub struct PowerAttempt {
 
 /// The procedure that an attempt is following.
 #[derive(Debug)]
-pub enum AttemptProcedure {
+pub(crate) enum AttemptProcedure {
     Change(PowerChange),
     Unfence(Unfencing),
-    /// The devices reported the host as off at `since`. That counts only after each of the `unheard` hosts has sent a message.
+    /// The devices reported the host as off at `since`. That counts only after each of the `unheard` hosts
+    /// has sent a message.
     Verify {
         since: Mono,
         unheard: BTreeSet<HostId>,
@@ -137,7 +138,7 @@ enum Activity {
 
 /// The next action for a run.
 #[derive(Debug)]
-pub enum PowerStep {
+pub(crate) enum PowerStep {
     Call(Arc<FenceDevice>, DeviceAction),
     WaitUntil(Mono),
     /// Check the progress of [`AttemptProcedure::Verify`].
@@ -154,7 +155,7 @@ impl PowerStep {
 
 /// A run in progress. Its fields are private, because a run leaves [`Fencing`] by value and can return to it.
 #[derive(Debug)]
-pub struct PowerRun {
+pub(crate) struct PowerRun {
     number: RunNumber,
     request: PowerRequest,
     attempt: PowerAttempt,
@@ -167,50 +168,50 @@ pub struct PowerRun {
 }
 
 impl PowerRun {
-    pub fn number(&self) -> RunNumber {
+    pub(crate) fn number(&self) -> RunNumber {
         self.number
     }
 
-    pub fn kind(&self) -> PowerKind {
+    pub(crate) fn kind(&self) -> PowerKind {
         self.request.kind
     }
 
-    pub fn request(&self) -> &PowerRequest {
+    pub(crate) fn request(&self) -> &PowerRequest {
         &self.request
     }
 
-    pub fn attempt(&self) -> &PowerAttempt {
+    pub(crate) fn attempt(&self) -> &PowerAttempt {
         &self.attempt
     }
 
-    pub fn switched_at(&self) -> Option<Mono> {
+    pub(crate) fn switched_at(&self) -> Option<Mono> {
         self.switched_at
     }
 
-    pub fn retries(&self) -> usize {
+    pub(crate) fn retries(&self) -> usize {
         self.retries
     }
 
-    pub fn last_failure(&self) -> &str {
+    pub(crate) fn last_failure(&self) -> &str {
         &self.last_failure
     }
 
-    pub fn is_fence(&self) -> bool {
+    pub(crate) fn is_fence(&self) -> bool {
         matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::WaitOut)
     }
 
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
-    pub fn awaits_retry(&self) -> bool {
+    pub(crate) fn awaits_retry(&self) -> bool {
         self.kind() == (PowerKind::Fence { automatic: true })
             && matches!(self.activity, Activity::PausedUntil(_))
     }
 
-    pub fn is_verifying(&self) -> bool {
+    pub(crate) fn is_verifying(&self) -> bool {
         matches!(self.attempt.procedure, AttemptProcedure::Verify { .. })
     }
 
     /// Returns true if the run can give the host access to storage.
-    pub fn grants_access(&self) -> bool {
+    pub(crate) fn grants_access(&self) -> bool {
         matches!(self.kind(), PowerKind::On | PowerKind::Unfence)
     }
 
@@ -223,7 +224,7 @@ impl PowerRun {
 
 /// The conditions under which a run continues.
 #[derive(Debug)]
-pub struct RunConditions {
+pub(crate) struct RunConditions {
     /// The host's trusted fence levels.
     pub levels: Vec<FenceLevel>,
     /// Whether the manager may still switch anything.
@@ -232,7 +233,7 @@ pub struct RunConditions {
 
 impl Fencing {
     /// Starts a run. Its first step is taken at `not_before`, if given.
-    pub fn begin_run(
+    pub(crate) fn begin_run(
         &mut self,
         host: HostId,
         request: PowerRequest,
@@ -252,8 +253,9 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Takes a device's answer, if there is one, and returns the next action. `None` if there is nothing to do yet.
-    pub fn advance(
+    /// Takes a device's answer, if there is one, and returns the next action. `None` if there is nothing to
+    /// do yet.
+    pub(crate) fn advance(
         &mut self,
         host: &HostId,
         mut answer: Option<DeviceAnswer>,
@@ -284,7 +286,8 @@ impl Fencing {
             }
         };
 
-        // After a reload, answers of the old devices are no evidence about the new plugs. A query starts again.
+        // After a reload, answers of the old devices are no evidence about the new plugs. A query starts
+        // again.
         if change.levels() != conditions.levels {
             if switches {
                 return Some(PowerStep::failure(
@@ -305,7 +308,7 @@ impl Fencing {
     }
 
     /// Registers the call for a [`PowerStep::Call`]. Returns its id and the intent that covers it.
-    pub fn begin_run_call(
+    pub(crate) fn begin_run_call(
         &mut self,
         host: &HostId,
         action: DeviceAction,
@@ -326,12 +329,19 @@ impl Fencing {
     }
 
     /// Removes a run. A fencing can continue through [`Self::retry`] or [`Self::verify`].
-    pub fn end_run(&mut self, host: &HostId) -> Option<PowerRun> {
+    pub(crate) fn end_run(&mut self, host: &HostId) -> Option<PowerRun> {
         self.runs.remove(host)
     }
 
     /// Continues a failed fencing with a new attempt that starts `at` a later time.
-    pub fn retry(&mut self, host: HostId, failed: PowerRun, why: String, attempt: PowerAttempt, at: Mono) {
+    pub(crate) fn retry(
+        &mut self,
+        host: HostId,
+        failed: PowerRun,
+        why: String,
+        attempt: PowerAttempt,
+        at: Mono,
+    ) {
         let run = PowerRun {
             attempt,
             activity: Activity::PausedUntil(at),
@@ -343,16 +353,18 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Continues a fencing whose devices report success, until each of the `unheard` hosts has sent a message.
-    pub fn verify(&mut self, host: HostId, mut run: PowerRun, unheard: BTreeSet<HostId>, now: Mono) {
+    /// Continues a fencing whose devices report success, until each of the `unheard` hosts has sent a
+    /// message.
+    pub(crate) fn verify(&mut self, host: HostId, mut run: PowerRun, unheard: BTreeSet<HostId>, now: Mono) {
         run.attempt.procedure = AttemptProcedure::Verify { since: now, unheard };
         self.runs.insert(host, run);
     }
 
     /// Records a message from the host `heard`. Returns the hosts whose verification this completes.
     ///
-    /// A message that arrives within `tolerance` of the power-off may have been sent before it, and does not count.
-    pub fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
+    /// A message that arrives within `tolerance` of the power-off may have been sent before it, and does not
+    /// count.
+    pub(crate) fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {
             if let AttemptProcedure::Verify { since, unheard } = &mut run.attempt.procedure

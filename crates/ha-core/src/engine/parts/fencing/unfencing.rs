@@ -20,7 +20,7 @@ pub(super) enum UnfencingNeed {
 
 /// Calls the devices of a host one after the other.
 #[derive(Debug, Clone)]
-pub struct Unfencing {
+pub(crate) struct Unfencing {
     levels: Vec<FenceLevel>,
     boot: Option<BootId>,
     devices: Vec<Arc<FenceDevice>>,
@@ -29,17 +29,17 @@ pub struct Unfencing {
 }
 
 impl Unfencing {
-    pub fn new(levels: Vec<FenceLevel>, boot: Option<BootId>, devices: Vec<Arc<FenceDevice>>) -> Self {
+    pub(crate) fn new(levels: Vec<FenceLevel>, boot: Option<BootId>, devices: Vec<Arc<FenceDevice>>) -> Self {
         Self { levels, boot, devices, next: 0, failed: Vec::new() }
     }
 
     /// The errors of all devices that failed.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         if self.failed.is_empty() { None } else { Some(self.failed.join("; ")) }
     }
 
     /// The boot that was unfenced, unless the host's devices have changed since this unfencing began.
-    pub fn unfenced_boot(&self, levels: &[FenceLevel]) -> Option<BootId> {
+    pub(crate) fn unfenced_boot(&self, levels: &[FenceLevel]) -> Option<BootId> {
         if self.levels == levels { self.boot.clone() } else { None }
     }
 
@@ -69,19 +69,19 @@ impl Unfencing {
 
 impl Fencing {
     /// Returns the devices whose fence agents need unfencing or have not been queried yet.
-    pub fn devices_to_unfence(&self, levels: &[FenceLevel]) -> Vec<Arc<FenceDevice>> {
+    pub(crate) fn devices_to_unfence(&self, levels: &[FenceLevel]) -> Vec<Arc<FenceDevice>> {
         let devices = levels.iter().flat_map(|level| &level.devices);
         devices.filter(|device| self.need_of(device) != Some(UnfencingNeed::No)).cloned().collect()
     }
 
     /// Returns true if any device of an unfencing had something to undo.
-    pub fn was_needed(&self, unfencing: &Unfencing) -> bool {
+    pub(crate) fn was_needed(&self, unfencing: &Unfencing) -> bool {
         unfencing.devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Yes))
     }
 
-    /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already making one, since its
-    /// answer may make this unfencing unnecessary.
-    pub fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
+    /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already
+    /// making one, since its answer may make this unfencing unnecessary.
+    pub(crate) fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
         if devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Querying)) {
             return false;
         }
@@ -92,12 +92,12 @@ impl Fencing {
     }
 
     /// Releases the reservations of an aborted unfencing, whose calls will not be answered.
-    pub fn release_agents(&mut self) {
+    pub(crate) fn release_agents(&mut self) {
         self.unfencing_needs.retain(|_, need| *need != UnfencingNeed::Querying);
     }
 
     /// Discards the cached needs, because fence agents may have been replaced and must be queried again.
-    pub fn forget_agent_needs(&mut self) {
+    pub(crate) fn forget_agent_needs(&mut self) {
         self.unfencing_needs.retain(|_, need| *need == UnfencingNeed::Querying);
     }
 

@@ -12,27 +12,27 @@ use crate::engine::parts::fencing::PowerOutcome;
 
 /// The agent of a host that counted as off has answered.
 #[derive(Debug, Clone, Copy)]
-pub struct RefutedOffProof {
+pub(crate) struct RefutedOffProof {
     pub evidence: OffEvidence,
     /// The host has not rebooted, so the evidence was false.
     pub same_boot: bool,
 }
 
 impl Hosts {
-    pub fn reset_connect_failures(&mut self, id: &HostId) {
+    pub(crate) fn reset_connect_failures(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.connect_failures = 0;
     }
 
     /// Counts a failed connection, and returns how many have failed in a row.
-    pub fn count_connect_failure(&mut self, id: &HostId) -> u32 {
+    pub(crate) fn count_connect_failure(&mut self, id: &HostId) -> u32 {
         let Some(host) = self.entries.get_mut(id) else { return 0 };
         host.connect_failures = host.connect_failures.saturating_add(1);
         host.connect_failures
     }
 
     /// Begins a connection attempt, unless the host already has a connection or an attempt.
-    pub fn begin_connecting(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
+    pub(crate) fn begin_connecting(&mut self, id: &HostId, now: Mono) -> Option<(LinkId, &HostEntry)> {
         let host = self.entries.get_mut(id).filter(|host| host.link.is_none())?;
         self.last_link += 1;
         let link = LinkId(self.last_link);
@@ -42,14 +42,14 @@ impl Hosts {
         Some((link, host))
     }
 
-    pub fn begin_greeting(&mut self, id: &HostId, link: LinkId, now: Mono) {
+    pub(crate) fn begin_greeting(&mut self, id: &HostId, link: LinkId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.link = Some((link, LinkStage::Greeting));
         host.connect_began = now;
     }
 
     /// Removes a link that was never established, and returns its host.
-    pub fn connecting_failed(&mut self, link: LinkId) -> Option<HostId> {
+    pub(crate) fn connecting_failed(&mut self, link: LinkId) -> Option<HostId> {
         let id = self.links.remove(&link)?;
         if let Some(host) = self.entries.get_mut(&id) {
             host.link = None;
@@ -58,7 +58,13 @@ impl Hosts {
     }
 
     /// Records what a connection error shows about the host.
-    pub fn note_connect_error(&mut self, id: &HostId, error: &ConnectError, now: Mono, settings: &Settings) {
+    pub(crate) fn note_connect_error(
+        &mut self,
+        id: &HostId,
+        error: &ConnectError,
+        now: Mono,
+        settings: &Settings,
+    ) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
 
@@ -90,13 +96,13 @@ impl Hosts {
     }
 
     /// Replaces the detail that operators see, until the next assessment.
-    pub fn explain(&mut self, id: &HostId, detail: String) {
+    pub(crate) fn explain(&mut self, id: &HostId, detail: String) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.detail = detail;
         host.has_other_manager = false;
     }
 
-    pub fn drop_link(&mut self, id: &HostId) -> Option<LinkId> {
+    pub(crate) fn drop_link(&mut self, id: &HostId) -> Option<LinkId> {
         let host = self.entries.get_mut(id)?;
         let (link, _) = host.link.take()?;
         host.heartbeat = 0;
@@ -105,7 +111,7 @@ impl Hosts {
     }
 
     /// Records that the agent responds but cannot be used. Such a host is not silent, so it is not lost.
-    pub fn reject(&mut self, id: &HostId, rejection: Rejection, now: Mono) {
+    pub(crate) fn reject(&mut self, id: &HostId, rejection: Rejection, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.rejection = Some(rejection);
         host.last_message_at = Some(now);
@@ -114,7 +120,7 @@ impl Hosts {
 
     /// Records the boot id that the agent reported, and revokes any off-proof. Must precede
     /// [`Self::begin_registration`].
-    pub fn boot_reported(&mut self, id: &HostId, boot: &BootId) -> Option<RefutedOffProof> {
+    pub(crate) fn boot_reported(&mut self, id: &HostId, boot: &BootId) -> Option<RefutedOffProof> {
         let host = self.entries.get_mut(id)?;
         let same_boot = host.is_in_boot(boot);
         if host.agent.is_some() && !same_boot {
@@ -131,7 +137,7 @@ impl Hosts {
     ///
     /// A lease that is no longer configured ends with the epoch registration. If the lease has changed, the
     /// longer one counts.
-    pub fn renew_lease(
+    pub(crate) fn renew_lease(
         &mut self,
         id: &HostId,
         boot: &BootId,
@@ -143,7 +149,7 @@ impl Hosts {
         host.lease = configured.map(|new| previous.unwrap_or(new).max(new));
     }
 
-    pub fn begin_registration(&mut self, id: &HostId, link: LinkId, agent: AgentFacts) {
+    pub(crate) fn begin_registration(&mut self, id: &HostId, link: LinkId, agent: AgentFacts) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.agent = Some(agent);
         host.rejection = None;
@@ -152,7 +158,7 @@ impl Hosts {
         host.link = Some((link, LinkStage::Registering));
     }
 
-    pub fn registered(&mut self, id: &HostId, link: LinkId, now: Mono) {
+    pub(crate) fn registered(&mut self, id: &HostId, link: LinkId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.link = Some((link, LinkStage::Up));
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
@@ -165,14 +171,14 @@ impl Hosts {
         host.last_message_at = Some(now);
     }
 
-    pub fn heartbeat_received(&mut self, id: &HostId, number: u64, now: Mono) {
+    pub(crate) fn heartbeat_received(&mut self, id: &HostId, number: u64, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.heartbeat = number;
         host.last_acknowledged = Some(now);
     }
 
     /// Records that a message from the agent has arrived.
-    pub fn heard(&mut self, id: &HostId, now: Mono) {
+    pub(crate) fn heard(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.last_message_at = Some(now);
         host.refused_since = None;

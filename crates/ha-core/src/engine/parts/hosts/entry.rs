@@ -17,7 +17,7 @@ use crate::engine::parts::resources::DefinitionId;
 
 /// A host that is configured, or that is still a candidate from an earlier configuration.
 #[derive(Debug, Default)]
-pub struct HostEntry {
+pub(crate) struct HostEntry {
     /// `None` if the host is no longer in the configuration.
     pub config: Option<Arc<Host>>,
     pub address: String,
@@ -97,42 +97,42 @@ impl HostEntry {
     }
 
     /// Returns true if the host is connected and has this manager's epoch registered.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         matches!(self.link, Some((_, LinkStage::Up)))
     }
 
     /// Returns true if the host completed an orderly shutdown and has not responded since.
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         !self.is_up() && self.departure.is_some_and(|departure| departure.has_left())
     }
 
-    pub fn link(&self) -> Option<LinkId> {
+    pub(crate) fn link(&self) -> Option<LinkId> {
         self.link.map(|(link, _)| link)
     }
 
     /// Returns true if the agent last reported this boot id.
-    pub fn is_in_boot(&self, boot: &BootId) -> bool {
+    pub(crate) fn is_in_boot(&self, boot: &BootId) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.boot == *boot)
     }
 
-    pub fn wants_self_protection(&self) -> bool {
+    pub(crate) fn wants_self_protection(&self) -> bool {
         self.config.as_ref().is_some_and(|host| host.self_protection.is_some())
     }
 
     /// Returns true if a connection is established, whether or not its handshake is complete.
-    pub fn has_connection(&self) -> bool {
+    pub(crate) fn has_connection(&self) -> bool {
         self.link.is_some_and(|(_, stage)| stage != LinkStage::Connecting)
     }
 
     /// Returns true if the host has a configured fence device.
-    pub fn can_be_fenced(&self) -> bool {
+    pub(crate) fn can_be_fenced(&self) -> bool {
         self.config.as_ref().is_some_and(|host| !host.fencing.is_empty())
     }
 }
 
 /// The stage of a connection to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LinkStage {
+pub(crate) enum LinkStage {
     Connecting,
     Greeting,
     Registering,
@@ -141,7 +141,7 @@ pub enum LinkStage {
 
 /// The facts that an agent reports in the handshake.
 #[derive(Debug, Clone)]
-pub struct AgentFacts {
+pub(crate) struct AgentFacts {
     pub boot: BootId,
     pub run: AgentRun,
     pub program: String,
@@ -154,7 +154,7 @@ pub struct AgentFacts {
 
 /// Why a host must be fenced although it is connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MustFence {
+pub(crate) struct MustFence {
     /// The resource definition that cannot be stopped.
     pub definition: DefinitionId,
     pub reason: FenceReason,
@@ -162,7 +162,7 @@ pub struct MustFence {
 
 /// The wait for a connected host to go silent after its fence devices reported it as off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Silence {
+pub(crate) struct Silence {
     pub received_at: Mono,
     /// Messages that arrive before this time are ignored, because they may have been sent before the
     /// power-off.
@@ -188,7 +188,7 @@ impl From<Welcome> for AgentFacts {
 
 /// A proof that a host is off.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OffProof {
+pub(crate) struct OffProof {
     /// When the evidence was obtained.
     pub read: Mono,
     pub evidence: OffEvidence,
@@ -196,7 +196,7 @@ pub struct OffProof {
 
 impl OffProof {
     /// Returns true if the proof stays valid without being renewed.
-    pub fn stands(&self) -> bool {
+    pub(crate) fn stands(&self) -> bool {
         match self.evidence {
             OffEvidence::FenceDevice => false,
             OffEvidence::Operator | OffEvidence::Watchdog => true,
@@ -206,7 +206,7 @@ impl OffProof {
 
 /// The source of an off-proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffEvidence {
+pub(crate) enum OffEvidence {
     FenceDevice,
     /// An operator ran `ctool ha confirm-off`.
     Operator,
@@ -226,7 +226,7 @@ impl fmt::Display for OffEvidence {
 
 /// Why an agent that responds cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     /// The agent is registered with another manager. `ctool ha takeover` resolves this.
     OtherManager,
     Unusable(String),

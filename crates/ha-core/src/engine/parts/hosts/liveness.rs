@@ -11,7 +11,7 @@ use super::{Hosts, OffEvidence, Rejection};
 
 /// The result of assessing a host at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Liveness {
+pub(crate) enum Liveness {
     /// The epoch is registered, and heartbeats are arriving.
     Connected,
     /// The host is connected, and its agent has announced a shutdown.
@@ -43,7 +43,7 @@ pub enum Liveness {
 }
 
 impl Liveness {
-    pub fn state(&self) -> HostState {
+    pub(crate) fn state(&self) -> HostState {
         match self {
             Self::Connected | Self::ShuttingDown => HostState::Connected,
             Self::HeartbeatsLate | Self::Disconnected => HostState::Suspect,
@@ -91,7 +91,7 @@ impl fmt::Display for Liveness {
 
 impl Hosts {
     /// Stores the result of an assessment. Returns the previous state if the state has changed.
-    pub fn set_liveness(&mut self, id: &HostId, liveness: &Liveness, now: Now) -> Option<HostState> {
+    pub(crate) fn set_liveness(&mut self, id: &HostId, liveness: &Liveness, now: Now) -> Option<HostState> {
         let host = self.entries.get_mut(id)?;
         match liveness {
             // Keep the detail that explains how the host was lost.

@@ -18,16 +18,19 @@ use coordinatool_ha_model::config::{Host, Settings};
 use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::state::record::CandidateHost;
 
-pub use entry::{AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection, Silence};
-pub use liveness::Liveness;
-pub use shutdown::{Departure, DepartureStage};
+pub(crate) use entry::{
+    AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection, Silence,
+};
+pub(crate) use liveness::Liveness;
+pub(crate) use shutdown::{Departure, DepartureStage};
 
 /// How long a host that was switched on, or that reboots, may take until its agent answers.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// All hosts that are configured or are still candidates of a resource. Dereferences to their map for reading.
+/// All hosts that are configured or are still candidates of a resource. Dereferences to their map for
+/// reading.
 #[derive(Debug, Default)]
-pub struct Hosts {
+pub(crate) struct Hosts {
     entries: BTreeMap<HostId, HostEntry>,
     links: BTreeMap<LinkId, HostId>,
     last_link: u64,
@@ -37,7 +40,7 @@ pub struct Hosts {
 
 /// The effect of a configuration on one host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Configured {
+pub(crate) enum Configured {
     Added,
     AddressChanged,
     SameAddress,
@@ -54,41 +57,42 @@ impl Deref for Hosts {
 /// Read-only accessors.
 impl Hosts {
     /// Returns true if the host is connected and has this manager's epoch registered.
-    pub fn is_up(&self, id: &HostId) -> bool {
+    pub(crate) fn is_up(&self, id: &HostId) -> bool {
         self.entries.get(id).is_some_and(HostEntry::is_up)
     }
 
     /// Returns true if the host has a configured fence device.
-    pub fn can_be_fenced(&self, id: &HostId) -> bool {
+    pub(crate) fn can_be_fenced(&self, id: &HostId) -> bool {
         self.entries.get(id).is_some_and(HostEntry::can_be_fenced)
     }
 
     /// The host of each open connection.
-    pub fn links(&self) -> &BTreeMap<LinkId, HostId> {
+    pub(crate) fn links(&self) -> &BTreeMap<LinkId, HostId> {
         &self.links
     }
 
     /// Hosts that are shutting down or have shut down.
-    pub fn departing(&self) -> &BTreeSet<HostId> {
+    pub(crate) fn departing(&self) -> &BTreeSet<HostId> {
         &self.departing
     }
 
     /// The last time at which too many hosts were lost to fence any of them.
-    pub fn cut_off_at(&self) -> Option<Mono> {
+    pub(crate) fn cut_off_at(&self) -> Option<Mono> {
         self.cut_off_at
     }
 }
 
 /// Transitions of the set of hosts.
 impl Hosts {
-    /// Marks all hosts as removed from the configuration. [`Self::configure`] then restores those that remain.
-    pub fn begin_reconfiguration(&mut self) {
+    /// Marks all hosts as removed from the configuration. [`Self::configure`] then restores those that
+    /// remain.
+    pub(crate) fn begin_reconfiguration(&mut self) {
         for host in self.entries.values_mut() {
             host.config = None;
         }
     }
 
-    pub fn configure(&mut self, host: &Arc<Host>, now: Now) -> Configured {
+    pub(crate) fn configure(&mut self, host: &Arc<Host>, now: Now) -> Configured {
         let Some(entry) = self.entries.get_mut(&host.id) else {
             let entry = HostEntry::new(Some(host.clone()), host.address.clone(), host.port, now);
             self.entries.insert(host.id.clone(), entry);
@@ -102,7 +106,7 @@ impl Hosts {
     }
 
     /// Adds a host that is not configured but may still run a resource. Returns false if the host exists.
-    pub fn add_former(&mut self, id: &HostId, candidate: &CandidateHost, now: Now) -> bool {
+    pub(crate) fn add_former(&mut self, id: &HostId, candidate: &CandidateHost, now: Now) -> bool {
         if self.entries.contains_key(id) {
             return false;
         }
@@ -111,20 +115,20 @@ impl Hosts {
     }
 
     /// Removes a host and returns its connection, which the caller must close.
-    pub fn remove(&mut self, id: &HostId) -> Option<LinkId> {
+    pub(crate) fn remove(&mut self, id: &HostId) -> Option<LinkId> {
         let link = self.entries.remove(id)?.link()?;
         self.links.remove(&link);
         Some(link)
     }
 
     /// Records that too many hosts are lost at this moment, so the manager itself may be cut off.
-    pub fn note_cut_off(&mut self, now: Mono) {
+    pub(crate) fn note_cut_off(&mut self, now: Mono) {
         self.cut_off_at = Some(now);
     }
 
     /// Adjusts the host timers after the manager was stalled for `length`. That time does not count as
     /// silence of any host.
-    pub fn manager_paused(&mut self, now: Mono, length: Duration, settings: &Settings) {
+    pub(crate) fn manager_paused(&mut self, now: Mono, length: Duration, settings: &Settings) {
         for host in self.entries.values_mut() {
             for time in [&mut host.refused_since, &mut host.lost_at, &mut host.booting].into_iter().flatten()
             {

@@ -12,13 +12,13 @@ use crate::engine::parts::resources::DefinitionId;
 /// Off-proofs. [`Hosts::boot_reported`] also ends one.
 impl Hosts {
     /// Creates an off-proof. No other transition does.
-    pub fn prove_off(&mut self, id: &HostId, evidence: OffEvidence, read: Mono) {
+    pub(crate) fn prove_off(&mut self, id: &HostId, evidence: OffEvidence, read: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.off = Some(OffProof { read, evidence });
     }
 
     /// Forgets the conditions that end when a host loses power.
-    pub fn powered_off(&mut self, id: &HostId, now: Mono) {
+    pub(crate) fn powered_off(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.must_fence = None;
         host.lost_at.get_or_insert(now);
@@ -29,7 +29,7 @@ impl Hosts {
 
     /// Revokes the off-proof of a host that is on or is being powered on. The host gets time to boot before
     /// it counts as lost.
-    pub fn revoke_off_proof(&mut self, id: &HostId, now: Mono) {
+    pub(crate) fn revoke_off_proof(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.counted_as_off = host.off.take().map(|off| off.evidence).or(host.counted_as_off);
         host.silence = None;
@@ -41,13 +41,13 @@ impl Hosts {
 
     /// Removes an off-proof that never expires (from an operator or a watchdog). Returns true if there was
     /// one.
-    pub fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
+    pub(crate) fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
         self.entries.get_mut(id).and_then(|host| host.off.take_if(|off| off.stands())).is_some()
     }
 
     /// Starts the wait for a connected host to go silent after its fence devices reported it as off. Returns
     /// the deadline.
-    pub fn await_silence(
+    pub(crate) fn await_silence(
         &mut self,
         id: &HostId,
         command: Option<CommandId>,
@@ -63,31 +63,31 @@ impl Hosts {
         until
     }
 
-    pub fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {
+    pub(crate) fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {
         self.entries.get_mut(id)?.silence.take()
     }
 }
 
 /// Transitions for the reports of fence devices.
 impl Hosts {
-    pub fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
+    pub(crate) fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.power = Some((outcome, now.wall));
         host.power_queried_at = Some(now.mono);
     }
 
     /// A regular device check reported the host as on.
-    pub fn checked_as_on(&mut self, id: &HostId, now: Wall) {
+    pub(crate) fn checked_as_on(&mut self, id: &HostId, now: Wall) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.power = Some((PowerOutcome::On, now));
     }
 
-    pub fn defer_power_query(&mut self, id: &HostId, until: Mono) {
+    pub(crate) fn defer_power_query(&mut self, id: &HostId, until: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.power_query_retry_at = Some(until);
     }
 
-    pub fn power_on_failed(&mut self, id: &HostId, now: Mono) {
+    pub(crate) fn power_on_failed(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.booting = None;
         if !host.is_up() {
@@ -95,14 +95,15 @@ impl Hosts {
         }
     }
 
-    /// Stops trusting the host's fence devices. Returns false if they were already distrusted for this reason.
-    pub fn distrust(&mut self, id: &HostId, why: &str) -> bool {
+    /// Stops trusting the host's fence devices. Returns false if they were already distrusted for this
+    /// reason.
+    pub(crate) fn distrust(&mut self, id: &HostId, why: &str) -> bool {
         let Some(host) = self.entries.get_mut(id) else { return false };
         host.distrust.replace(why.to_owned()).as_deref() != Some(why)
     }
 
     /// The configuration has other devices for the host, so reports of the old ones prove nothing.
-    pub fn fence_devices_replaced(&mut self, id: &HostId) {
+    pub(crate) fn fence_devices_replaced(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         if let Some(off) = host.off.as_mut().filter(|off| !off.stands()) {
             off.read = Mono(0);
@@ -115,7 +116,7 @@ impl Hosts {
 
     /// Handles `ctool ha reset`: trusts the fence devices again, lifts any fencing requirement and clears an
     /// unfencing failure.
-    pub fn reset(&mut self, id: &HostId) {
+    pub(crate) fn reset(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.distrust = None;
         host.must_fence = None;
@@ -126,7 +127,7 @@ impl Hosts {
 /// Transitions that track whether a host needs fencing or unfencing.
 impl Hosts {
     /// Returns false if fencing was already required; the first cause is kept.
-    pub fn require_fencing(&mut self, id: &HostId, cause: MustFence) -> bool {
+    pub(crate) fn require_fencing(&mut self, id: &HostId, cause: MustFence) -> bool {
         let Some(host) = self.entries.get_mut(id).filter(|host| host.must_fence.is_none()) else {
             return false;
         };
@@ -135,36 +136,41 @@ impl Hosts {
     }
 
     /// Lifts the requirement if `definition` caused it, and returns that cause.
-    pub fn lift_required_fencing(&mut self, id: &HostId, definition: DefinitionId) -> Option<MustFence> {
+    pub(crate) fn lift_required_fencing(
+        &mut self,
+        id: &HostId,
+        definition: DefinitionId,
+    ) -> Option<MustFence> {
         self.entries.get_mut(id)?.must_fence.take_if(|cause| cause.definition == definition)
     }
 
     /// Records that a previous manager process began to fence this host and did not finish. Unless the host
     /// is connected, this process may repeat the attempt.
-    pub fn resume_fencing(&mut self, id: &HostId) {
+    pub(crate) fn resume_fencing(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id).filter(|host| !host.is_up()) else { return };
         host.resumed = true;
     }
 
-    pub fn fencing_begun(&mut self, id: &HostId) {
+    pub(crate) fn fencing_begun(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.resumed = false;
     }
 
     /// The host was fenced, so it must be unfenced before it runs resources again.
-    pub fn require_unfencing(&mut self, id: &HostId) {
+    pub(crate) fn require_unfencing(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unfenced = None;
     }
 
-    /// `boot` is the boot that may now run resources; `None` if the result does not apply to the current devices.
-    pub fn unfencing_succeeded(&mut self, id: &HostId, boot: Option<BootId>) {
+    /// `boot` is the boot that may now run resources; `None` if the result does not apply to the current
+    /// devices.
+    pub(crate) fn unfencing_succeeded(&mut self, id: &HostId, boot: Option<BootId>) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unfenced = boot;
         host.unfencing_failed = None;
     }
 
-    pub fn unfencing_failed(&mut self, id: &HostId, why: String, retry_at: Mono) {
+    pub(crate) fn unfencing_failed(&mut self, id: &HostId, why: String, retry_at: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unfencing_failed = Some((why, retry_at));
     }

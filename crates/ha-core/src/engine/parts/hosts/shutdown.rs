@@ -7,14 +7,14 @@ use super::{BOOT_TIMEOUT, Hosts};
 
 /// The progress of a host's shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Departure {
+pub(crate) struct Departure {
     /// When the host's agent announced the shutdown.
     pub since: Mono,
     pub stage: DepartureStage,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DepartureStage {
+pub(crate) enum DepartureStage {
     /// The host's groups are being stopped.
     Leaving,
     /// The manager has allowed the agent to exit.
@@ -26,41 +26,41 @@ pub enum DepartureStage {
 }
 
 impl Departure {
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         matches!(self.stage, DepartureStage::Left | DepartureStage::Silent)
     }
 }
 
 impl Hosts {
-    pub fn begin_departure(&mut self, id: &HostId, now: Mono) {
+    pub(crate) fn begin_departure(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.departure = Some(Departure { since: now, stage: DepartureStage::Leaving });
         self.departing.insert(id.clone());
     }
 
     /// Continues a shutdown that an earlier manager process has observed, for a host that is silent.
-    pub fn resume_departure(&mut self, id: &HostId, since: Mono) {
+    pub(crate) fn resume_departure(&mut self, id: &HostId, since: Mono) {
         let Some(host) = self.entries.get_mut(id).filter(|host| host.departure.is_none()) else { return };
         host.departure = Some(Departure { since, stage: DepartureStage::Silent });
         self.departing.insert(id.clone());
     }
 
-    pub fn release(&mut self, id: &HostId) {
+    pub(crate) fn release(&mut self, id: &HostId) {
         self.advance_departure(id, DepartureStage::Leaving, DepartureStage::Released);
     }
 
     /// Records the agent's final shutdown confirmation. Returns when the shutdown began, or `None` if the
     /// host was not released.
-    pub fn complete_departure(&mut self, id: &HostId) -> Option<Mono> {
+    pub(crate) fn complete_departure(&mut self, id: &HostId) -> Option<Mono> {
         self.advance_departure(id, DepartureStage::Released, DepartureStage::Left)
     }
 
-    pub fn departed_kernel_fell_silent(&mut self, id: &HostId) {
+    pub(crate) fn departed_kernel_fell_silent(&mut self, id: &HostId) {
         self.advance_departure(id, DepartureStage::Left, DepartureStage::Silent);
     }
 
     /// Returns true if the answer shows that a host which was shut down is booting.
-    pub fn departed_kernel_answered(&mut self, id: &HostId, now: Mono) -> bool {
+    pub(crate) fn departed_kernel_answered(&mut self, id: &HostId, now: Mono) -> bool {
         let Some(host) = self.entries.get_mut(id) else { return false };
         let boots = host.departure.is_some_and(|departure| departure.stage == DepartureStage::Silent);
         if boots {
@@ -70,7 +70,7 @@ impl Hosts {
     }
 
     /// Clears the shutdown state of a host that has returned. Returns false if it had not been shutting down.
-    pub fn end_departure(&mut self, id: &HostId) -> bool {
+    pub(crate) fn end_departure(&mut self, id: &HostId) -> bool {
         let had_departed = self.entries.get_mut(id).and_then(|host| host.departure.take()).is_some();
         if had_departed {
             self.departing.remove(id);
@@ -78,7 +78,7 @@ impl Hosts {
         had_departed
     }
 
-    pub fn forget_departures_of_removed_hosts(&mut self) {
+    pub(crate) fn forget_departures_of_removed_hosts(&mut self) {
         self.departing.retain(|id| self.entries.contains_key(id));
     }
 

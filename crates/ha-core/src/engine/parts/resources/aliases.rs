@@ -11,9 +11,9 @@ use coordinatool_ha_model::config::Resource;
 use super::{Definition, DefinitionId, Resources};
 
 impl Resources {
-    /// Records the parameters that a resource's agent marks as unique. Returns true if they are new. Servers may have different
-    /// versions of the agent, and each version counts.
-    pub fn learn_unique(&mut self, definition: DefinitionId, names: &[String]) -> bool {
+    /// Records the parameters that a resource's agent marks as unique. Returns true if they are new. Servers
+    /// may have different versions of the agent, and each version counts.
+    pub(crate) fn learn_unique(&mut self, definition: DefinitionId, names: &[String]) -> bool {
         if names.is_empty() {
             return false;
         }
@@ -22,7 +22,7 @@ impl Resources {
     }
 
     /// Recomputes [`Definition::aliases`].
-    pub fn find_aliases(&mut self) {
+    pub(crate) fn find_aliases(&mut self) {
         let pairs = self.alias_pairs();
         for definition in self.definitions.values_mut() {
             definition.aliases.clear();

@@ -12,7 +12,7 @@ use super::{Definition, DefinitionId, Resources, StateOnHost};
 impl Resources {
     /// Marks all definitions as removed. Call [`Self::configure`] for each configured resource, then
     /// [`Self::end_reconfiguration`].
-    pub fn begin_reconfiguration(&mut self, reused_names: BTreeSet<StorageName>) {
+    pub(crate) fn begin_reconfiguration(&mut self, reused_names: BTreeSet<StorageName>) {
         self.reused_names = reused_names;
         self.current.clear();
         for definition in self.definitions.values_mut() {
@@ -21,7 +21,7 @@ impl Resources {
     }
 
     /// Makes a definition the configured one. Its candidates outside `hosts` stay, as former candidates.
-    pub fn configure(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, hosts: &[HostId]) {
+    pub(crate) fn configure(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, hosts: &[HostId]) {
         let id = self.define(spec, identity);
         self.current.insert(spec.id.clone(), id);
         let Some(definition) = self.definitions.get_mut(&id) else { return };
@@ -34,22 +34,27 @@ impl Resources {
         }
     }
 
-    pub fn end_reconfiguration(&mut self) {
+    pub(crate) fn end_reconfiguration(&mut self) {
         for definition in self.definitions.values_mut().filter(|definition| !definition.current) {
             definition.on.values_mut().for_each(|known| known.former = true);
         }
     }
 
     /// Adds a host on which a definition may be active, whether or not the configuration lists that host.
-    pub fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
+    pub(crate) fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
         let id = self.define(spec, identity);
         if let Some(definition) = self.definitions.get_mut(&id) {
             definition.on.entry(host).or_insert_with(|| StateOnHost::new(true));
         }
     }
 
-    /// Makes `chosen` the only current candidate of a floating resource. Returns the definition if the host is a new candidate.
-    pub fn float_to(&mut self, definition: DefinitionId, chosen: Option<&HostId>) -> Option<&Definition> {
+    /// Makes `chosen` the only current candidate of a floating resource. Returns the definition if the host
+    /// is a new candidate.
+    pub(crate) fn float_to(
+        &mut self,
+        definition: DefinitionId,
+        chosen: Option<&HostId>,
+    ) -> Option<&Definition> {
         let definition = self.definitions.get_mut(&definition)?;
         definition.on.iter_mut().for_each(|(host, known)| known.former = Some(host) != chosen);
         let host = chosen.filter(|host| !definition.on.contains_key(*host))?;
@@ -57,9 +62,9 @@ impl Resources {
         Some(definition)
     }
 
-    /// Removes a candidate, which requires a proof that the definition is not active there. A removed definition is
-    /// forgotten with its last candidate.
-    pub fn remove_candidate(&mut self, definition: DefinitionId, host: &HostId) {
+    /// Removes a candidate, which requires a proof that the definition is not active there. A removed
+    /// definition is forgotten with its last candidate.
+    pub(crate) fn remove_candidate(&mut self, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.definitions.get_mut(&definition) else { return };
         entry.on.remove(host);
         if entry.on.is_empty() && !entry.current {
@@ -69,8 +74,9 @@ impl Resources {
         }
     }
 
-    /// Replaces [`Definition::scoped`] and [`Definition::same_storage`] of all definitions. Each link works in both directions.
-    pub fn link_storage(
+    /// Replaces [`Definition::scoped`] and [`Definition::same_storage`] of all definitions. Each link works
+    /// in both directions.
+    pub(crate) fn link_storage(
         &mut self,
         scoped: &BTreeSet<DefinitionId>,
         links: Vec<(DefinitionId, DefinitionId)>,
@@ -87,7 +93,7 @@ impl Resources {
     }
 
     /// Updates [`Self::retired_processes`].
-    pub fn find_retired_processes(&mut self) {
+    pub(crate) fn find_retired_processes(&mut self) {
         let retired = self.definitions.iter().filter(|(_, definition)| self.is_retired_process(definition));
         self.retired_processes = retired.map(|(id, _)| *id).collect();
     }

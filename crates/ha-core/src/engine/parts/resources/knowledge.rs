@@ -10,22 +10,23 @@ use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
 /// After this many failed stops of a resource on a host, the manager sends no further stop.
-pub const MAX_FAILED_STOPS: u32 = 2;
+pub(crate) const MAX_FAILED_STOPS: u32 = 2;
 
 /// Identifies one definition of a resource. Changing a resource's parameters creates a new definition. The
 /// old one is kept until it is proven stopped on every host where it may be active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct DefinitionId(pub u32);
+pub(crate) struct DefinitionId(pub u32);
 
 /// One definition of a resource, with its state on each candidate host.
 #[derive(Debug, Clone)]
-pub struct Definition {
+pub(crate) struct Definition {
     pub spec: Arc<ResourceSpec>,
     pub identity: Identity,
     /// Other definitions that are the same resource according to the resource agent's `unique` parameters.
     pub aliases: BTreeSet<DefinitionId>,
     pub storage: Option<StorageName>,
-    /// Definitions that may use the same storage, one of the two being removed ([`crate::engine::same_storage`]).
+    /// Definitions that may use the same storage, one of the two being removed
+    /// ([`crate::engine::same_storage`]).
     pub same_storage: BTreeSet<DefinitionId>,
     /// The storage name means different devices on different hosts, so an equal identity alone does not link
     /// this definition to another.
@@ -41,7 +42,7 @@ pub struct Definition {
 
 /// The last known state of a definition on one host.
 #[derive(Debug, Clone, Default)]
-pub struct StateOnHost {
+pub(crate) struct StateOnHost {
     pub state: KnownState,
     /// When the operation that reported `state` was sent.
     pub requested_at: Mono,
@@ -86,7 +87,7 @@ pub struct StateOnHost {
 /// A stop that the agent refused to execute: the reason, the time of the first refusal, and the time of the
 /// next attempt.
 #[derive(Debug, Clone)]
-pub struct RefusedStop {
+pub(crate) struct RefusedStop {
     pub why: Arc<str>,
     pub since: Mono,
     pub again: Mono,
@@ -94,7 +95,7 @@ pub struct RefusedStop {
 
 /// The state of a resource on a host, as last observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum KnownState {
+pub(crate) enum KnownState {
     #[default]
     Unknown,
     Running {
@@ -139,66 +140,66 @@ impl StateOnHost {
         self.stop_refused = None;
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         matches!(self.state, KnownState::Running { .. })
     }
 
     /// Returns true if the resource is not running and needs no further stop to be certain of that.
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.does_not_run() && !self.unstopped
     }
 
     /// Returns true if the last probe reported "not running" or "not installed".
-    pub fn does_not_run(&self) -> bool {
+    pub(crate) fn does_not_run(&self) -> bool {
         matches!(self.state, KnownState::Stopped | KnownState::NotInstalled)
     }
 
     /// Returns true if a probe sent at `since` or later found the resource stopped, and no operation on it
     /// has begun since.
-    pub fn was_seen_stopped(&self, since: Mono) -> bool {
+    pub(crate) fn was_seen_stopped(&self, since: Mono) -> bool {
         self.is_quiet() && self.is_stopped() && self.requested_at >= since
     }
 
     /// Returns true if there is any indication that the resource is active on this host.
-    pub fn may_be_active(&self) -> bool {
+    pub(crate) fn may_be_active(&self) -> bool {
         self.is_here() || self.last_active || self.is_failed() || self.unstopped
     }
 
     /// Returns true if a started resource was repeatedly reported as not running. It must still be stopped to
     /// be certain.
-    pub fn has_died(&self) -> bool {
+    pub(crate) fn has_died(&self) -> bool {
         self.does_not_run() && self.unstopped && self.not_running_reports > 1
     }
 
-    pub fn is_failed(&self) -> bool {
+    pub(crate) fn is_failed(&self) -> bool {
         matches!(self.state, KnownState::Failed(_))
     }
 
     /// Returns true if a start or stop is awaiting its result.
-    pub fn is_changing(&self) -> bool {
+    pub(crate) fn is_changing(&self) -> bool {
         matches!(self.pending, Some((_, Action::Start | Action::Stop)))
     }
 
     /// Returns true if the resource is running, starting or stopping on this host.
-    pub fn is_here(&self) -> bool {
+    pub(crate) fn is_here(&self) -> bool {
         self.is_running() || self.is_changing()
     }
 
     /// Returns true if no operation is awaiting its result or has remaining processes.
-    pub fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.pending.is_none() && self.unfinished.is_empty()
     }
 }
 
 impl Definition {
     /// Returns true if this is the root resource of a group of processes.
-    pub fn is_process_root(&self) -> bool {
+    pub(crate) fn is_process_root(&self) -> bool {
         group_of(&self.spec) == Some(self.spec.id.as_str())
     }
 
     /// Returns true if the resource was active on a host and has failed. It must be stopped there before it
     /// starts anywhere.
-    pub fn is_broken_on(&self, host: &HostId) -> bool {
+    pub(crate) fn is_broken_on(&self, host: &HostId) -> bool {
         let Some(known) = self.on.get(host) else { return false };
 
         // Wait for the probes on other hosts, because the resource may have been moved manually.
@@ -206,12 +207,12 @@ impl Definition {
     }
 
     /// Returns true if the state on some host is unknown, and an operation that will show it is pending.
-    pub fn is_being_probed(&self) -> bool {
+    pub(crate) fn is_being_probed(&self) -> bool {
         self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some())
     }
 
     /// Returns the hosts on which the resource is running, starting or stopping.
-    pub fn here(&self) -> BTreeSet<&HostId> {
+    pub(crate) fn here(&self) -> BTreeSet<&HostId> {
         self.on.iter().filter(|(_, known)| known.is_here()).map(|(host, _)| host).collect()
     }
 }

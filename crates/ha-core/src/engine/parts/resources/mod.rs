@@ -1,7 +1,8 @@
-//! The resource definitions, their candidate hosts, and the last known state of each definition on each candidate.
+//! The resource definitions, their candidate hosts, and the last known state of each definition on each
+//! candidate.
 //!
-//! [`definitions`] has the transitions that add and remove definitions and candidates. [`observations`] has those that
-//! change the known state.
+//! [`definitions`] has the transitions that add and remove definitions and candidates. [`observations`] has
+//! those that change the known state.
 
 mod aliases;
 mod definitions;
@@ -14,12 +15,12 @@ use std::ops::Deref;
 use coordinatool_ha_model::ids::{HostId, Identity, OrderId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
-pub use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
-pub use observations::Observation;
+pub(crate) use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
+pub(crate) use observations::Observation;
 
 /// Every definition that is configured or may still be active. Dereferences to their map for reading.
 #[derive(Debug, Clone, Default)]
-pub struct Resources {
+pub(crate) struct Resources {
     definitions: BTreeMap<DefinitionId, Definition>,
     last_definition: u32,
     /// The configured definition of each resource.
@@ -30,8 +31,8 @@ pub struct Resources {
     unique: BTreeMap<String, BTreeSet<Vec<String>>>,
     reused_names: BTreeSet<StorageName>,
     retired_processes: Vec<DefinitionId>,
-    /// An index of the operations in [`StateOnHost::unfinished`], which saves a scan of all definitions after each result. It may
-    /// list operations that no definition has any more.
+    /// An index of the operations in [`StateOnHost::unfinished`], which saves a scan of all definitions after
+    /// each result. It may list operations that no definition has any more.
     unfinished: BTreeMap<HostId, BTreeSet<OrderId>>,
 }
 
@@ -45,33 +46,33 @@ impl Deref for Resources {
 
 impl Resources {
     /// The configured definition of a resource.
-    pub fn definition_of(&self, resource: &ResourceId) -> Option<(DefinitionId, &Definition)> {
+    pub(crate) fn definition_of(&self, resource: &ResourceId) -> Option<(DefinitionId, &Definition)> {
         let id = *self.current.get(resource)?;
         self.definitions.get(&id).map(|definition| (id, definition))
     }
 
     /// The state of a configured resource on a host.
-    pub fn known(&self, resource: &ResourceId, host: &HostId) -> Option<&StateOnHost> {
+    pub(crate) fn known(&self, resource: &ResourceId, host: &HostId) -> Option<&StateOnHost> {
         self.known_on(*self.current.get(resource)?, host)
     }
 
     /// Returns true if a configured resource was last reported as running on a host.
-    pub fn is_running(&self, resource: &ResourceId, host: &HostId) -> bool {
+    pub(crate) fn is_running(&self, resource: &ResourceId, host: &HostId) -> bool {
         self.known(resource, host).is_some_and(StateOnHost::is_running)
     }
 
     /// The state of a definition on a host.
-    pub fn known_on(&self, definition: DefinitionId, host: &HostId) -> Option<&StateOnHost> {
+    pub(crate) fn known_on(&self, definition: DefinitionId, host: &HostId) -> Option<&StateOnHost> {
         self.definitions.get(&definition)?.on.get(host).map(Box::as_ref)
     }
 
     /// All definitions with this name, configured or not.
-    pub fn named(&self, name: &ResourceId) -> impl Iterator<Item = DefinitionId> {
+    pub(crate) fn named(&self, name: &ResourceId) -> impl Iterator<Item = DefinitionId> {
         self.by_name.get(name).into_iter().flatten().copied()
     }
 
     /// The candidate hosts of a definition.
-    pub fn candidates(&self, definition: DefinitionId) -> Vec<HostId> {
+    pub(crate) fn candidates(&self, definition: DefinitionId) -> Vec<HostId> {
         self.definitions
             .get(&definition)
             .into_iter()
@@ -80,18 +81,18 @@ impl Resources {
     }
 
     /// Storage names that the configuration uses for different devices on different hosts.
-    pub fn reused_names(&self) -> &BTreeSet<StorageName> {
+    pub(crate) fn reused_names(&self) -> &BTreeSet<StorageName> {
         &self.reused_names
     }
 
     /// Processes that are no longer configured and must be stopped.
-    pub fn retired_processes(&self) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
+    pub(crate) fn retired_processes(&self) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
         self.retired_processes.iter().filter_map(|id| self.definitions.get_key_value(id))
     }
 
     /// Returns all definitions that may refer to the same resource: those for the same device, and older ones
     /// with the same name.
-    pub fn same_resource(
+    pub(crate) fn same_resource(
         &self,
         definition: DefinitionId,
     ) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
@@ -125,7 +126,7 @@ impl Resources {
     }
 
     /// The host on which a configured resource runs, with no start or stop pending.
-    pub fn running_on(&self, resource: &ResourceId) -> Option<&HostId> {
+    pub(crate) fn running_on(&self, resource: &ResourceId) -> Option<&HostId> {
         let (_, definition) = self.definition_of(resource)?;
         definition
             .on

@@ -14,7 +14,7 @@ use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
 #[derive(Debug, Clone, Copy)]
-pub struct Observation<'a> {
+pub(crate) struct Observation<'a> {
     pub state: KnownState,
     /// When the operation was sent.
     pub requested_at: Mono,
@@ -23,7 +23,7 @@ pub struct Observation<'a> {
 
 /// Operations and their results.
 impl Resources {
-    pub fn operation_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
+    pub(crate) fn operation_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
         let Some(definition) = self.definitions.get_mut(&sent.definition) else { return };
         let Some(known) = definition.on.get_mut(&sent.host) else { return };
         known.pending = Some((order, sent.action));
@@ -38,7 +38,12 @@ impl Resources {
     }
 
     /// Records that an operation has a result. Any processes that it left may run until `deadline`.
-    pub fn operation_finished(&mut self, sent: &PendingOperation, finished: &Finished, deadline: Mono) {
+    pub(crate) fn operation_finished(
+        &mut self,
+        sent: &PendingOperation,
+        finished: &Finished,
+        deadline: Mono,
+    ) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
         if sent.action == Action::Stop {
@@ -51,13 +56,19 @@ impl Resources {
         }
     }
 
-    pub fn operation_refused(&mut self, sent: &PendingOperation) {
+    pub(crate) fn operation_refused(&mut self, sent: &PendingOperation) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.pending = None;
     }
 
-    /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change, otherwise.
-    pub fn confirm_running(&mut self, sent: &PendingOperation, finished: &Finished, now: Mono) -> bool {
+    /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change,
+    /// otherwise.
+    pub(crate) fn confirm_running(
+        &mut self,
+        sent: &PendingOperation,
+        finished: &Finished,
+        now: Mono,
+    ) -> bool {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
         let is_unchanged = known.state == KnownState::Running { degraded: false }
             && known.unfinished.is_empty()
@@ -71,7 +82,7 @@ impl Resources {
     }
 
     /// Stores an observed state. No other transition makes a resource count as stopped.
-    pub fn observe(
+    pub(crate) fn observe(
         &mut self,
         definition: DefinitionId,
         host: &HostId,
@@ -113,7 +124,7 @@ impl Resources {
     }
 
     /// The state is unknown until the next probe, because a stop has ended or a start has failed.
-    pub fn await_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
+    pub(crate) fn await_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.state = KnownState::Unknown;
         known.comment = if reason.is_empty() { None } else { Some(Arc::from(reason)) };
@@ -121,14 +132,15 @@ impl Resources {
     }
 
     /// A probe or monitor has ended. Returns true if it is the first one after a stop that reported success.
-    pub fn probe_finished(&mut self, sent: &PendingOperation, finished: &Finished) -> bool {
+    pub(crate) fn probe_finished(&mut self, sent: &PendingOperation, finished: &Finished) -> bool {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
         known.unstopped |= finished.unstopped;
         std::mem::take(&mut known.stop_claimed)
     }
 
-    /// Counts a failed monitor of a running resource. Returns true while fewer than `limit` have failed in a row.
-    pub fn count_failed_monitor(&mut self, sent: &PendingOperation, limit: u32) -> bool {
+    /// Counts a failed monitor of a running resource. Returns true while fewer than `limit` have failed in a
+    /// row.
+    pub(crate) fn count_failed_monitor(&mut self, sent: &PendingOperation, limit: u32) -> bool {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
         known.failed_monitors += 1;
         let is_tolerated = known.failed_monitors < limit;
@@ -139,7 +151,7 @@ impl Resources {
     }
 
     /// Keeps a resource as running, but degraded, although a monitor has `reported` another state.
-    pub fn tolerate_failed_monitor(
+    pub(crate) fn tolerate_failed_monitor(
         &mut self,
         sent: &PendingOperation,
         reported: KnownState,
@@ -162,25 +174,25 @@ impl Resources {
 /// Transitions for the results of stop operations.
 impl Resources {
     /// The stop reported success. That is no proof until a probe confirms it.
-    pub fn stop_succeeded(&mut self, sent: &PendingOperation) {
+    pub(crate) fn stop_succeeded(&mut self, sent: &PendingOperation) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.stop_claimed = true;
         known.unstopped = false;
     }
 
-    pub fn stop_failed(&mut self, sent: &PendingOperation) {
+    pub(crate) fn stop_failed(&mut self, sent: &PendingOperation) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.failed_stops += 1;
     }
 
     /// Records that the agent refused to execute a stop, and when to try `again`.
-    pub fn stop_refused(&mut self, sent: &PendingOperation, why: &str, now: Mono, again: Mono) {
+    pub(crate) fn stop_refused(&mut self, sent: &PendingOperation, why: &str, now: Mono, again: Mono) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         let since = known.stop_refused.as_ref().map_or(now, |before| before.since);
         known.stop_refused = Some(RefusedStop { why: why.into(), since, again });
     }
 
-    pub fn clear_failed_stops(&mut self, definition: DefinitionId) {
+    pub(crate) fn clear_failed_stops(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.on.values_mut().for_each(|known| known.failed_stops = 0);
     }
@@ -190,7 +202,7 @@ impl Resources {
 impl Resources {
     /// Records an unfinished operation that an agent reported during the epoch registration. It may have
     /// started the resource.
-    pub fn adopt_unfinished(
+    pub(crate) fn adopt_unfinished(
         &mut self,
         definition: DefinitionId,
         host: &HostId,
@@ -204,14 +216,14 @@ impl Resources {
     }
 
     /// Records that the agent refused an operation because the operation `other` is still running.
-    pub fn blocked_by(&mut self, sent: &PendingOperation, other: OrderId, deadline: Mono) {
+    pub(crate) fn blocked_by(&mut self, sent: &PendingOperation, other: OrderId, deadline: Mono) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.unfinished.entry(other).or_insert(deadline);
         self.unfinished.entry(sent.host.clone()).or_default().insert(other);
     }
 
     /// The main process of an operation has ended, so its other processes may run until `deadline` at most.
-    pub fn limit_unfinished(&mut self, host: &HostId, order: OrderId, deadline: Mono) {
+    pub(crate) fn limit_unfinished(&mut self, host: &HostId, order: OrderId, deadline: Mono) {
         if !self.unfinished.get(host).is_some_and(|orders| orders.contains(&order)) {
             return;
         }
@@ -221,7 +233,7 @@ impl Resources {
     }
 
     /// The last process of an operation is gone. Returns the definitions that it had blocked.
-    pub fn end_unfinished(&mut self, host: &HostId, order: OrderId) -> Vec<DefinitionId> {
+    pub(crate) fn end_unfinished(&mut self, host: &HostId, order: OrderId) -> Vec<DefinitionId> {
         let mut unblocked = Vec::new();
         if self.unfinished.get_mut(host).is_some_and(|orders| orders.remove(&order)) {
             for (id, definition) in &mut self.definitions {
@@ -238,20 +250,20 @@ impl Resources {
 impl Resources {
     /// Opens the proof window for a start. Only probes that are sent after the first such call count as
     /// proofs.
-    pub fn request_proofs(&mut self, definition: DefinitionId, now: Mono) {
+    pub(crate) fn request_proofs(&mut self, definition: DefinitionId, now: Mono) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.wanted_since.get_or_insert(now);
     }
 
     /// Discards the proofs gathered so far. The next request starts again.
-    pub fn discard_proofs(&mut self, definition: DefinitionId) {
+    pub(crate) fn discard_proofs(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.wanted_since = None;
     }
 
     /// Resets the state to unknown on every host without a pending operation, because the resource may have
     /// been changed manually.
-    pub fn invalidate(&mut self, definition: DefinitionId, now: Now) {
+    pub(crate) fn invalidate(&mut self, definition: DefinitionId, now: Now) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.wanted_since = Some(now.mono);
         for known in definition.on.values_mut().filter(|known| known.pending.is_none()) {
@@ -262,7 +274,7 @@ impl Resources {
 
     /// Restarts the proof windows and extends deadlines after the manager was stalled for `length`. Results
     /// that arrived during the stall are older than they appear.
-    pub fn manager_paused(&mut self, now: Mono, length: Duration) {
+    pub(crate) fn manager_paused(&mut self, now: Mono, length: Duration) {
         for definition in self.definitions.values_mut() {
             if definition.wanted_since.is_some() {
                 definition.wanted_since = Some(now);
@@ -277,28 +289,29 @@ impl Resources {
 /// Transitions that affect all resources on one host.
 impl Resources {
     /// The connection has ended or was replaced, so no earlier report of the host counts.
-    pub fn forget_host(&mut self, host: &HostId, now: Wall) {
+    pub(crate) fn forget_host(&mut self, host: &HostId, now: Wall) {
         self.unfinished.remove(host);
         self.all_on(host).for_each(|known| known.forget(now));
     }
 
     /// Cleans up after the removal of a host that is no longer a candidate of any definition.
-    pub fn host_removed(&mut self, host: &HostId) {
+    pub(crate) fn host_removed(&mut self, host: &HostId) {
         self.unfinished.remove(host);
     }
 
-    pub fn host_powered_off(&mut self, host: &HostId) {
+    pub(crate) fn host_powered_off(&mut self, host: &HostId) {
         self.all_on(host).for_each(|known| known.last_active = false);
     }
 
-    /// The host has completed a shutdown that began at `since`. Resources seen stopped since then need no further proof.
-    pub fn host_left(&mut self, host: &HostId, since: Mono) {
+    /// The host has completed a shutdown that began at `since`. Resources seen stopped since then need no
+    /// further proof.
+    pub(crate) fn host_left(&mut self, host: &HostId, since: Mono) {
         for known in self.all_on(host) {
             known.left_stopped = known.was_seen_stopped(since);
         }
     }
 
-    pub fn host_returned(&mut self, host: &HostId) {
+    pub(crate) fn host_returned(&mut self, host: &HostId) {
         for known in self.all_on(host) {
             known.left_stopped = false;
             known.left_stopped_earlier = false;
@@ -315,7 +328,7 @@ impl Resources {
 /// Transitions for shutdowns that an earlier manager process has observed.
 impl Resources {
     /// The resources in `stopped` were seen stopped during the host's shutdown. That is not a proof yet.
-    pub fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
+    pub(crate) fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
         for definition in self.definitions.values_mut() {
             if let Some(known) = definition.on.get_mut(host) {
                 known.left_stopped_earlier = stopped.contains(&definition.identity);
@@ -333,7 +346,7 @@ impl Resources {
 
     /// Another manager may have started resources on the hosts that had shut down. The definitions that
     /// `affects` selects must be seen running again.
-    pub fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
+    pub(crate) fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
         for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
             for known in definition.on.values_mut().filter(|known| known.left_stopped_earlier) {
                 known.left_stopped = false;

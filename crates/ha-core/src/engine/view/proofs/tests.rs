@@ -91,7 +91,7 @@ impl Fixture {
             };
             fixture.hosts.configure(&Arc::new(host), at(0));
             let (link, _) = fixture.hosts.begin_connecting(&id, at(0).mono).unwrap();
-            fixture.hosts.sealed(&id, link, at(0).mono);
+            fixture.hosts.registered(&id, link, at(0).mono);
         }
         let ost = spec("ost", "/dev/sdb");
         fixture.resources.configure(&ost, &Resource::identify(&ost), &[target(), peer()]);
