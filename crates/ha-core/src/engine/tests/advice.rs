@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::status::Severity;
+use coordinatool_ha_model::status::{AlertKind, Severity, Status};
 use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, pair};
@@ -104,4 +105,40 @@ fn a_resource_that_fails_on_every_host() {
         harness.host(host).codes.clear();
     }
     follow(&mut harness, "h0", "h1");
+}
+
+#[test]
+fn an_alert_keeps_its_id_while_its_text_changes() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.crash("h1");
+
+    let mut seen = Vec::new();
+    for _ in 0..200 {
+        harness.run(Duration::from_secs(1));
+        seen.extend(harness.status().alerts.into_iter().filter(|alert| alert.object == "pool1"));
+    }
+
+    let down: Vec<_> = seen.iter().filter(|alert| alert.kind == AlertKind::GroupDown).collect();
+    assert!(down.iter().any(|alert| alert.text != down[0].text), "{down:?}");
+    assert!(down.iter().all(|alert| alert.id.as_str() == "group_down/pool1"), "{down:?}");
+}
+
+#[test]
+fn clients_of_any_version_can_read_the_status() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.crash("h1");
+    harness.run(Duration::from_secs(20));
+
+    let detailed = harness.status();
+    let released = harness.engine.status(harness.now);
+    assert!(!detailed.wait_reasons.is_empty() && !detailed.alerts.is_empty());
+
+    let json = serde_json::to_string(&detailed).unwrap();
+    assert_eq!(serde_json::from_str::<DetailedStatus>(&json).unwrap(), detailed);
+    assert_eq!(serde_json::from_str::<Status>(&json).unwrap(), released);
+
+    let released_json = serde_json::to_string(&released).unwrap();
+    assert_eq!(Status::from(serde_json::from_str::<DetailedStatus>(&released_json).unwrap()), released);
 }
