@@ -24,9 +24,9 @@ impl View<'_> {
         Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })
     }
 
-    /// Returns the time by which a self-protected host has certainly been reset. This is (L + 2W)(1 + 2 rho)
-    /// + margin after the last acknowledgement, where L is the lease, W is the watchdog timeout and rho is
-    /// the clock drift.
+    /// Returns the time by which a self-protected host has certainly been reset. This is
+    /// `(L + 2W)(1 + 2 rho) + margin` after the last acknowledgement, where L is the lease, W is the watchdog
+    /// timeout and rho is the clock drift.
     pub(crate) fn watchdog_reset_deadline(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
