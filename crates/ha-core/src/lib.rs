@@ -20,6 +20,8 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+#![warn(unreachable_pub)]
+
 pub mod agent;
 pub mod election;
 pub mod engine;

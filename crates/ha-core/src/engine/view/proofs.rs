@@ -1,8 +1,8 @@
 //! The start rule, which prevents a double mount.
 //!
 //! A resource may start on a host only if that host has no unfinished operation on it, and every other
-//! candidate host has a stopped-proof or an off-proof. `Engine::order` is the only function that sends a
-//! start, and it asserts this rule.
+//! candidate host has a stopped-proof or an off-proof. `Engine::send_operation` is the only function that
+//! sends a start, and it asserts this rule.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use crate::engine::parts::resources::{DefinitionId, StateOnHost};
 
 /// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Missing {
+pub(crate) enum MissingProof {
     /// The host is connected, and the resource must be probed there again.
     Probe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
@@ -34,12 +34,12 @@ pub enum Missing {
     /// After a takeover or leader change, the host has not yet reported which resources the previous manager
     /// started there. This wait has a timeout, because one dead host must not keep the groups of all other
     /// hosts down.
-    Seal(HostId),
+    Registration(HostId),
 }
 
 /// The period from which evidence counts as a proof.
 #[derive(Debug, Clone, Copy)]
-pub struct ProofWindow {
+pub(crate) struct ProofWindow {
     /// When the need for the proof arose. The evidence must have been requested at this time or later.
     pub since: Mono,
     /// The evidence must be at most `proof_age` old at this time.
@@ -48,7 +48,7 @@ pub struct ProofWindow {
 
 /// The state of a host's off-proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffProofState {
+pub(crate) enum OffProofState {
     Valid,
     /// The fence devices reported the host as off, but outside the window. They must be queried again.
     Stale,
@@ -58,22 +58,28 @@ pub enum OffProofState {
 impl View<'_> {
     /// Returns the proofs that a start of `definition` on `target` lacks. If there are none, the resource may
     /// start now.
-    pub fn missing_for_start(&self, definition: DefinitionId, target: &HostId, now: Mono) -> Vec<Missing> {
+    pub(crate) fn missing_for_start(
+        &self,
+        definition: DefinitionId,
+        target: &HostId,
+        now: Mono,
+    ) -> Vec<MissingProof> {
         let wanted_since = self.resources.get(&definition).and_then(|wanted| wanted.wanted_since);
         self.missing_proofs(definition, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
     }
 
     /// Like [`Self::missing_for_start`], for a job that has its own proof window.
-    pub fn missing_proofs(
+    pub(crate) fn missing_proofs(
         &self,
         definition: DefinitionId,
         target: &HostId,
         window: ProofWindow,
-    ) -> Vec<Missing> {
+    ) -> Vec<MissingProof> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&definition) else { return missing };
 
-        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for it.
+        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for
+        // it.
         let shared = storage::is_remote(&wanted.spec);
         for (id, other) in self.resources.same_resource(definition) {
             for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
@@ -82,20 +88,20 @@ impl View<'_> {
                     Some(entry) if host != target => {
                         self.missing_while_disconnected(host, entry, known, window)
                     }
-                    _ => Some(Missing::Host(host.clone())),
+                    _ => Some(MissingProof::Host(host.clone())),
                 });
             }
         }
 
         // The previous manager may have started the resource on a host that is not a known candidate.
-        missing.extend(self.leadership.awaited_by_takeover().cloned().map(Missing::Seal));
+        missing.extend(self.leadership.awaited_by_takeover().cloned().map(MissingProof::Registration));
         if self.uses_etcd() {
-            missing.extend(self.leadership.awaited_by_succession().cloned().map(Missing::Seal));
+            missing.extend(self.leadership.awaited_by_succession().cloned().map(MissingProof::Registration));
         }
 
         // A start on a host that is no candidate would be unknown to the next manager.
         if !wanted.on.contains_key(target) {
-            missing.push(Missing::Host(target.clone()));
+            missing.push(MissingProof::Host(target.clone()));
         }
         missing
     }
@@ -108,44 +114,45 @@ impl View<'_> {
         host: &HostId,
         known: &StateOnHost,
         window: ProofWindow,
-    ) -> Option<Missing> {
+    ) -> Option<MissingProof> {
         if !known.is_quiet() {
-            return Some(Missing::Busy(host.clone(), definition));
+            return Some(MissingProof::Busy(host.clone(), definition));
         }
         let fresh = self.is_fresh(known.requested_at, known.received_at, window);
         if fresh && known.is_stopped() {
             return None;
         }
         if fresh && known.has_died() {
-            return Some(Missing::Stop(host.clone()));
+            return Some(MissingProof::Stop(host.clone()));
         }
         if fresh && (known.is_running() || known.is_failed()) {
-            return Some(Missing::Active(host.clone(), definition));
+            return Some(MissingProof::Active(host.clone(), definition));
         }
-        Some(Missing::Probe(host.clone(), definition))
+        Some(MissingProof::Probe(host.clone(), definition))
     }
 
-    /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly shutdown.
+    /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly
+    /// shutdown.
     fn missing_while_disconnected(
         &self,
         host: &HostId,
         entry: &HostEntry,
         known: &StateOnHost,
         window: ProofWindow,
-    ) -> Option<Missing> {
+    ) -> Option<MissingProof> {
         if entry.has_left() && known.left_stopped {
             return None;
         }
         match self.off_proof(host, window) {
             OffProofState::Valid => None,
-            OffProofState::Stale => Some(Missing::PowerStatus(host.clone())),
-            OffProofState::Absent => Some(Missing::Host(host.clone())),
+            OffProofState::Stale => Some(MissingProof::PowerStatus(host.clone())),
+            OffProofState::Absent => Some(MissingProof::Host(host.clone())),
         }
     }
 
-    /// Off-proof: the fence devices reported the host as off within the window, an operator confirmed it, or its watchdog has
-    /// fired. Any later sign of life has removed the proof.
-    pub fn off_proof(&self, host: &HostId, window: ProofWindow) -> OffProofState {
+    /// Off-proof: the fence devices reported the host as off within the window, an operator confirmed it, or
+    /// its watchdog has fired. Any later sign of life has removed the proof.
+    pub(crate) fn off_proof(&self, host: &HostId, window: ProofWindow) -> OffProofState {
         match self.hosts.get(host).and_then(|host| host.off.as_ref()) {
             Some(off) if off.stands() || self.is_fresh(off.read, off.read, window) => OffProofState::Valid,
             Some(_) => OffProofState::Stale,

@@ -106,11 +106,6 @@ pub fn check_unique_hostids<'a>(
     Ok(())
 }
 
-/// [`check_unique_hostids`] with the error as text.
-pub fn check_hostids<'a>(hosts: impl IntoIterator<Item = (&'a HostId, &'a Imports)>) -> Result<(), String> {
-    check_unique_hostids(hosts).map_err(|error| error.to_string())
-}
-
 impl ImportedPool {
     /// Checks that the pool `name`, which is imported on `host`, is safe to share with other hosts.
     ///
@@ -124,11 +119,6 @@ impl ImportedPool {
             return Err(ProtectionError::ImportedAtBoot { pool: name.to_owned(), host: host.clone() });
         }
         Ok(())
-    }
-
-    /// [`Self::check_protection`] with the error as text.
-    pub fn check_is_protected(&self, name: &str, host: &HostId) -> Result<(), String> {
-        self.check_protection(name, host).map_err(|error| error.to_string())
     }
 }
 

@@ -18,6 +18,7 @@ use coordinatool_ha_model::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
 };
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
+use coordinatool_ha_model::state::FenceAction;
 
 use self::fencing::{FenceOrigin, StepFacts};
 use self::multi_mount::RefusalFacts;
@@ -140,7 +141,7 @@ fn changes_a_host(effect: &Effect) -> bool {
 #[derive(Debug, Clone)]
 struct Attempt {
     host: HostId,
-    action: String,
+    action: FenceAction,
     /// `None` unless the attempt powers the host off.
     origin: Option<FenceOrigin>,
     /// The simulation time at which the last fence call of the attempt ends.
@@ -152,7 +153,7 @@ struct Intent {
     id: FenceId,
     commit: u64,
     host: HostId,
-    action: String,
+    action: FenceAction,
     /// The simulation time at which the intent expires.
     until: u64,
 }
@@ -495,8 +496,8 @@ impl World {
         facts.step = StepFacts::default();
         facts.refusals = RefusalFacts::default();
 
-        // An attempt whose intent was not durable counts only if the intent has survived the crash. An attempt
-        // without a stored result may be repeated after it expires.
+        // An attempt whose intent was not durable counts only if the intent has survived the crash. An
+        // attempt without a stored result may be repeated after it expires.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
@@ -504,7 +505,7 @@ impl World {
                 facts.intents.iter().any(|intent| intent.id == *id)
                     || stored().any(|attempt| attempt.id == *id)
             });
-            if stored().any(|attempt| attempt.action == "off" && attempt.result.is_none()) {
+            if stored().any(|attempt| attempt.is(FenceAction::Off) && attempt.is_open()) {
                 times.pop();
             }
         }

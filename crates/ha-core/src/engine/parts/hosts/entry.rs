@@ -17,19 +17,19 @@ use crate::engine::parts::resources::DefinitionId;
 
 /// A host that is configured, or that is still a candidate from an earlier configuration.
 #[derive(Debug, Default)]
-pub struct HostEntry {
+pub(crate) struct HostEntry {
     /// `None` if the host is no longer in the configuration.
     pub config: Option<Arc<Host>>,
     pub address: String,
     pub port: u16,
-    pub link: Option<(LinkId, Stage)>,
-    pub redials: u32,
+    pub link: Option<(LinkId, LinkStage)>,
+    pub connect_failures: u32,
     /// The facts that the agent reported in its latest handshake.
     pub agent: Option<AgentFacts>,
     /// The number of the last heartbeat.
     pub heartbeat: u64,
     /// When this manager process last received a message from the agent.
-    pub last_sign: Option<Mono>,
+    pub last_message_at: Option<Mono>,
     /// When a heartbeat was last acknowledged. Each acknowledgement extends the watchdog lease.
     pub last_acknowledged: Option<Mono>,
     /// How long the agent feeds the watchdog without an acknowledgement. This is the longest lease sent to it
@@ -59,7 +59,7 @@ pub struct HostEntry {
     /// The latest power state that the fence devices reported, and its time.
     pub power: Option<(PowerOutcome, Wall)>,
     /// When the last power run ended.
-    pub power_read: Option<Mono>,
+    pub power_queried_at: Option<Mono>,
     /// After a failed power query, the earliest time for the next one.
     pub power_query_retry_at: Option<Mono>,
     /// After the host was powered on by any means, the deadline for its agent to respond.
@@ -71,7 +71,7 @@ pub struct HostEntry {
     /// The error of a failed unfencing, and the time of the next attempt.
     pub unfencing_failed: Option<(String, Mono)>,
     /// When the latest connection attempt began, or when it was established.
-    pub dialled: Mono,
+    pub connect_began: Mono,
     /// Why the host's fence devices are not trusted.
     pub distrust: Option<String>,
     /// Why the host must be fenced although it is connected.
@@ -89,7 +89,7 @@ impl HostEntry {
             config,
             address,
             port,
-            dialled: now.mono,
+            connect_began: now.mono,
             detail: "not contacted yet".to_owned(),
             since: now.wall,
             ..Self::default()
@@ -97,51 +97,51 @@ impl HostEntry {
     }
 
     /// Returns true if the host is connected and has this manager's epoch registered.
-    pub fn is_up(&self) -> bool {
-        matches!(self.link, Some((_, Stage::Up)))
+    pub(crate) fn is_up(&self) -> bool {
+        matches!(self.link, Some((_, LinkStage::Up)))
     }
 
     /// Returns true if the host completed an orderly shutdown and has not responded since.
-    pub fn has_left(&self) -> bool {
+    pub(crate) fn has_left(&self) -> bool {
         !self.is_up() && self.departure.is_some_and(|departure| departure.has_left())
     }
 
-    pub fn link(&self) -> Option<LinkId> {
+    pub(crate) fn link(&self) -> Option<LinkId> {
         self.link.map(|(link, _)| link)
     }
 
     /// Returns true if the agent last reported this boot id.
-    pub fn is_in_boot(&self, boot: &BootId) -> bool {
+    pub(crate) fn is_in_boot(&self, boot: &BootId) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.boot == *boot)
     }
 
-    pub fn wants_self_protection(&self) -> bool {
+    pub(crate) fn wants_self_protection(&self) -> bool {
         self.config.as_ref().is_some_and(|host| host.self_protection.is_some())
     }
 
     /// Returns true if a connection is established, whether or not its handshake is complete.
-    pub fn has_connection(&self) -> bool {
-        self.link.is_some_and(|(_, stage)| stage != Stage::Dialling)
+    pub(crate) fn has_connection(&self) -> bool {
+        self.link.is_some_and(|(_, stage)| stage != LinkStage::Connecting)
     }
 
     /// Returns true if the host has a configured fence device.
-    pub fn can_be_fenced(&self) -> bool {
+    pub(crate) fn can_be_fenced(&self) -> bool {
         self.config.as_ref().is_some_and(|host| !host.fencing.is_empty())
     }
 }
 
 /// The stage of a connection to an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    Dialling,
+pub(crate) enum LinkStage {
+    Connecting,
     Greeting,
-    Sealing,
+    Registering,
     Up,
 }
 
 /// The facts that an agent reports in the handshake.
 #[derive(Debug, Clone)]
-pub struct AgentFacts {
+pub(crate) struct AgentFacts {
     pub boot: BootId,
     pub run: AgentRun,
     pub program: String,
@@ -154,7 +154,7 @@ pub struct AgentFacts {
 
 /// Why a host must be fenced although it is connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MustFence {
+pub(crate) struct MustFence {
     /// The resource definition that cannot be stopped.
     pub definition: DefinitionId,
     pub reason: FenceReason,
@@ -162,7 +162,7 @@ pub struct MustFence {
 
 /// The wait for a connected host to go silent after its fence devices reported it as off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Silence {
+pub(crate) struct Silence {
     pub received_at: Mono,
     /// Messages that arrive before this time are ignored, because they may have been sent before the
     /// power-off.
@@ -188,7 +188,7 @@ impl From<Welcome> for AgentFacts {
 
 /// A proof that a host is off.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OffProof {
+pub(crate) struct OffProof {
     /// When the evidence was obtained.
     pub read: Mono,
     pub evidence: OffEvidence,
@@ -196,7 +196,7 @@ pub struct OffProof {
 
 impl OffProof {
     /// Returns true if the proof stays valid without being renewed.
-    pub fn stands(&self) -> bool {
+    pub(crate) fn stands(&self) -> bool {
         match self.evidence {
             OffEvidence::FenceDevice => false,
             OffEvidence::Operator | OffEvidence::Watchdog => true,
@@ -206,7 +206,7 @@ impl OffProof {
 
 /// The source of an off-proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffEvidence {
+pub(crate) enum OffEvidence {
     FenceDevice,
     /// An operator ran `ctool ha confirm-off`.
     Operator,
@@ -226,7 +226,7 @@ impl fmt::Display for OffEvidence {
 
 /// Why an agent that responds cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Rejection {
+pub(crate) enum Rejection {
     /// The agent is registered with another manager. `ctool ha takeover` resolves this.
     OtherManager,
     Unusable(String),
