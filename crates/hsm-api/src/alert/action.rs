@@ -9,7 +9,7 @@ const LIST_REQUESTS: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hs
 
 /// What fixes the problem of an alert, or shows more about it. `Display` gives the command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "action", rename_all = "snake_case")]
+#[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SuggestedAction {
     ListFailedRequests,
     ListMovers,

@@ -134,7 +134,7 @@ mod tests {
             "severity": "warning", "kind": "drained", "about": "m1", "text": "the text",
             "command": "ctool mover undrain m1",
             "id": "drained/m1", "level": "warning", "subject": "m1", "started_ms": 5,
-            "suggested_action": {"action": "undrain_mover", "mover": "m1"},
+            "suggested_action": {"kind": "undrain_mover", "mover": "m1"},
         });
         assert_eq!(json!(alert), expected);
 
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(alert.command.as_deref(), Some("ctool mover undrain m1"));
 
         let newer =
-            json!({"kind": "novel", "suggested_action": {"action": "novel"}, "command": "ctool novel"});
+            json!({"kind": "novel", "suggested_action": {"kind": "novel"}, "command": "ctool novel"});
         let alert = ApiAlert::deserialize(&newer).unwrap();
         assert_eq!(alert.common.kind, AlertKind::Other("novel".to_owned()));
         assert_eq!((alert.common.suggested_action, alert.command.as_deref()), (None, Some("ctool novel")));
