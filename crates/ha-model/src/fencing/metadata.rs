@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roxmltree::{Document, Node, ParsingOptions};
 
 /// Larger metadata is rejected. The largest in fence-agents 4.12 is 20 KB.
-pub const MAX_METADATA_BYTES: usize = 1 << 20;
+pub(crate) const MAX_METADATA_BYTES: usize = 1 << 20;
 const MAX_XML_NODES: u32 = 50_000;
 
 /// A fence agent's metadata.
