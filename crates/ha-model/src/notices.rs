@@ -184,10 +184,11 @@ impl Notices {
         self.failures = 0;
         self.since = None;
 
-        self.notified.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
+        // An alert that replaces its earlier form is in both lists.
         for alert in &changes.cleared {
             self.notified.remove(&alert.id);
         }
+        self.notified.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
 
         // Further happenings may have been queued during the delivery.
         self.happened.drain(..changes.happened.len().min(self.happened.len()));
@@ -248,11 +249,21 @@ impl Notices {
         let current_ids: BTreeSet<&AlertId> = current.iter().map(|alert| &alert.id).collect();
         let mut cleared: Vec<DetailedAlert> =
             self.notified.values().filter(|alert| !current_ids.contains(&alert.id)).cloned().collect();
-        DetailedAlert::sort(&mut cleared);
 
         let mut raised: Vec<DetailedAlert> =
             current.into_iter().filter(|alert| self.is_news(alert)).collect();
         DetailedAlert::sort(&mut raised);
+
+        // A webhook's receiver tells alerts apart by their severity and text. It would keep the earlier form of
+        // a changed alert open forever.
+        for alert in &raised {
+            if let Some(earlier) = self.notified.get(&alert.id)
+                && (earlier.severity != alert.severity || earlier.text != alert.text)
+            {
+                cleared.push(earlier.clone());
+            }
+        }
+        DetailedAlert::sort(&mut cleared);
 
         Changes { raised, cleared, happened: self.happened.iter().cloned().collect(), more: self.more }
     }
@@ -365,7 +376,7 @@ mod tests {
 
         assert_eq!(next_delivery(&mut notices, 0, &[down("oss1 is lost")]), Some((1, 0)));
         assert_eq!(next_delivery(&mut notices, 10, &[down("oss1 is being powered off")]), None);
-        assert_eq!(next_delivery(&mut notices, 20, &[stuck]), Some((1, 0)));
+        assert_eq!(next_delivery(&mut notices, 20, &[stuck]), Some((1, 1)));
         assert_eq!(next_delivery(&mut notices, 30, &[]), Some((0, 1)));
     }
 
