@@ -143,8 +143,7 @@ impl Config {
                         self.set_from_file(known.name, value, format!("{path}:{}", line.number)).map_err(
                             |error| Problem::at_line(path, line.number, format!("{key}: {error}")),
                         )?;
-                        let Some(warning) = trash_period_warning(known.name, value) else { continue };
-                        format!("{key}: {warning}")
+                        continue;
                     }
                 },
             };
@@ -177,9 +176,7 @@ impl Config {
             "begin_timeout_ms" => {
                 self.begin_timeout = Duration::from_millis(parse_millis(text, 0, u32::MAX.into())?)
             }
-            "archive_trash_sec" => {
-                self.trash_period = Duration::from_secs(parse_seconds(text, 0, u32::MAX.into())?)
-            }
+            "archive_trash_sec" => self.trash_period = parse_trash_period(text)?,
             "verbose" => self.verbosity = text.parse()?,
             // The remaining keys configure TLS, or are not for movers.
             _ => self.security.set(key, text).unwrap_or(Ok(()))?,
@@ -224,9 +221,12 @@ enum InvalidValue {
     ItemLength(String),
 }
 
-/// A trash period of `6m` is more likely meant as months than as minutes.
-fn trash_period_warning(key: &str, text: &str) -> Option<String> {
-    if key == "archive_trash_sec" { age_warning(text) } else { None }
+/// Rejects `6m`: if it was meant as months, copies would be deleted for good after minutes.
+fn parse_trash_period(text: &str) -> Result<Duration> {
+    if let Some(ambiguity) = age_warning(text) {
+        return Err(ambiguity.into());
+    }
+    Ok(Duration::from_secs(parse_seconds(text, 0, u32::MAX.into())?))
 }
 
 fn is_server_key(key: &str) -> bool {

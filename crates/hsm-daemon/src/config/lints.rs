@@ -129,6 +129,11 @@ fn octal(key: &str, words: &[&str]) -> Option<String> {
         "archive_on_hosts" | "role" | "locator" => return None,
         "archive_on_hosts_ch" => words.get(1..2)?,
         "limit_mover" | "limit_hint" | "share_weight" => words.get(1..)?,
+        // Each of its two times can have a unit.
+        "batch_archives_slices_sec" => {
+            let mut plain_numbers = words.iter().filter(|word| !is_duration_with_unit(key, &[word]));
+            return plain_numbers.find_map(|word| octal_warning(word));
+        }
         _ if NEVER_OCTAL.contains(&key) || is_duration_with_unit(key, words) => return None,
         _ => words,
     };
@@ -159,6 +164,12 @@ mod tests {
     use coordinatool_base::config::keys;
 
     use super::*;
+
+    #[test]
+    fn a_unit_on_one_time_does_not_hide_that_the_other_is_octal() {
+        assert!(octal("batch_archives_slices_sec", &["0300", "1h"]).is_some());
+        assert!(octal("batch_archives_slices_sec", &["010s", "3600"]).is_none());
+    }
 
     #[test]
     fn all_keys_named_here_exist() {
