@@ -37,7 +37,7 @@ pub const HSM: Simulator<hsm::Report> = Simulator {
     // Some checks apply only to the few seeds that have no faults and no operator commands.
     long_run_seeds: 2000,
     lustre: Some(LustreVersion::V2_15),
-    run: |seed, lustre, trace| hsm::run(seed, hsm::Options { lustre, trace }),
+    run: hsm::run_on,
     take_coverage: hsm::Check::take_coverage,
 };
 

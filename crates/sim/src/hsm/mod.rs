@@ -40,17 +40,24 @@ use crate::lustre_version::LustreVersion;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    pub lustre: LustreVersion,
     /// Print every event.
     pub trace: bool,
+}
+
+/// Like [`run_on`], with the default Lustre version.
+///
+/// # Errors
+/// Returns the invariant that was violated.
+pub fn run(seed: u64, options: Options) -> Result<Report, String> {
+    run_on(seed, LustreVersion::default(), options.trace)
 }
 
 /// Runs one seed until all requests have completed.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    world::World::new(seed, scenario::Scenario::generate(seed, options.lustre), options.trace)
+pub fn run_on(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+    world::World::new(seed, scenario::Scenario::generate(seed, lustre), trace)
         .run()
         .map_err(|violation| violation.to_string())
 }
