@@ -30,41 +30,41 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub fn new(run: ManagerRun, length: Duration) -> Self {
+    pub(super) fn new(run: ManagerRun, length: Duration) -> Self {
         Self { id: id(run), length, granted: false, requested_at: None, until: Mono(0) }
     }
 
-    pub fn id(&self) -> u64 {
+    pub(super) fn id(&self) -> u64 {
         self.id
     }
 
-    pub fn length(&self) -> Duration {
+    pub(super) fn length(&self) -> Duration {
         self.length
     }
 
     /// Returns the interval for renewing the lease and polling etcd.
-    pub fn interval(&self) -> Duration {
+    pub(super) fn interval(&self) -> Duration {
         self.length / 5
     }
 
-    pub fn is_valid(&self, now: Mono) -> bool {
+    pub(super) fn is_valid(&self, now: Mono) -> bool {
         now < self.until
     }
 
-    pub fn until(&self) -> Mono {
+    pub(super) fn until(&self) -> Mono {
         self.until
     }
 
-    pub fn due(&self) -> Mono {
+    pub(super) fn due(&self) -> Mono {
         self.requested_at.map_or(Mono(0), |requested_at| requested_at + self.interval())
     }
 
-    pub fn renew(&mut self, now: Mono) -> Request {
+    pub(super) fn renew(&mut self, now: Mono) -> Request {
         self.requested_at = Some(now);
         if self.granted { Request::KeepAlive(self.id) } else { Request::Grant(self.id, self.length) }
     }
 
-    pub fn answered(&mut self, exists: bool) {
+    pub(super) fn answered(&mut self, exists: bool) {
         if exists
             && self.granted
             && let Some(requested_at) = self.requested_at

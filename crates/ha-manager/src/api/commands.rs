@@ -108,7 +108,13 @@ pub(super) async fn submit_with_notes(
     notes: Notes,
 ) -> ApiResult {
     let command = OperatorCommand { command, by: caller.to_string(), reason, dry_run };
-    respond(context.manager.submit(command).await?, dry_run, notes)
+    match context.manager.submit(command).await? {
+        // An `Err` has no place for the operation.
+        Err(CommandDenied { denied, operation: Some(operation) }) => {
+            Ok(refusals::with_operation(denied, &operation))
+        }
+        answer => respond(answer, dry_run, notes),
+    }
 }
 
 pub(super) fn respond(
@@ -116,13 +122,7 @@ pub(super) fn respond(
     dry_run: bool,
     Notes { before, after }: Notes,
 ) -> ApiResult {
-    let mut accepted = match answer {
-        Ok(accepted) => accepted,
-        Err(CommandDenied { denied, operation: None }) => return Err(refusals::problem(denied)),
-        Err(CommandDenied { denied, operation: Some(operation) }) => {
-            return Ok(refusals::with_operation(denied, &operation));
-        }
-    };
+    let mut accepted = answer.map_err(|refusal| refusals::problem(refusal.denied))?;
     accepted.consequences = [before, accepted.consequences, after].concat();
     Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }

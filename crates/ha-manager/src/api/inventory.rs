@@ -2,6 +2,7 @@
 //! configurations. All routes are read-only.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::rejection::QueryRejection;
@@ -294,6 +295,15 @@ pub(super) async fn with_drafts(
     config.file_systems.extend(written.file_systems);
     config.resources.extend(written.resources);
     config.groups.extend(written.groups);
+
+    // The disks of an active pool stay reserved, even if the files now define its resource by hand.
+    for pool in active.zpools() {
+        if config.zpool(&pool.name).is_none()
+            && let Some(importer) = config.resources.get_mut(pool.name.as_str())
+        {
+            pool.attach_to(&mut Arc::make_mut(importer).spec);
+        }
+    }
     Ok(config)
 }
 

@@ -128,7 +128,7 @@ fn instance(written: &Resource, host: &HostId) -> Resource {
 impl Resource {
     /// Returns the resource's definition in the file. For an instance, that is the definition in its clone.
     pub fn spec_as_written(&self) -> ResourceSpec {
-        let mut spec = self.spec.clone();
+        let mut spec = self.definition();
         if let Some(host) = spec.parameters.remove(INSTANCE_HOST)
             && let Some(name) = self.spec.id.as_str().strip_suffix(&format!("@{host}"))
         {

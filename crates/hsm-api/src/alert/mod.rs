@@ -150,8 +150,7 @@ mod tests {
         assert_eq!(alert.common, HsmAlert { suggested_action: None, ..drained("m1") });
         assert_eq!(alert.command.as_deref(), Some("ctool mover undrain m1"));
 
-        let newer =
-            json!({"kind": "novel", "suggested_action": {"kind": "novel"}, "command": "ctool novel"});
+        let newer = json!({"kind": "novel", "suggested_action": {"kind": "novel"}, "command": "ctool novel"});
         let alert = ApiAlert::deserialize(&newer).unwrap();
         assert_eq!(alert.common.kind, AlertKind::Other("novel".to_owned()));
         assert_eq!((alert.common.suggested_action, alert.command.as_deref()), (None, Some("ctool novel")));
