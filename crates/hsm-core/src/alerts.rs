@@ -192,6 +192,8 @@ fn paused_archive(paused: &PausedArchive, facts: &Facts<'_>) -> HsmAlert {
     HsmAlert { started_ms: paused.since.0 / NANOS_PER_MILLI, ..alert }
 }
 
+/// Adds the alerts for MDT settings that may prevent the delivery of requests, for requests that wait at the
+/// MDTs, and for requests that an MDT may have forgotten.
 fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
     for (severity, obstacle) in facts.obstacles {
         // A low limit at the MDT may be deliberate, so warn only if requests are waiting there.
@@ -226,6 +228,9 @@ fn refused_copytool(id: &str, peer: &str) -> HsmAlert {
     alert::new(Warning, AlertKind::Refused, id, text, None)
 }
 
+/// Adds the alerts for one mover: one for each destination that it reports as unavailable, and one each if it
+/// is disconnected, in quarantine or drained. A disconnected mover gets that alert only if requests are
+/// assigned to it or queued for it alone.
 fn add_mover_alerts(mover: &Mover, alerts: &mut Vec<HsmAlert>) {
     let id = &mover.id;
     for destination in mover.report.iter().flat_map(|report| &report.unavailable) {

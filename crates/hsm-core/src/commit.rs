@@ -22,6 +22,9 @@ pub trait Peers {
 impl<P: Peers> Route<P> for Effect {
     type Undelivered = StatusCursor;
 
+    /// Puts an effect into its peer's outbox or into `gate`, where it waits until its commit is durable. Only
+    /// a probe starts at once. Output for a peer that has disconnected is dropped. If that output is a
+    /// `status` reply, its cursor is returned, so that the caller can release it.
     #[inline]
     fn route(self, gate: &mut Gate<Self>, commit: u64, fsname: &str, peers: &mut P) -> Option<StatusCursor> {
         match self {

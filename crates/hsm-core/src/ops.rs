@@ -18,6 +18,7 @@ pub use crate::released::{alerts, store_alerts};
 use crate::{NoEligibleMover, mover_views, views};
 
 impl From<&mover_views::MoverView> for Mover {
+    /// Converts a mover's view into the API's form, in which times are nanoseconds since the epoch.
     fn from(view: &mover_views::MoverView) -> Self {
         let (away_since, away_until) = view.away.map(|(since, until)| (since.0, until.0)).unzip();
         let (recent_errors, recent_successes) = view.recent;
@@ -168,6 +169,8 @@ impl From<&views::Ended> for Ended {
 }
 
 impl<A> From<&FeedEvent> for EventWith<A> {
+    /// Converts a feed event into the API's flat form. Fields that do not apply to the event keep their
+    /// defaults.
     fn from(change: &FeedEvent) -> Self {
         let event = Self { at: change.at.0, ..Self::default() };
 

@@ -143,6 +143,8 @@ pub struct BatchConfig {
 }
 
 impl Default for HsmConfig {
+    /// Returns the defaults of the settings, for a coordinator that does not query Lustre and has no file
+    /// system name.
     fn default() -> Self {
         Self {
             // Lustre.

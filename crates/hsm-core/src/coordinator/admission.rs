@@ -46,6 +46,9 @@ impl Coordinator {
     }
 
     /// Handles a `queue` message. Valid items are admitted even if other items are invalid.
+    ///
+    /// The whole message is refused if it has no list of items, names another file system, or arrives while
+    /// the store is full. The reply counts a request that is already known as skipped.
     pub(super) fn handle_queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
         let Some(items) = queue.items else {
             return effects.reply(conn, refusal(EINVAL, "No hsm_action_items set"));
@@ -145,6 +148,9 @@ impl Coordinator {
     }
 
     /// Adds a new request to the table and the store, and leaves it detached. An existing timestamp is kept.
+    ///
+    /// Returns `None` for a cancel or an invalid FID. The request must not be in the table yet. `marks` are
+    /// the flags that `admit_and_queue` describes.
     pub(super) fn admit(
         &mut self,
         mut item: ActionItem,
@@ -164,6 +170,7 @@ impl Coordinator {
         }
         let handle = self.insert(&item, kind);
         self.cx.table.set(handle, marks, true);
+        // A newer ARCHIVE supersedes the resubmitted REMOVEs of its file.
         self.mdt.order_after_resubmission(&self.cx, handle, effects);
 
         // A full store does not reject the request. `persist_slice` stores it once there is space.

@@ -64,6 +64,9 @@ impl BulkCancel {
 
 impl Coordinator {
     /// Starts a cancel command. Returns the reply, or `None` if the reply is sent later.
+    ///
+    /// A command that selects by FID runs to its end here. Any command fails while `MAX_BULK_CANCELS` others
+    /// are in progress.
     pub(super) fn start_bulk_cancel(
         &mut self,
         ask: OperatorCommandId,
@@ -95,13 +98,16 @@ impl Coordinator {
         Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
-    /// Continues the cancel commands in progress, within `budget`.
+    /// Continues the cancel commands in progress, one after another, within `budget`. Sends the reply to each
+    /// command that finishes.
     pub(super) fn bulk_cancel_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
         while *budget > 0 {
             let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
 
+            // Scanning is cheaper than the other sliced work, so one unit of the budget covers several
+            // entries.
             let mut scan_budget = *budget * SCANS_PER_SLICE_UNIT;
             while let Some(handle) = cancel.cursor.next(&self.cx.table, &mut scan_budget) {
                 self.cancel_if_selected(handle, &mut cancel, effects);
@@ -129,6 +135,8 @@ impl Coordinator {
         }
     }
 
+    /// Counts a request in the command's report if the command selects it, and cancels it unless the command
+    /// is a preview. A request that arrived after the command is never selected.
     fn cancel_if_selected(&mut self, handle: Handle, cancel: &mut BulkCancel, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         if request.timestamp > cancel.up_to || !self.inspect().selected(handle, &cancel.select) {
@@ -152,6 +160,7 @@ impl Coordinator {
             return;
         }
         if is_running {
+            // The request stays in the table until its mover has stopped it.
             self.cancel_running(handle);
         } else {
             self.cancel_waiting(handle, effects);

@@ -16,6 +16,9 @@ use crate::views::ReportLine;
 
 impl Coordinator {
     /// Handles a cancel from the MDT. Its cookie and FID identify the request to cancel.
+    ///
+    /// If the request is unknown, the cancel itself is completed at the MDT with an error. A waiting REMOVE
+    /// whose copy is already gone is not cancelled.
     pub(super) fn cancel(&mut self, item: ActionItem, effects: &mut Effects) {
         let key = item.key();
         let table = &self.cx.table;

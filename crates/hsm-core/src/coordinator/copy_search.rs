@@ -73,6 +73,9 @@ impl Coordinator {
         (is_restore && has_its_cookie && NO_COPY.contains(&done.status)).then_some(handle)
     }
 
+    /// Handles a running restore for which `mover` found no copy and has not reported that error to the MDT.
+    /// The restore is requeued for an untried mover if one is available now. Otherwise it is failed at the
+    /// MDT and removed.
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         let tried = self.tried_movers(handle);
@@ -87,6 +90,7 @@ impl Coordinator {
                 "mover found no usable copy; trying another mover"
             );
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
+            // The request is directed away from the movers in `tried`.
             self.dispatch.redirect(&self.cx, handle, tried);
             self.cx.table.set(handle, REDELIVERED, false);
             return self.requeue(handle, effects);
@@ -98,6 +102,7 @@ impl Coordinator {
         self.stop(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
+        // Record the failure, and query whether the file is still released. The reply continues the search.
         self.mdt.check_missing_copy(&mut self.cx, search, effects);
         self.remove_request(handle, effects);
     }

@@ -69,6 +69,7 @@ impl Coordinator {
                 let target = self.cx.table.target(handle);
                 self.views.set_outcome(handle, Outcome::Done, status);
                 self.drop_waiting(handle, effects);
+                // A retry that became due during the investigation took this request for a new attempt.
                 self.mdt.retry_was_not_started(&self.cx, target, effects);
             }
 

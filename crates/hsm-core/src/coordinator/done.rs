@@ -78,6 +78,7 @@ impl Coordinator {
         );
 
         self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
+        // `done.status` is the MDT's error. For the mover, the request counts as a success.
         self.dispatch.movers.record_done(&mut self.cx, handle, true);
         self.update_mover_health(handle, 0, Blame::No);
         self.cx.table.set(handle, REDELIVERED, false);
@@ -117,6 +118,9 @@ impl Coordinator {
 
     /// Handles the result of a request that the sender is running. The request either completes, or stays in
     /// the table because it must run again or the MDT may still be waiting for it.
+    ///
+    /// The request must be running. ENOSYS from a mover that has received a cancel is not a result: it means
+    /// that the mover cannot cancel, and the request keeps running.
     fn handle_result(&mut self, handle: Handle, done: Done, at_mdt: CompletionAtMdt, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
@@ -171,6 +175,7 @@ impl Coordinator {
             AfterCompletion::Final => self.complete_running(handle, done.status, cancel, at_mdt, effects),
             AfterCompletion::Investigate(lost) => self.investigate_completion(handle, lost, effects),
             AfterCompletion::Requeue => self.requeue(handle, effects),
+            // Fail the restore at its MDT and resubmit it.
             AfterCompletion::Unbind => self.unbind(handle, effects),
         }
     }
@@ -184,6 +189,8 @@ impl Coordinator {
     }
 
     /// Takes a request whose result is final from its mover, and removes it.
+    ///
+    /// The outcome is `Cancelled` only if the mover had received the cancel and reports an error.
     fn complete_running(
         &mut self,
         handle: Handle,
@@ -211,6 +218,7 @@ impl Coordinator {
 
         match (cancel, at_mdt) {
             (CancelState::NotCancelled, CompletionAtMdt::NoRejection) => {
+                // This has an effect only for a restore that found no copy.
                 let search = CopySearch { handle, tried: &tried, status };
                 self.mdt.check_missing_copy(&mut self.cx, search, effects);
             }
@@ -227,6 +235,7 @@ impl Coordinator {
 
         self.remove_request(handle, effects);
         if kind == Kind::Remove && status == 0 {
+            // The file's older ARCHIVEs that are still waiting must not be resubmitted.
             self.mdt.copy_removed(&mut self.cx, key);
         }
     }
@@ -242,6 +251,7 @@ impl Coordinator {
     ) -> AfterCompletion {
         let mover = self.cx.table.at(handle).owner;
         let was_rejected = at_mdt == CompletionAtMdt::Rejected;
+        // Only movers with our library support leases, and only they report rejections.
         let acknowledgement = if was_rejected {
             Acknowledgement::Rejected
         } else if self.dispatch.movers.at(mover).features.lease {
@@ -253,6 +263,7 @@ impl Coordinator {
         // Check this before the redelivery flag: a restarted MDT has forgotten a request even if it delivered
         // it twice before the restart.
         let maybe_lost = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
+        // A REMOVE that found no copy is investigated too, so that it can be resubmitted for another mover.
         if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(maybe_lost) {
             // A success that the MDT rejected does not count as an error of the mover.
             if !was_rejected {
@@ -269,6 +280,8 @@ impl Coordinator {
             if was_rejected { Blame::No } else { self.update_archive_health(handle, status, effects) };
         self.update_mover_health(handle, status, blame);
         if status == 0 {
+            // The copy exists, so this counts against the other movers that did not find it, if there were
+            // any.
             self.blame_for_missed_copy(handle, mover);
         }
 

@@ -38,6 +38,10 @@ impl Coordinator {
     }
 
     /// Moves a running request back to the end of its queue.
+    ///
+    /// The request is set aside instead if it was recovered and movers may still claim it, if the MDT has
+    /// reported it as unknown, or if it is a REMOVE that a newer ARCHIVE supersedes. Requests that were
+    /// waiting for its file may return to their queues too.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
@@ -46,6 +50,7 @@ impl Coordinator {
 
         self.cx.table.set(handle, MOVED, true);
         self.stop(handle);
+        // A running request keeps its class, so the class may be outdated by now.
         self.dispatch.renew_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
         self.unassign(handle, effects);

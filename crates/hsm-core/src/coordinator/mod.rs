@@ -89,6 +89,9 @@ impl Coordinator {
     }
 
     /// Handles one event and appends the resulting effects to `effects`.
+    ///
+    /// Each call also runs the expired timers and one slice of background work, and dispatches requests to
+    /// waiting movers. None of that happens for the events that arrive while the store is being read.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.cx.now = now;
         let event = if self.store_recovery.is_none() {
@@ -106,6 +109,7 @@ impl Coordinator {
         let is_from_store = matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
         self.route(event, effects);
         if std::mem::take(&mut self.availability_changed) {
+            // `false` means that no mover was removed, so this does not declare a copy lost.
             self.review_copy_searches(false, effects);
         }
         self.work_slice(effects);
@@ -157,6 +161,7 @@ impl Coordinator {
             Event::SpaceUsed(percent) => self.dispatch.space_used(&self.cx, percent),
 
             // The store.
+            // `suspect` means that movers may be running requests that the store lists as unassigned.
             Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
             Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::StoreFull(full) => self.set_store_full(full),
@@ -165,6 +170,7 @@ impl Coordinator {
             Event::AllowRemoves(allowed) => self.allow_removes(allowed),
             Event::Located(found) => self.located(found, effects),
             Event::Reconfigured(config) => self.reconfigure(*config),
+            // `handle` does all the work for these events.
             Event::RecoveryEnded | Event::Tick => {}
         }
     }
@@ -176,6 +182,9 @@ impl Coordinator {
     }
 
     /// Handles a message of the mover protocol.
+    ///
+    /// A mover that has lost requests because its lease expired is disconnected instead, and its message is
+    /// ignored.
     fn handle_message(&mut self, conn: ConnId, message: Message, effects: &mut Effects) {
         let Some(peer) = self.dispatch.movers.peer(conn) else {
             tracing::debug!(conn = conn.0, "ignoring a message from a closed connection");
@@ -196,13 +205,17 @@ impl Coordinator {
                 let is_first_recv = self.dispatch.recv(&mut self.cx, peer, recv, effects);
                 if is_first_recv {
                     self.availability_changed = true;
+                    // With failover, the store records each mover, so that the next term waits for its
+                    // claims.
                     self.list_mover(peer.mover, effects);
                 }
             }
 
             // The results of requests and of cancels.
             Message::Done(done) => self.handle_done(peer, done, CompletionAtMdt::NoRejection, effects),
+            // The MDT has rejected the mover's completion.
             Message::Unheard(done) => self.handle_done(peer, done, CompletionAtMdt::Rejected, effects),
+            // A restore found no copy, and the mover has not reported that to the MDT.
             Message::Withheld(done) => self.handle_withheld(peer, done, effects),
             Message::GoesOn => {
                 tracing::info!(
@@ -224,6 +237,7 @@ impl Coordinator {
             // Only movers with our library send these.
             Message::Lease { serial } => {
                 self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
+                // A mover that had missed a renewal may get requests again.
                 if self.dispatch.movers.end_silence(peer.mover) {
                     self.liveness_changed(peer.mover);
                 }

@@ -42,6 +42,7 @@ impl Coordinator {
         let mut reply = OperatorReply::Done;
         match order {
             // The lock and the holds.
+            // A hold is a named suspension of dispatch. Unlocking also ends all holds.
             OperatorCommand::Lock(lock) => self.set_lock_to(lock, effects),
             OperatorCommand::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
             OperatorCommand::EndHold { name } => self.end_holds(|other| other == name, effects),
@@ -64,6 +65,7 @@ impl Coordinator {
                 return Err(CommandError::FailedByUser);
             }
             OperatorCommand::Retry { select } => {
+                // `Letters` is the number of failed requests that the command has selected.
                 reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
             }
             OperatorCommand::Forget { select } => {
@@ -77,6 +79,7 @@ impl Coordinator {
             OperatorCommand::Limit { mover, most } => {
                 self.change_mover_policy(&mover, MoverChange::Limited(most), effects)?
             }
+            // This ends the mover's quarantine.
             OperatorCommand::Release { mover } => {
                 self.change_mover_policy(&mover, MoverChange::Released, effects)?
             }

@@ -12,6 +12,9 @@ use crate::views::ReportLine;
 
 impl Coordinator {
     /// Moves a request into the class that matches `rank`.
+    ///
+    /// Does nothing if the request is running or is already in that class. A queued request goes to the front
+    /// of its new queue if it is older than the first request there, and otherwise to the back.
     pub(super) fn reclassify(&mut self, handle: Handle, rank: Rank, effects: &mut Effects) {
         let Some(new_class) = self.dispatch.other_class(&mut self.cx, handle, rank) else { return };
         let Request { state, fid, .. } = *self.cx.table.at(handle);
@@ -36,6 +39,7 @@ impl Coordinator {
             State::Settling => self.cx.table.hold_for_claims(handle),
             State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
             State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
+            // The request was queued or oversized, or its limit is no longer reached.
             _ => {
                 self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::ByAge);
                 if self.dispatch.key_of(&self.cx, handle).place != old_place {

@@ -16,6 +16,10 @@ use crate::table::{ASSIGNED, CLAIMED, LISTED, RECOVERED, STORED};
 impl Coordinator {
     /// Admits requests from the store. An assigned request stays with its mover, which gets a full grace
     /// period to reconnect. The other requests are queued in their original order.
+    ///
+    /// `may_be_outdated` means that movers may be running requests that the store lists as unassigned. Those
+    /// requests are then held back for `settle_ms` instead of being queued, so that their movers can claim
+    /// them.
     pub(super) fn recovered(
         &mut self,
         requests: Vec<(ActionItem, Option<String>)>,
@@ -50,6 +54,8 @@ impl Coordinator {
 
     /// Adds a request from the store to the table and leaves it detached. Returns `None` for a cancel or a
     /// duplicate.
+    ///
+    /// A cancel is also deleted from the store.
     fn insert_recovered(&mut self, mut item: ActionItem, effects: &mut Effects) -> Option<Handle> {
         let key = item.key();
         let Some(kind) = Kind::of(item.action) else {
@@ -74,6 +80,7 @@ impl Coordinator {
         let handle = self.insert(&item, kind);
         self.cx.table.set(handle, STORED | RECOVERED, true);
         self.cx.table.set(handle, LISTED, is_from_list);
+        // If this is a restore, `earlier` loses the cookie and is stopped on its mover.
         self.claim_cookie(handle, earlier, effects);
         Some(handle)
     }

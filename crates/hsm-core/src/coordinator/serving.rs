@@ -34,11 +34,15 @@ impl Coordinator {
     }
 
     /// Sends cancels or requests to a waiting mover. Returns `false` if there were none for it.
+    ///
+    /// A reply has either cancels or requests, and ends the mover's wait. Also returns `false` if the mover
+    /// is not waiting in `recv`.
     fn serve(&mut self, mover: MoverId, effects: &mut Effects) -> bool {
         // Clear the waiting state first. Otherwise every dispatched request would re-sort the mover among the
         // waiting ones.
         let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
         let RecvReply { conn, max_bytes, since, cancels: mut items } = answer;
+        // Each mover that is served gets a new budget of pre-dispatch checks.
         self.mdt.allow_checks();
 
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
@@ -77,6 +81,9 @@ impl Coordinator {
 
     /// Builds a work list whose requests share one archive id and the same flags. The kind that is due first
     /// leads, followed by restores, removes and archives.
+    ///
+    /// The returned requests already count as running on the mover, so the caller must send them. Candidates
+    /// that cannot run yet are set aside, and the list may be empty.
     fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
         let mut draft = WorkListDraft::new(mover, max_bytes);
         let mut items = Vec::new();
@@ -131,6 +138,9 @@ impl Coordinator {
 
     /// Adds a detached request to the work list, or sets it aside if it must wait for its file, a limit or
     /// the MDT.
+    ///
+    /// A request that is added starts at once: it counts as running on the draft's mover, and its assignment
+    /// is stored.
     fn add_to_work_list(
         &mut self,
         handle: Handle,
@@ -165,6 +175,7 @@ impl Coordinator {
         self.dispatch.account_dispatch(&self.cx, draft, handle);
         self.report(handle, ReportLine::Sent(mover), effects);
         self.start(handle, mover, effects);
+        // If the mover has failed to write to this archive before, this ARCHIVE tests whether it can again.
         self.dispatch.movers.mark_if_trial(&self.cx, handle, mover);
         let item = self.cx.table.item_for_mover(handle);
         self.views.request_changed(

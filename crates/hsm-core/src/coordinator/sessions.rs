@@ -30,6 +30,8 @@ enum ClaimRejection {
 impl Coordinator {
     /// Completes a mover's `ehlo`. It keeps the requests that it claims to be running, and its other requests
     /// are requeued.
+    ///
+    /// Also sends the reply, which tells a mover with our library which of its claims were rejected.
     pub(super) fn finish_ehlo(&mut self, mut accepted: AcceptedEhlo, effects: &mut Effects) {
         let mover = accepted.peer.mover;
         assert!(
@@ -54,7 +56,9 @@ impl Coordinator {
 
         self.dispatch.movers.finish_ehlo(&self.cx, accepted, before, effects);
         if is_named {
+            // Make the mover available, and give its free batch slots to waiting tags.
             self.dispatch.place_mover(&mut self.cx, mover);
+            // After a takeover, the claims of the last awaited mover end the wait of the recovered requests.
             self.mover_has_claimed(mover, effects);
         }
     }
@@ -70,6 +74,8 @@ impl Coordinator {
     }
 
     /// Handles the claim to a request that is in the table. Returns whether the mover may continue it.
+    ///
+    /// A request that was waiting starts on this mover, without a pre-dispatch check.
     fn claim_known(
         &mut self,
         mover: MoverId,
@@ -91,6 +97,7 @@ impl Coordinator {
         // The mover's `done` will use this data FID.
         self.cx.table.add_alias(handle, item.dfid);
         if state == State::Running {
+            // `check_claim` has shown that it runs on this mover. Keep it from being requeued as unclaimed.
             self.dispatch.movers.relink_active(&mut self.cx, handle, mover);
         } else {
             self.withdraw(handle);
@@ -120,6 +127,9 @@ impl Coordinator {
 
     /// Handles the claim to a request that is not in the table, because it has completed or the store has
     /// lost it. Returns whether the mover may continue it.
+    ///
+    /// If the claim is accepted, the request is admitted and started on this mover. An invalid request is not
+    /// admitted, but the mover may still continue it.
     fn claim_unknown(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let key = item.key();
         if self.mdt.has_completed(key) {

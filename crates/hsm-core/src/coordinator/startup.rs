@@ -97,6 +97,8 @@ impl Coordinator {
     }
 
     /// Handles an event while the store is being read. Returns the event if it needs the normal handling.
+    ///
+    /// `RecoveryEnded` ends this phase: the deferred messages are handled, and the event is returned.
     pub(super) fn handle_during_recovery(&mut self, event: Event, effects: &mut Effects) -> Option<Event> {
         match event {
             Event::Recovered { requests, suspect } => {
@@ -104,6 +106,7 @@ impl Coordinator {
                     store_recovery.requests += requests.len() as u64;
                 }
                 let effects_before = effects.visible.len();
+                // `suspect` means that movers may be running requests that the store lists as unassigned.
                 self.recovered(requests, suspect, effects);
                 // Discard the visible effects: timers repeat the calls to the MDTs, and the previous run
                 // already wrote the report lines.
@@ -130,6 +133,7 @@ impl Coordinator {
             Event::Tick => {}
 
             Event::RecoveryEnded => {
+                // Give the movers of the previous failover term time to reconnect and claim their requests.
                 self.await_listed_movers(effects);
                 self.process_deferred_messages(effects);
                 return Some(Event::RecoveryEnded);

@@ -34,6 +34,10 @@ impl Coordinator {
     }
 
     /// Stops a request on its mover, before the mover can report a success under the cookie of the restore.
+    ///
+    /// Does nothing unless the request is running and a restore has taken its cookie. A mover with our
+    /// library is disconnected, and its claim is rejected when it reconnects. Any other mover is sent a
+    /// cancel. In both cases, the request still counts as running when this returns.
     pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle, effects: &mut Effects) {
         let Some(taken) = self.mdt.taken_cookie(handle) else { return };
         let request = self.cx.table.at(handle);

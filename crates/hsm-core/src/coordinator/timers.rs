@@ -95,13 +95,15 @@ impl Coordinator {
         (at <= self.cx.now.mono).then_some(timer)
     }
 
-    /// Passes each expired timer to its part.
+    /// Passes the expired timers to their parts, the earliest first. It stops after `MAX_TIMERS_PER_EVENT`
+    /// timers, and the next event handles the rest.
     pub(super) fn expire(&mut self, effects: &mut Effects) {
         for _ in 0..MAX_TIMERS_PER_EVENT {
             let Some(timer) = self.first_expired() else { return };
 
             // A timer is disarmed before its handler runs, because the handler may set it again.
             match timer {
+                // This only clears the timer. The slice itself runs later in the step, in `work_slice`.
                 Timer::Slice => self.cx.begin_slice(),
                 Timer::Coordinator(timer) => self.own_timer_expired(timer, effects),
                 Timer::Movers(timer) => {

@@ -50,6 +50,9 @@ impl Dispatch {
     }
 
     /// Returns the next requests whose files should be looked up, and the attributes that are needed.
+    ///
+    /// The requests leave the waiting list, and count as in progress until `looked_up` gets their results. At
+    /// most `MAX_LOOKUPS_IN_PROGRESS` are in progress at a time.
     pub(crate) fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, WantedAttributes)> {
         if self.lookups.waiting.is_empty() {
             return None;
@@ -60,6 +63,7 @@ impl Dispatch {
         while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && budget > 0 {
             budget -= 1;
             self.lookups.turn += 1;
+            // Some lookups are for the newest request, so that a new user does not wait for a whole backlog.
             let takes_newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
             let waiting = &mut self.lookups.waiting;
             let next = if takes_newest { waiting.pop_back() } else { waiting.pop_front() };
@@ -89,6 +93,8 @@ impl Dispatch {
     }
 
     /// Applies the result of a lookup. Returns the request's new rank if it may have to change its class.
+    ///
+    /// `attributes` is `None` if the lookup failed. The request then keeps its share.
     pub(crate) fn looked_up(
         &mut self,
         cx: &Context,

@@ -207,6 +207,12 @@ impl Dispatch {
 
     /// Returns the mover with the fewest slots in use among those with a free slot for the tag. Ties go to
     /// the most recently connected mover, as in the C coordinatool.
+    ///
+    /// It skips a mover on which the tag already holds a slot, and one that is drained, in quarantine or
+    /// unresponsive. It also skips a connected mover that does not serve the tag's archive, or for which that
+    /// archive is paused while other movers can write to it. For a tag that may go to any host, it examines
+    /// only the first `MAX_SEARCH_CANDIDATES` movers of each index, so it can return `None` although a
+    /// suitable mover exists.
     fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
         let Tag { key, slots, .. } = self.tags.at(tag);
         match key.place {
@@ -232,6 +238,7 @@ impl Dispatch {
                 is_suitable.then_some(mover)
             }
 
+            // Only the connected hosts of the mapping are candidates.
             Place::Set(set) => {
                 let suitable = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
                     !slots.contains_key(&mover)
@@ -244,6 +251,9 @@ impl Dispatch {
     }
 
     /// Assigns a free slot of the mover to a tag.
+    ///
+    /// A slot is free if it is empty or has lapsed, which means that its tag has exceeded the idle time. That
+    /// tag then loses the slot. Does nothing if batching is off or no slot is free.
     fn give_slot(&mut self, cx: &mut Context, mover: MoverId, tag: TagId) {
         let Some(batch) = cx.config.batching() else {
             return;
@@ -255,6 +265,7 @@ impl Dispatch {
         let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.lapsed)) else {
             return;
         };
+        // Take the slot away from the tag that has lapsed in it, if there is one.
         self.take_slot(cx, mover, slot);
 
         let now = cx.now.mono;
@@ -323,6 +334,8 @@ impl Dispatch {
     }
 
     /// Re-evaluates a slot after its timer has expired or its tag's requests have changed.
+    ///
+    /// The slot may go to another tag. Does nothing for a slot that is already free.
     pub(super) fn slot_expired(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let now = cx.now.mono;
         let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
@@ -352,6 +365,7 @@ impl Dispatch {
                 self.place_tag_if_used(cx, entry.tag);
                 return;
             }
+            // There is no handover, so the tag keeps the slot for another maximum time.
             let max = cx.config.batching().and_then(|batch| batch.max);
             self.capacities.at_mut(mover).slots[slot].max_at = max.map(|max| now + max);
         }

@@ -196,8 +196,12 @@ impl Dispatch {
 
     /// Handles a mover whose grace period has expired and that runs no requests. Returns `true` if requests
     /// are still queued for it. Otherwise, all scheduling references to it have been removed.
+    ///
+    /// In both cases, the mover loses its batch slots, except those of the tags that only its host may serve
+    /// while requests are queued for it.
     pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let host = self.movers.at(mover).host;
+        // This includes the requests of a host mapping that the status shows under this host.
         let has_queued_requests = self.shows_requests(host);
         self.give_up_slots(cx, mover, has_queued_requests);
 

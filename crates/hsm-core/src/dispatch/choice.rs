@@ -83,6 +83,10 @@ impl Dispatch {
 
     /// Returns the most urgent work that the mover may take and has capacity for, and which priority classes
     /// had candidates.
+    ///
+    /// It skips a class whose next request is `blocked`, the ARCHIVEs of archives that are paused for the
+    /// mover, and batches that are at their limit on the mover. In each queue, it examines only the first
+    /// `MAX_SEARCH_CLASSES` classes of each priority.
     pub(super) fn first_pick(
         &self,
         cx: &Context,
@@ -208,6 +212,9 @@ impl Dispatch {
     }
 
     /// Returns the sources from which the mover may take requests with this kind, archive id and flags.
+    ///
+    /// Each source carries the number of requests that this mover may take from it. The caller must check
+    /// that the mover serves the archive, and that the archive is not paused for it.
     pub(super) fn sources(
         &self,
         cx: &Context,
@@ -301,6 +308,9 @@ impl Dispatch {
     }
 
     /// Adds the classes whose requests are next in one source, each together with the source's `index`.
+    ///
+    /// A class whose next request is `blocked` is left out. A group then offers a later class instead, from
+    /// among its first `MAX_SEARCH_CLASSES`. A plain class or a mounted tape offers nothing.
     fn add_candidates(
         &self,
         cx: &Context,
@@ -327,6 +337,8 @@ impl Dispatch {
                 {
                     let class = cx.table.at(next).class;
                     let key = self.classes.at(class).key;
+                    // `floor` puts a tape that has been unmounted before behind the tapes that were waiting
+                    // then.
                     let due = cx.table.due(next).max(self.tapes.at(tape).floor);
                     let order = (self.shares.turn(key.share, key.priority), due, cx.table.at(next).timestamp);
                     candidates.add(key.priority, due, order, (index, class));
@@ -336,6 +348,7 @@ impl Dispatch {
             // A group offers its first class of each priority.
             SourceKind::Group | SourceKind::Ready => {
                 let Some(group) = self.groups.get(&source.key) else { return };
+                // `Ready` stands for the group's classes whose tapes are waiting to be mounted.
                 let by_priority =
                     if source.what == SourceKind::Group { &group.by_priority } else { &group.tapes };
                 for priority in Priority::all_of(source.key.kind) {

@@ -25,6 +25,8 @@ impl Dispatch {
         self.check_tapes(cx);
     }
 
+    /// Checks the request counts of each share and each group against the table. Oversized requests count as
+    /// queued. Requests on a tape count for their share, but not for their group.
     fn check_shares(&self, cx: &Context) {
         // Count the requests of each share and each group from scratch.
         let mut queued: BTreeMap<(ShareId, usize), u32> = BTreeMap::new();
@@ -84,6 +86,8 @@ impl Dispatch {
     }
 
     /// Checks that the classes and the requests in the table agree with each other.
+    ///
+    /// Also checks the sort key of each class, and the limits of each request.
     fn check_classes(&self, cx: &Context) {
         let mut counted: BTreeMap<ClassId, (u32, u32)> = BTreeMap::new();
         for handle in cx.table.handles() {

@@ -312,6 +312,9 @@ impl Dispatch {
     }
 
     /// Requeues the oldest requests that wait for a limit, as many as it has capacity for.
+    ///
+    /// One call requeues at most `SLICE_SIZE` requests. They are not charged to the limit here, so each is
+    /// checked against it again before it is dispatched.
     fn admit_waiting(&mut self, cx: &mut Context, group: &LimitGroup) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
@@ -323,6 +326,7 @@ impl Dispatch {
             return cx.slice_later();
         };
         match self.obstacle(cx, group) {
+            // The next request of the group that stops running causes another call.
             Some(Obstacle::RunningRequests) => return,
             Some(Obstacle::Rate { until }) => return self.wake_limit_at(until, group.clone()),
             None => {}

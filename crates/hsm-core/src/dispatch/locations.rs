@@ -85,6 +85,9 @@ impl Dispatch {
 
     /// Returns the tape and the place of a request that is being reclassified. Queries the locator again if
     /// the location is outdated.
+    ///
+    /// The tape is `TapeId::PENDING` while the locator has not replied. The place is `None` if the location
+    /// does not restrict the movers.
     pub(super) fn recompute_location(
         &mut self,
         cx: &Context,
@@ -111,6 +114,7 @@ impl Dispatch {
             {
                 (known.tape, known.place)
             }
+            // The request has no location, or its location has lapsed, or its host is disconnected.
             _ => {
                 self.locate_later(cx, handle);
                 (TapeId::PENDING, None)
@@ -119,6 +123,9 @@ impl Dispatch {
     }
 
     /// Returns the next requests to send to the locator.
+    ///
+    /// The requests leave the waiting list, and count as in progress until `located` gets their results. At
+    /// most `MAX_QUERIES_IN_PROGRESS` are in progress at a time.
     pub(crate) fn locate(&mut self, cx: &mut Context) -> Option<Vec<LocateRequest>> {
         let mut sought = Vec::new();
         let mut budget = SLICE_SIZE;
@@ -173,6 +180,9 @@ impl Dispatch {
     }
 
     /// Stores the location of a request. Returns its new rank unless it is already running.
+    ///
+    /// For a running request, the location is discarded. A tape or host name that is empty or too long is
+    /// ignored, and `locator_host` decides whether the host restricts the request.
     fn settle_location(
         &mut self,
         cx: &Context,
@@ -218,6 +228,9 @@ impl Dispatch {
     }
 
     /// Handles expired locator deadlines. Returns the next request that must be queued without a location.
+    ///
+    /// Call it repeatedly until it returns `None`. `scanned` counts the deadlines that these calls have
+    /// handled. After `SLICE_SIZE` of them, the rest are left to the timer.
     pub(super) fn locations_due(&mut self, cx: &Context, scanned: &mut usize) -> Option<Overdue> {
         let now = cx.now.mono;
 

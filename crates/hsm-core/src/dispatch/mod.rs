@@ -148,6 +148,8 @@ impl Dispatch {
 
     /// Adds a request to the table, assigns its class and leaves it detached. `truncated` means that only the
     /// start of its data is known.
+    ///
+    /// Also queues a locator query and a lookup of the request's file, if the configuration needs them.
     pub(crate) fn admit(
         &mut self,
         cx: &mut Context,
@@ -156,6 +158,7 @@ impl Dispatch {
         truncated: bool,
     ) -> Handle {
         let data = cx.table.data.intern(&item.data, truncated);
+        // Apply the host mappings, on which the class depends.
         self.plan(cx, data);
         let share = self.share_of_new(cx, data);
         let list_key = (kind, item.archive_id, item.flags);

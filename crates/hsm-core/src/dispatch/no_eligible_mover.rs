@@ -135,6 +135,10 @@ impl Dispatch {
     }
 
     /// Returns the next request that must fail, with its errno, or `None` at the end of this step.
+    ///
+    /// The caller must remove that request before the next call. One step covers at most `CLASSES_PER_STEP`
+    /// classes and `MAX_FAILED_PER_STEP` requests. If keepalives are disabled, the scan only counts and
+    /// warns, and no request fails.
     pub(super) fn next_without_mover(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
         while scan.class < scan.until {
             if scan.since.is_none() {
@@ -184,6 +188,9 @@ impl Dispatch {
 
     /// Updates the state of a class and logs a warning if one is due. Returns since when the class has had no
     /// eligible mover, or `None` if it has one.
+    ///
+    /// The time is that of the first scan that found the class without a mover. A class without queued
+    /// requests also gives `None`.
     fn scan_class(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
         let key = self.classes.at(id).key;
         if !self.has_no_eligible_mover(id, &key) {

@@ -62,6 +62,9 @@ impl Dispatch {
     }
 
     /// Returns the priority class of a request, based on its flags, data and share.
+    ///
+    /// These matter only for a restore with `priorities on`. Any other request gets the default class of its
+    /// kind.
     pub(super) fn priority_of(
         &self,
         cx: &Context,
@@ -74,6 +77,7 @@ impl Dispatch {
         };
 
         let bytes = &cx.table.data.at(data).bytes;
+        // `Blocked` is the most urgent class: a reader is waiting for the file.
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }

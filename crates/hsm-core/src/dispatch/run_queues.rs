@@ -11,6 +11,8 @@ use crate::table::List;
 impl Dispatch {
     /// Returns the class for a request and takes a reference to it. [`Self::plan`] must have been called for
     /// `data`.
+    ///
+    /// The class and its batch tag are created if necessary. `release_class` drops the reference.
     pub(super) fn class_for(
         &mut self,
         cx: &mut Context,

@@ -70,6 +70,9 @@ impl WorkListDraft {
 impl Dispatch {
     /// Chooses the archive id and flags of an empty draft. Returns the kind that is due first. If an
     /// oversized request goes first, also returns that request, detached.
+    ///
+    /// Returns `None` if there is no work for the mover, or if the draft has set aside too many requests. If
+    /// the first request is on a tape that is waiting for a mover, the tape is assigned to this mover.
     pub(crate) fn first_for(
         &mut self,
         cx: &mut Context,
@@ -102,6 +105,7 @@ impl Dispatch {
                 }
 
                 FirstPick::Oversized(handle) => {
+                    // Restart the idle timer of its batch slot, if it has one.
                     self.keep_slot(cx, draft.mover, handle);
                     self.take_out(cx, handle);
                     break (*self.key_of(cx, handle), Some(handle));
@@ -154,6 +158,10 @@ impl Dispatch {
 
     /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it
     /// ([`Self::account_dispatch`]) or set it aside before the next call.
+    ///
+    /// Returns `None` if no request is left for the mover, the mover has no capacity, the archive is paused
+    /// for it, the draft has `MAX_ITEMS_PER_KIND` requests of this kind, or the draft is full. On the way, it
+    /// may assign a tape to the mover, and it sets aside requests that are too large for the mover's buffer.
     pub(crate) fn next_for(
         &mut self,
         cx: &mut Context,
@@ -179,6 +187,7 @@ impl Dispatch {
             }
 
             // Choose the class. One whose share has had a turn since it was sorted may not be first any more.
+            // `draft.chosen` is the pick of `first_for`, and is used only once.
             let chosen = draft.chosen.take().and_then(|chosen| self.source_of(chosen, &draft.sources));
             let (mut source, class) = chosen.or_else(|| self.next_of(cx, mover, &draft.sources, blocked))?;
             if self.is_stale(class) {
@@ -215,6 +224,7 @@ impl Dispatch {
                 break;
             }
 
+            // Restart the idle timer of the request's batch slot, if it has one.
             self.keep_slot(cx, mover, handle);
             if let SourceKind::Tape(tape) = draft.sources[source].what {
                 self.seek_to(cx, tape, handle);

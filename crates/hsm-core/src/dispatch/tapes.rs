@@ -343,6 +343,9 @@ impl Dispatch {
         some
     }
 
+    /// Re-evaluates a tape after its requests or its mover have changed. It may take the tape from its mover,
+    /// make it idle, or remove it, after which the id can be reused. Does nothing if the tape has already
+    /// been removed.
     fn review_tape(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
         if !self.tapes.entries.in_use(tape) {

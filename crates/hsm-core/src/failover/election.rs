@@ -134,6 +134,9 @@ impl Election {
     }
 
     /// Handles one event and appends the resulting effects to `effects`.
+    ///
+    /// Any event can also end the term because its lease has expired, and start the witness check and the
+    /// exchange with redis that are due.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         self.last_step = now.mono;
         // Check the time first: a renewal whose reply arrives after the expiry must not revive the term.
@@ -145,9 +148,13 @@ impl Election {
             Event::Tick => {}
             Event::Exchanged(result) => self.exchanged(now.mono, result, effects),
             Event::Witnessed(result) => self.witnessed(now.mono, result, effects),
+            // An epoch that is higher than all known ones ends this daemon's term.
             Event::MoverReported(epoch) => self.learn(now.mono, epoch, effects),
+            // `suspect` means that the store may lack assignments. It restarts the wait before removes are
+            // allowed.
             Event::Serving { suspect } => self.serving(now.mono, suspect),
             Event::Finished(finish) => self.finished(now.mono, finish),
+            // The value never decreases, because movers may still have leases of the earlier length.
             Event::MoverLease(lease) => self.config.mover_lease = self.config.mover_lease.max(lease),
             Event::Leave => {
                 self.leaving = Leaving::Requested;
@@ -226,6 +233,9 @@ impl Election {
         self.next_exchange = now;
     }
 
+    /// Handles the shell's report that the term has finished. After a clean finish or a failed start, the
+    /// next exchange releases the lease. If only this daemon's disk has all requests, it becomes a standby
+    /// without releasing the lease. Does nothing if there is no term.
     fn finished(&mut self, now: Mono, finish: Finish) {
         let lease = match std::mem::replace(&mut self.role, Role::Standby) {
             Role::Active(term) => term.lease,
@@ -257,6 +267,7 @@ impl Election {
             }
         };
 
+        // Give the other daemons one timeout to take the lease first.
         self.hold_off_until = now + self.config.timeout;
         self.role = Role::Releasing(released, now + self.config.timeout);
         self.next_exchange = now;
@@ -294,6 +305,9 @@ impl Election {
         }
     }
 
+    /// Handles the result of a witness check, which is the highest epoch that another daemon has locked in
+    /// Lustre. The term ends if that epoch equals the epoch of the term, or is higher than all known ones.
+    /// Otherwise, the check counts toward the permission to dispatch removes. An error is only recorded.
     fn witnessed(&mut self, now: Mono, result: Result<Option<Epoch>, String>, effects: &mut Vec<Effect>) {
         let Some((sent, locked)) = self.witness.pending.take() else { return };
         let highest_other = match result {
@@ -328,6 +342,9 @@ impl Election {
     }
 
     /// Starts the next exchange with redis if it is due.
+    ///
+    /// Only one exchange is in progress at a time. Each reads the lease, and may also take, renew or release
+    /// it, depending on this daemon's role.
     fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if !self.may_exchange() || self.next_exchange > now.mono {
             return;
@@ -425,6 +442,9 @@ impl Election {
     }
 
     /// Prepares a new term if this daemon may take the lease now.
+    ///
+    /// This changes nothing: the term starts only if redis accepts the new lease. Returns `None` before the
+    /// lease has been read once, after a failed exchange, and while the daemon is exiting.
     fn acquisition(&self, now: Now) -> Option<(Term, ActiveTerm)> {
         let seen = self.seen.as_ref()?;
         if self.leaving != Leaving::No
@@ -443,6 +463,7 @@ impl Election {
         // The store has every assignment only if the latest term has written its lease to this very redis
         // process, and has marked it as complete.
         let previous = seen.reliable().filter(|lease| lease.complete && lease.epoch >= self.highest);
+        // A predecessor that was allowed to dispatch removes can spare this term the wait before its own.
         let permit = match previous.filter(|lease| lease.removes_allowed).zip(seen.written_after) {
             // The predecessor's last witness check can be one timeout older than its record.
             Some((lease, at)) => RemovePermit::inherited(lease.epoch, at - self.config.timeout),
@@ -501,9 +522,13 @@ impl Election {
         Predecessor { name: name.to_owned(), lustre_client, address: address.cloned() }
     }
 
+    /// Handles the result of the exchange with redis that is in progress. Depending on its purpose, this
+    /// starts, extends or ends a term, or finishes the release of the lease. A daemon that is exiting counts
+    /// as having left even if its last exchange failed.
     fn exchanged(&mut self, now: Mono, result: Result<Observation, String>, effects: &mut Vec<Effect>) {
         let Some(InFlight { sent, purpose }) = self.in_flight.take() else { return };
 
+        // Whether redis has replaced the lease with the record that this exchange carried.
         let swapped = result.as_ref().is_ok_and(|observation| observation.swapped);
         match result {
             Ok(observation) => self.observe(now, sent, observation),
@@ -531,6 +556,9 @@ impl Election {
         }
     }
 
+    /// Updates what this daemon knows about the lease, the highest epoch and the other daemons from a
+    /// successful exchange that was sent at `sent`. It does not change the daemon's role, but may bring a
+    /// standby's next exchange forward.
     fn observe(&mut self, now: Mono, sent: Mono, observation: Observation) {
         let Observation { process, lease, members, generation, .. } = observation;
         self.redis_error = None;
@@ -543,6 +571,8 @@ impl Election {
 
         let seen = SeenLease::update(self.seen.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
+            // This redis has the highest known epoch, so there is no more reason to take it for a replaced
+            // master.
             if lease.epoch >= self.highest {
                 self.highest = Epoch::checked(lease.epoch.0).unwrap_or(self.highest);
                 self.yield_until = None;

@@ -72,6 +72,9 @@ impl Election {
     }
 
     /// Returns the state of all daemons as this daemon sees it.
+    ///
+    /// A daemon whose term was interrupted counts as a standby. Another daemon counts as active only while it
+    /// keeps renewing the lease.
     pub fn status(&self, now: Mono) -> Failover {
         let term = if let Role::Active(term) = &self.role { Some(&term.lease) } else { None };
         let (active, epoch, serving) = match (term, self.other_active(now)) {

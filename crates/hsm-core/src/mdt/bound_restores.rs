@@ -151,6 +151,9 @@ impl Mdt {
     }
 
     /// Handles a repeated delivery of a bound restore with the data FID `dfid`.
+    ///
+    /// If `dfid` shows that the binding is gone, the restore runs again, either at once or depending on the
+    /// reply to the call in progress. Returns `Decision::Wait` for a request that is not a bound restore.
     pub(super) fn bound_redelivered(
         &mut self,
         cx: &mut Context,
@@ -218,6 +221,8 @@ impl Mdt {
 
     /// Handles the MDT's reply to the resubmission of a bound restore. Returns `None` if the reply is for
     /// another query.
+    ///
+    /// A transient error repeats the resubmission, without a limit on the attempts.
     pub(super) fn bound_requested(&mut self, cx: &Context, reply: MdtReply<i32>) -> Option<Decision> {
         let MdtReply { key, number, value: errno } = reply;
         let handle = cx.table.find(key)?;
@@ -242,6 +247,7 @@ impl Mdt {
             }
             _ => tracing::error!(%key, errno, "MDT rejected the resubmitted restore; dropping it"),
         }
+        // The old restore is dropped even after a success, because the new one arrives with its own cookie.
         Some(Decision::DropAs(handle, Outcome::Dropped, ETIMEDOUT))
     }
 

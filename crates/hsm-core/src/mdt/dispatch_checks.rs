@@ -122,6 +122,9 @@ impl Checks {
         self.again.set(handle, now + pause);
     }
 
+    /// Checks that each pre-dispatch check belongs to a waiting request, and has a timer while it is
+    /// unanswered.
+    ///
     /// # Panics
     /// If an invariant is violated.
     pub(super) fn check(&self, table: &Table) {
@@ -173,6 +176,7 @@ impl Mdt {
 
         // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy
         // must be reported even after a purge.
+        // Once `MAX_SEQUENCES` sequences are known not to be purged, no request is checked for a purge.
         let may_be_purged = request.has(RECOVERED)
             && !is_copy_gone
             && self.checks.unpurged.len() < MAX_SEQUENCES
@@ -315,6 +319,9 @@ impl Mdt {
         superseded
     }
 
+    /// Sends the queries that the request needs, and sets the timer that repeats them if a reply is missing.
+    /// This replaces an earlier check of the request, and does not set the request aside. `tries` is the
+    /// number of inconclusive checks so far, which determines the backoff.
     fn send_check_queries(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
         let RequiredQueries { alive, state, logged } = self.required_queries(cx, handle);
         let check = Check {
@@ -375,6 +382,9 @@ impl Mdt {
     }
 
     /// Stores a reply in the check that is waiting for it, and returns that check's request.
+    ///
+    /// Returns `None` if no check is waiting for this reply. It also records what the reply proves about the
+    /// MDT: that it was not purged, knows the request, or has not restarted.
     fn store_reply(&mut self, cx: &mut Context, answer: &LustreAnswer) -> Option<Handle> {
         let (LustreAnswer::KeptAlive { key, number, .. }
         | LustreAnswer::State { key, number, .. }
@@ -411,6 +421,8 @@ impl Mdt {
         Some(handle)
     }
 
+    /// Converts the result of a check into a decision, and logs and counts it. An inconclusive check is
+    /// scheduled to be repeated.
     fn decide_after_check(&mut self, cx: &mut Context, handle: Handle, result: CheckResult) -> Decision {
         let key = cx.table.at(handle).key();
         match result {
@@ -430,6 +442,7 @@ impl Mdt {
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
+                // The request is not lost, but an investigation sends the call to the MDT and retries it.
                 Decision::Investigate(handle, LostRequest::new(LostStage::ReportRemoval))
             }
 

@@ -95,10 +95,12 @@ impl RequestFacts {
             Some(ECANCELED) if self.removed => {}
             Some(ECANCELED) => return CheckResult::Fail(ECANCELED),
             Some(ENOENT) => return self.evaluate_unknown_request(state),
+            // The MDT could not answer.
             Some(_) => return CheckResult::Later,
         }
 
         // Second, no other request for the file may be in the way.
+        // `must_wait` means that an error completion for the file has not reached the MDT yet.
         if self.must_wait {
             return CheckResult::Later;
         }

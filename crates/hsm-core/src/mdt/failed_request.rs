@@ -224,6 +224,8 @@ impl Failure {
         format!("{RECORD}/{fid}/{}/{archive_id}", kind.action())
     }
 
+    /// Returns the value of the failed request's store record, as JSON. The time of a retry is stored as a
+    /// wall-clock time. `resubmission_count` and `order` are not stored.
     pub(super) fn to_record(&self, now: Now) -> String {
         let item = &self.item;
         let (stage, due) = match self.stage {
@@ -264,6 +266,7 @@ impl Failure {
         serde_json::to_string(&record).unwrap_or_default()
     }
 
+    /// Parses a store record into a failed request and its key. A retry whose time has passed is due at once.
     pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), RecordError> {
         let record: Record = serde_json::from_str(value).map_err(RecordError::Json)?;
         if record.version != RECORD_VERSION {

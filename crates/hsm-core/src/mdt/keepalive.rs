@@ -153,6 +153,9 @@ impl Mdt {
     }
 
     /// Sends the keepalives that are due and schedules the next step.
+    ///
+    /// No further step is scheduled if keepalives are disabled or the table is empty. The running requests of
+    /// a mover get keepalives only if `is_mover_alive` returns `true` for it.
     pub(super) fn keepalive_step(
         &mut self,
         cx: &mut Context,
@@ -172,6 +175,7 @@ impl Mdt {
         let now = cx.now.mono;
         let capacity = cx.table.capacity();
         let elapsed = now.since(self.keepalive.began);
+        // A hurried round covers the whole table as fast as the limits allow.
         let target = if self.keepalive.is_hurried {
             capacity
         } else {
@@ -198,6 +202,9 @@ impl Mdt {
 
     /// Advances the cursor toward the table entry `target`, and sends keepalives for the entries that it
     /// passes.
+    ///
+    /// It stops early after `MAX_SCANNED_PER_STEP` entries, at `keepalive_rate`, or while `MAX_UNANSWERED`
+    /// keepalives are unanswered.
     fn sweep(
         &mut self,
         cx: &mut Context,
@@ -208,6 +215,7 @@ impl Mdt {
         // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least
         // one keepalive, however little time has passed.
         let now = cx.now.mono;
+        // A rate of 0 gives a cost of 0, which means no limit.
         let cost_ns = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
         let gained_ns =
             now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
@@ -244,6 +252,9 @@ impl Mdt {
     }
 
     /// Sends a keepalive for a table entry if it needs one. Returns whether it did.
+    ///
+    /// A request is also skipped while its previous keepalive is unanswered, or while its FID sequence has
+    /// `MAX_UNANSWERED_PER_SEQUENCE` unanswered ones. It then waits for the next round.
     fn send_keepalive_if_needed(
         &mut self,
         cx: &mut Context,
@@ -258,6 +269,7 @@ impl Mdt {
 
             // Let the MDT time out a request that has run for too long, or whose mover no longer responds.
             State::Running => {
+                // Requests up to the sequence number `too_old` have exceeded `keepalive_running_max`.
                 if request.state_sequence <= self.keepalive.too_old || !is_mover_alive(request.owner) {
                     return false;
                 }
@@ -325,6 +337,7 @@ impl Mdt {
                         "keepalive to an MDT failed; the MDT may time out its requests"
                     );
                 }
+                // If an investigation was waiting for this reply, it repeats the keepalive later.
                 self.not_answered(cx, handle, number);
                 Decision::Wait
             }

@@ -204,6 +204,10 @@ impl Mdt {
     }
 
     /// Decides the next step for a released file of which the tried movers found no copy.
+    ///
+    /// The restore is resubmitted for another mover, or the search stops until one is available, or the copy
+    /// is recorded as lost. `untried` tells whether a mover is left besides those that it is given. Does
+    /// nothing if the request is no longer in the list of failed requests.
     pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
@@ -217,6 +221,7 @@ impl Mdt {
         let tried = failure.without_copy.join(", ");
 
         match untried(target, &failure.without_copy) {
+            // With truncated data, the resubmission would not be the request that the user made.
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");
                 self.retry_now(cx, target, effects);

@@ -237,6 +237,8 @@ impl Mdt {
     }
 
     /// Routes a reply from an MDT to the code that sent the query.
+    ///
+    /// Pre-dispatch checks are not served here. The caller must pass the reply to `check_answered` first.
     pub(crate) fn lustre_answered(
         &mut self,
         cx: &mut Context,

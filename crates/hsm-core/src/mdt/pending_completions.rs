@@ -230,6 +230,10 @@ impl Mdt {
     }
 
     /// Handles the MDT's reply to a completion.
+    ///
+    /// `errno` is the result of that call, not the error with which the request was completed. After a
+    /// transient error, the completion is sent again, up to `MAX_ATTEMPTS` times in all. Any other reply ends
+    /// it and deletes its store record.
     pub(crate) fn completion_answered(
         &mut self,
         cx: &mut Context,
@@ -287,6 +291,9 @@ impl Mdt {
     }
 
     /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
+    ///
+    /// The stored requests must have been loaded before. If the completion's request is among them, the
+    /// record is deleted instead. `name` is the record's name without its prefix.
     pub(super) fn recovered_completion(&mut self, cx: &Context, name: &str, value: &str) {
         let Some((item, errno)) = key_of(name).and_then(|key| from_record(key, value)) else {
             tracing::error!(

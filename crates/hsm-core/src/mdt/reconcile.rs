@@ -119,6 +119,9 @@ impl Reconciliation {
 
 impl Mdt {
     /// Handles one step of reading a listing.
+    ///
+    /// `ask` identifies the listing. After the last step, `reconcile_slice` continues the reconciliation and
+    /// sends the reply.
     pub(crate) fn reconcile(
         &mut self,
         cx: &Context,
@@ -135,12 +138,14 @@ impl Mdt {
         let Some(mut run) = reading else { return };
 
         match step {
+            // This step was handled above.
             Reconcile::Begin(_) => {}
             Reconcile::Part(records) => {
                 for record in records {
                     self.compare_listed(cx, &mut run, record);
                 }
             }
+            // The listing has this many requests of other file systems.
             Reconcile::Elsewhere(count) => {
                 run.report.listed += count;
                 run.report.other_file_systems += count;
@@ -152,12 +157,16 @@ impl Mdt {
                     reason,
                     "reconciliation aborted: the MDT's request listing is incomplete"
                 );
+                // `run` is not put back, so the reconciliation ends here.
                 return refuse(ask, CommandError::ListingAborted(reason), effects);
             }
         }
         self.reconciling = Some(run);
     }
 
+    /// Starts a reconciliation. Only one runs at a time. An earlier one that is still reading its listing is
+    /// replaced, and its command fails. If the earlier listing is already complete, the new command fails
+    /// instead.
     fn begin_reconciling(
         &mut self,
         cx: &Context,
@@ -191,6 +200,8 @@ impl Mdt {
     }
 
     /// Compares one listed request with the table, and records the result in `run`.
+    ///
+    /// Differences are only collected here. `reconcile_slice` verifies them before anything changes.
     fn compare_listed(&self, cx: &Context, run: &mut Reconciliation, record: Listed) {
         let key = record.item.key();
         run.report.listed += 1;
@@ -215,6 +226,8 @@ impl Mdt {
             }
             ListedStatus::Started | ListedStatus::Cancelling => {
                 if !self.has_completed(key) && !self.pending_completions.contains(&key) {
+                    // This becomes a difference only if the listing's `adopt` setting allows adopting the
+                    // request.
                     run.add_missing(record);
                 }
             }
@@ -233,6 +246,10 @@ impl Mdt {
     }
 
     /// Continues a reconciliation whose listing is complete.
+    ///
+    /// `budget` limits only the scan of the table. The keepalives are limited to `MAX_UNANSWERED` at a time.
+    /// When the last one has been answered, this updates the counts of requests that wait at the MDTs, sends
+    /// the reply to the command, and ends the reconciliation.
     pub(crate) fn reconcile_slice(&mut self, cx: &mut Context, budget: &mut usize, effects: &mut Effects) {
         let Some(mut run) = self.reconciling.take_if(|run| run.phase != Phase::Reading) else {
             return;
@@ -284,6 +301,9 @@ impl Mdt {
 }
 
 /// Acts on a difference whose request the MDT still has. `errno` is ECANCELED if a user has cancelled it.
+///
+/// Returns `None` if the reconciliation takes no action. The reply is then handled like that of any
+/// keepalive.
 fn resolve_known_at_mdt(
     cx: &mut Context,
     run: &mut Reconciliation,
@@ -321,6 +341,9 @@ fn resolve_known_at_mdt(
 }
 
 /// Acts on a difference whose request the MDT does not have.
+///
+/// Returns `None` if the reconciliation takes no action. The reply is then handled like that of any
+/// keepalive.
 fn resolve_unknown_at_mdt(
     cx: &mut Context,
     run: &mut Reconciliation,

@@ -147,7 +147,8 @@ impl Mdt {
         Some(LostRequest::new(if errno == ENOENT { LostStage::CheckFile } else { LostStage::ReportRemoval }))
     }
 
-    /// Handles the MDT's reply to the successful completion of a REMOVE.
+    /// Handles the MDT's reply to a success that the coordinator itself has reported for a REMOVE whose copy
+    /// is already gone. The reply is ignored if no investigation is waiting for it.
     pub(super) fn removal_report_answered(
         &mut self,
         cx: &mut Context,
@@ -155,6 +156,7 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
+        // The reply to a completion has no query number, and `u64::MAX` satisfies any open query.
         let Some(handle) = self.lost_answered(cx, key, u64::MAX, LostStage::ReportRemoval) else {
             return Decision::Wait;
         };

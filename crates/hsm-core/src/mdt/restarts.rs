@@ -110,7 +110,9 @@ impl Mdt {
         self.arm_investigations(cx);
     }
 
-    /// Sends the queries that are due.
+    /// Makes the next call to the MDT for each investigation that is due, until `MAX_UNANSWERED` calls are
+    /// unanswered. Depending on the stage, the call is a query, a resubmission, or the successful completion
+    /// of a REMOVE.
     pub(super) fn send_investigation_queries(&mut self, cx: &mut Context, effects: &mut Effects) {
         while self.lost.open_queries.len() < MAX_UNANSWERED {
             let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
@@ -149,6 +151,9 @@ impl Mdt {
     }
 
     /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
+    ///
+    /// A request under investigation usually returns to its queue. For any other request, this only clears
+    /// the flags that mark it as unconfirmed or lost.
     pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
         cx.table.set(handle, LISTED, false);
         let state = cx.table.at(handle).state;
@@ -176,6 +181,9 @@ impl Mdt {
     }
 
     /// Handles a reply that the MDT does not know a request.
+    ///
+    /// A waiting request is investigated, unless too many investigations are in progress. `number` is that of
+    /// the query, and matters only for a request that is already under investigation.
     pub(super) fn unknown_at_mdt(
         &mut self,
         cx: &mut Context,
@@ -215,6 +223,8 @@ impl Mdt {
     }
 
     /// Continues an investigation after a keepalive has shown that the MDT does not know the request.
+    ///
+    /// The reply is ignored unless the investigation is waiting for the keepalive with this `number`.
     fn still_unknown_at_mdt(
         &mut self,
         cx: &mut Context,
@@ -228,6 +238,7 @@ impl Mdt {
         let key = cx.table.at(handle).key();
 
         match stage {
+            // A mover has failed this restore, so the reply suggests that the MDT has received that error.
             LostStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
             LostStage::Confirm => {
                 cx.counts.forgotten_at_mdt += 1;
@@ -295,6 +306,9 @@ impl Mdt {
 
     /// Continues an investigation with the HSM state of the request's file. The request is dropped unless its
     /// action is still needed.
+    ///
+    /// It is also dropped if it has completed before, or if a newer request for its file supersedes it. The
+    /// reply is ignored if no investigation is waiting for it.
     pub(super) fn state_answered(
         &mut self,
         cx: &mut Context,
@@ -379,6 +393,7 @@ impl Mdt {
         match stage {
             // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
             LostStage::First if request.has(LISTED) => self.query_now(cx, handle, LostStage::Logged),
+            // Send a second keepalive after a delay.
             LostStage::First => self.confirm(cx, handle),
 
             // The MDT has confirmed the loss.
@@ -427,6 +442,7 @@ impl Mdt {
         reply: MdtReply<Result<Option<Action>, i32>>,
     ) -> Decision {
         let MdtReply { key, number, value: logged } = reply;
+        // The same query is used with failover, before a forgotten REMOVE is resubmitted.
         if let Some(handle) = self.lost_answered(cx, key, number, LostStage::StillLogged) {
             return self.resubmit_if_logged(cx, handle, logged);
         }
@@ -442,6 +458,7 @@ impl Mdt {
                 self.confirm(cx, handle);
             }
             Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
+            // The log has no action or another one for the file, or the query has failed permanently.
             _ => {
                 tracing::warn!(
                     %key, %action,
@@ -455,6 +472,9 @@ impl Mdt {
     }
 
     /// Resubmits a REMOVE that the MDT has forgotten but still logs, and drops one that has completed.
+    ///
+    /// `logged` is the action that the log has for the file. After a transient error, the query is repeated.
+    /// After any other error except ENOENT, the REMOVE is dropped too.
     fn resubmit_if_logged(
         &mut self,
         cx: &mut Context,
@@ -484,6 +504,10 @@ impl Mdt {
     }
 
     /// Handles the MDT's reply to the resubmission of a lost request.
+    ///
+    /// The old request is dropped if the MDT has accepted the new one or has rejected it permanently. After a
+    /// transient error, the resubmission is repeated for up to a week. The reply is ignored if no
+    /// investigation is waiting for it.
     pub(super) fn request_answered(
         &mut self,
         cx: &mut Context,
@@ -491,6 +515,7 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
+        // An ARCHIVE that is not lost is also resubmitted, if a REMOVE has cleared its file's flag `exists`.
         if let Some(handle) = self.lost_answered(cx, key, number, LostStage::Renew) {
             return self.renewal_answered(cx, handle, errno, effects);
         }
@@ -542,6 +567,9 @@ impl Mdt {
     }
 
     /// Handles the MDT's reply to the resubmission of an ARCHIVE that it still has.
+    ///
+    /// The old request is failed with EALREADY even if the resubmission succeeded. Only a transient error
+    /// keeps it: the resubmission is then repeated for up to a week.
     fn renewal_answered(
         &mut self,
         cx: &mut Context,

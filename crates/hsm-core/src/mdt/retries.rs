@@ -182,6 +182,9 @@ impl Mdt {
     }
 
     /// Adds a failed attempt to the list of failed requests, and schedules the retry that `then` allows.
+    ///
+    /// For a cancelled request, for a deleted file, or if `dead_letters` is 0, it adds nothing and deletes
+    /// the existing entry instead. If the list is full, an older entry is dropped.
     pub(super) fn record_failure(
         &mut self,
         cx: &mut Context,
@@ -210,6 +213,7 @@ impl Mdt {
         // The new entry itself is dropped if the list is full of reports of lost copies.
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         failure.failed(item, truncated, failed_attempt(cx, completion));
+        // The archive is at fault, so this failure does not count against `retry_limit`.
         if then == FollowUp::Resume {
             failure.spared += 1;
         }
@@ -370,6 +374,9 @@ impl Mdt {
         self.arm_retries(cx);
     }
 
+    /// Resubmits a failed request whose retry is due. Nothing is sent if the table already has a request for
+    /// the same file, action and archive, which then counts as the retry. The retry is given up if it would
+    /// undo a newer request for the file.
     fn resubmit_failed(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
         // Skip the resubmission if a request for the same action has arrived in the meantime.
         let (fid, _, _) = target;
@@ -399,6 +406,9 @@ impl Mdt {
     }
 
     /// Handles the MDT's reply to a resubmission. Returns `false` if it was not for a failed request.
+    ///
+    /// After a transient error, the resubmission is repeated, up to `MAX_RESUBMISSIONS` times in all. ENOENT
+    /// deletes the failed request, and any other error leaves it to an operator.
     pub(super) fn retry_answered(
         &mut self,
         cx: &mut Context,

@@ -137,6 +137,9 @@ impl Mdt {
 
     /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply
     /// was for a decoy, and the keepalive for the file follows.
+    ///
+    /// Every reply must pass through here first, because a keepalive may have named a decoy. The returned
+    /// reply has the key of the real request. Replies to other calls are returned unchanged.
     pub(crate) fn verify_cookie(
         &mut self,
         cx: &Context,
@@ -160,6 +163,7 @@ impl Mdt {
         // Interpret the reply for the decoy with the table in the module's documentation.
         match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
             (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), 0 | ECANCELED) => {
+                // The cookie belongs to a request of the expected kind, so no more decoys are needed.
                 self.reused_cookies.forget(handle);
                 effects.call_mdt(LustreCall::KeepAlive { key, number });
                 None

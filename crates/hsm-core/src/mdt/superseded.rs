@@ -189,6 +189,10 @@ impl Mdt {
 
     /// Call this before a request is resubmitted. A REMOVE is marked, and keeps its place among its file's
     /// requests.
+    ///
+    /// The mark is a special extent length in `item`. The place is the REMOVE's original cookie, which is
+    /// written to the store together with whether a newer ARCHIVE already supersedes it. Other actions are
+    /// left unchanged.
     pub(super) fn prepare_resubmission(
         &mut self,
         cx: &Context,

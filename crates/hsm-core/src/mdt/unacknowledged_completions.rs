@@ -57,6 +57,9 @@ pub(crate) enum AfterCompletion {
 
 impl Mdt {
     /// Records the result of a request that was not cancelled, and decides its next step.
+    ///
+    /// A success deletes the file's failed requests that it makes obsolete. For an error, `blame` tells
+    /// whether the archive has caused it, which determines how the request is retried.
     pub(crate) fn completed_by_mover(
         &mut self,
         cx: &mut Context,
@@ -110,6 +113,10 @@ impl Mdt {
 
     /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
     /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
+    ///
+    /// Returns `None` if keepalives are disabled or too many investigations are in progress. The error is
+    /// also remembered for a day. A similar error for the same file and action is then investigated only with
+    /// evidence that the MDT has lost or rejected the request.
     pub(crate) fn investigation_for_error(
         &mut self,
         cx: &Context,
@@ -122,6 +129,7 @@ impl Mdt {
         let kind = request.kind;
         let lost_at_mdt = request.has(LOST_AT_MDT);
         let was_rejected = acknowledgement == Acknowledgement::Rejected;
+        // A mover with our library would have reported an error of the MDT as a rejection.
         let may_be_evicted =
             EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
 
@@ -172,6 +180,7 @@ impl Mdt {
         handle: Handle,
         status: i32,
     ) -> Option<LostRequest> {
+        // No investigation can start if keepalives are disabled or too many are in progress.
         if !self.can_investigate(cx) || [0, ECANCELED].contains(&status) {
             return None;
         }
@@ -187,6 +196,7 @@ impl Mdt {
         }
 
         // Only an attempt that the coordinator has followed from its start counts as one of the two.
+        // `UNACKNOWLEDGED` is set when the first one fails.
         let is_second_attempt = !may_have_missed_delivery && request.has(UNACKNOWLEDGED);
         cx.table.set(handle, RECOVERED, false);
         if !may_have_missed_delivery {
@@ -211,6 +221,9 @@ impl Mdt {
     }
 
     /// Handles a successful keepalive, which shows that the MDT knows the request.
+    ///
+    /// If the request is a restore whose last attempt has failed, the MDT should no longer have it. The
+    /// coordinator then fails the restore at the MDT itself, and the error is final.
     pub(super) fn alive_at_mdt(
         &mut self,
         cx: &mut Context,
@@ -244,6 +257,9 @@ impl Mdt {
 
     /// Handles a reply that the MDT no longer knows a failed restore, which indicates that it received the
     /// completion.
+    ///
+    /// The mover's error is final after two such replies. If the MDT had rejected the completion, the
+    /// investigation continues instead.
     pub(super) fn completion_acknowledged(
         &mut self,
         cx: &mut Context,
@@ -266,6 +282,7 @@ impl Mdt {
         }
 
         let (mover, status) = self.reported_failure(handle);
+        // This has an effect only if the error means that the mover found no copy.
         self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         Decision::ErrorIsFinal(handle, status)
     }

@@ -172,6 +172,9 @@ impl Table {
 
     /// Caches the result of the host mappings for this data: its place, and the rewritten data that movers
     /// receive.
+    ///
+    /// `version` is the configuration version that the result is valid for. `sent` is `None` if movers
+    /// receive the data unchanged.
     pub(crate) fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
         let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
 

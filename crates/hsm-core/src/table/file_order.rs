@@ -102,6 +102,10 @@ impl Table {
 
     /// Detaches and returns the first request that waits for the file and is no longer blocked, from `class`
     /// or a later class.
+    ///
+    /// The request becomes the next of its class for this file, and the caller must queue it. A class that
+    /// already has such a request is skipped. Only the first `MAX_REQUESTS_PER_FILE` waiting requests of each
+    /// class are examined.
     pub(crate) fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
         loop {
             let waiting = self

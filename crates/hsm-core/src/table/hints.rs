@@ -67,6 +67,9 @@ pub(crate) enum MappedHosts {
 
 /// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
 /// is neither hashed nor rewritten, because its hash would select the wrong host.
+///
+/// The first mapping whose tag matches decides. With an incomplete value, any host of that mapping may run
+/// the request.
 pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {

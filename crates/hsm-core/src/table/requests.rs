@@ -64,6 +64,9 @@ impl Table {
     }
 
     /// Adds a new request and leaves it detached.
+    ///
+    /// No request with the same FID and cookie may be in the table. The request takes over the caller's
+    /// references to `class` and `data`. `queued` is its time of admission.
     pub(crate) fn add(
         &mut self,
         item: &ActionItem,

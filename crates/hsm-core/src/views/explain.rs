@@ -28,6 +28,7 @@ impl Inspector<'_> {
         handles.into_iter().map(|handle| self.explain_one(handle)).collect()
     }
 
+    /// Explains one request. It gets at least one reason, and a position only if it is in a queue.
     fn explain_one(&self, handle: Handle) -> Explanation {
         let request = self.cx.table.at(handle);
         let tag = self.queues.classes.at(request.class).key.tag;
@@ -40,6 +41,7 @@ impl Inspector<'_> {
         {
             reasons.push(Reason::Behind { ahead: position.ahead });
         }
+        // Nothing keeps the request from being dispatched.
         if reasons.is_empty() {
             reasons.push(Reason::NextStep);
         }
@@ -49,6 +51,8 @@ impl Inspector<'_> {
             position,
             tag: tag.is_some().then(|| self.label(tag).into()),
             reasons,
+            // `Some` while the request is being cancelled, and `true` once the mover has been sent the
+            // cancel.
             cancel: request
                 .has(CANCELLING)
                 .then(|| self.movers.cancel_of(handle).is_some_and(|cancel| cancel.sent)),
@@ -89,6 +93,8 @@ impl Inspector<'_> {
     }
 
     /// Adds the reasons for the state of a request, the most important first.
+    ///
+    /// The requests ahead of it in its queue are not among these reasons.
     fn add_reasons(&self, handle: Handle, reasons: &mut Vec<Reason>) {
         let Request { state, fid, kind, class, .. } = *self.cx.table.at(handle);
         if state == State::Running {
@@ -109,8 +115,10 @@ impl Inspector<'_> {
                 let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
                 return reasons.push(Reason::Settling { until });
             }
+            // `Doubtful` means that the MDT may have forgotten the request.
             State::Lost => return reasons.push(Reason::Doubtful),
             State::Bound => return reasons.push(Reason::Bound),
+            // `Asking` means that the request is waiting for its pre-dispatch check.
             State::Checking => reasons.push(Reason::Asking),
             _ => {}
         }
@@ -210,6 +218,9 @@ impl Inspector<'_> {
     }
 
     /// Returns the connected movers that are eligible for a class, or adds the reason why there is none.
+    ///
+    /// Only the host mapping or location and the archive id count here. A returned mover may still be busy,
+    /// drained or paused.
     fn serving_movers(&self, key: ClassKey, reasons: &mut Vec<Reason>) -> Vec<MoverId> {
         let at_place: Vec<MoverId> = match key.place {
             Place::Any => {
@@ -280,6 +291,9 @@ impl Inspector<'_> {
 
     /// Adds the reasons related to the request's tape. Returns the movers that could still take the request,
     /// or `None` if no mover could.
+    ///
+    /// `serving` are the movers that remain after the earlier steps. They are returned unchanged if the
+    /// request is not on a tape.
     fn why_tape(
         &self,
         key: ClassKey,
@@ -290,6 +304,7 @@ impl Inspector<'_> {
             return Some(serving);
         }
         if key.tape == TapeId::PENDING {
+            // The locator has not replied yet.
             reasons.push(Reason::Locating);
             return None;
         }
@@ -342,6 +357,9 @@ impl Inspector<'_> {
 
     /// Returns the first reason why this mover does not take a request, in the scheduler's order, or `None`
     /// if there is none.
+    ///
+    /// `cost` is the number of bytes that the request needs in the mover's buffer. The caller must already
+    /// have checked the mover's archive ids, pauses, tapes and batch slots.
     fn obstacle(&self, mover: MoverId, key: ClassKey, cost: u64) -> Option<Reason> {
         // The mover gets no requests at all.
         if let Some(barred) = self.why_barred(mover) {
@@ -360,6 +378,7 @@ impl Inspector<'_> {
             let running = entry.running[kind];
             return Some(match [recv.max_restore, recv.max_remove, recv.max_archive][kind] {
                 Some(most) if running >= most => Reason::MoverFull { mover: self.name(mover), running, most },
+                // The cause is a configured limit, an operator's limit, or the slow start of ARCHIVEs.
                 _ => Reason::MoverLimit {
                     mover: self.name(mover),
                     running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
@@ -404,6 +423,10 @@ impl Inspector<'_> {
     }
 
     /// Adds reasons that name the holders of the slots that a batch is waiting for.
+    ///
+    /// `serving` are the movers that could run the batch. Those that are unresponsive, drained or in
+    /// quarantine get a reason for that too. No further mover is examined once `MAX_LISTED` reasons have been
+    /// added.
     fn why_no_slot(&self, serving: &[MoverId], reasons: &mut Vec<Reason>) {
         let before = reasons.len();
         for &mover in serving {

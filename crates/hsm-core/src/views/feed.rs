@@ -89,6 +89,9 @@ impl Views {
 
     /// Logs a change of a request and adds it to the feed. `mover` runs the request, or ran it until this
     /// step.
+    ///
+    /// Only an admission and a dispatch are logged here. The feed gets the change only while a client is
+    /// subscribed.
     pub(crate) fn request_changed(
         &mut self,
         cx: &Context,

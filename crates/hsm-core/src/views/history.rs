@@ -82,6 +82,8 @@ impl History {
     }
 }
 
+/// Builds the history entry of a request that is still in the table. Its data is cut to `MAX_DATA_BYTES`. The
+/// mover and the time of dispatch are set only if the request ended on a mover.
 fn history_entry(
     cx: &Context,
     dispatch: &Dispatch,
@@ -160,7 +162,12 @@ impl Views {
     }
 
     /// Logs, counts and adds to the history a request that is being removed.
+    ///
+    /// The request must still be in the table, and `set_outcome` must have been called before unless the
+    /// outcome is `Dropped`. This also adds the event to the feed, and collects the entry for the record
+    /// files if recording is on.
     pub(crate) fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
+        // This writes nothing. It releases the request's reference to its reporting file.
         self.report_completed(cx, handle);
         let result = std::mem::take(self.history.pending_outcome_of(handle));
         log_completed(cx, handle, &result);
@@ -196,6 +203,8 @@ impl Views {
         }
     }
 
+    /// Adds a completed request to the statistics of its action and archive id, and to the counts by errno.
+    /// Its waiting and running times count only if it ended on a mover.
     fn count_completed(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
         let request = cx.table.at(handle);
         let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
@@ -203,6 +212,7 @@ impl Views {
         self.history.paces.entry(at).or_default().add(RATE_WINDOW, cx.now.mono, good);
 
         let flow = self.history.flows.entry(at).or_default();
+        // A request that was running counts as waiting again since `stopped`.
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {
             (Outcome::Done, 0) => flow.done += 1,

@@ -133,6 +133,9 @@ impl Reports {
 
 impl Views {
     /// Counts a new request in its reporting file, if it has one.
+    ///
+    /// It has one if its data contains `reporting_hint` with a valid name. This writes no line, but keeps the
+    /// file from being removed and starts the periodic reports.
     pub(super) fn report_join(&mut self, cx: &mut Context, handle: Handle) {
         let Some(prefix) = &cx.config.reporting_hint else {
             return;
@@ -196,6 +199,8 @@ impl Views {
     }
 
     /// Writes a line to the reporting file of a request, if it has one.
+    ///
+    /// `Assign` writes nothing unless the request is queued for a single host.
     pub(crate) fn report(
         &mut self,
         cx: &Context,
@@ -219,6 +224,8 @@ impl Views {
             }
             (ReportLine::Assign, _) => {}
             (ReportLine::Sent(mover), place) => {
+                // Among the hosts of a mapping, the mover is chosen only now, so its `assign` line is still
+                // missing.
                 if let Place::Set(_) = place {
                     write(format!("assign {dfid} {}", movers.at(mover).id));
                 }
@@ -265,6 +272,9 @@ impl Views {
     }
 
     /// Continues to write `progress` lines, within `budget`.
+    ///
+    /// Does nothing unless `due` has started a scan. Each queued restore uses one unit of the budget, even if
+    /// it has no reporting file.
     pub(crate) fn report_slice(
         &mut self,
         cx: &mut Context,

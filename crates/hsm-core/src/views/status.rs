@@ -74,6 +74,8 @@ impl Inspector<'_> {
     }
 
     /// Writes one part of the reply, or breaks it down into further steps.
+    ///
+    /// The further steps go into `chunk.then`, and run before the remaining steps of the reply.
     fn status_step(&self, chunk: &mut Chunk<'_>, step: StatusStep) {
         let table = &self.cx.table;
         let queues = &self.queues;
@@ -241,6 +243,9 @@ impl Inspector<'_> {
     }
 
     /// Writes the counters, and adds the steps for the rest of the reply.
+    ///
+    /// A verbose reply also lists the waiting requests, except those that wait for a limit or are being
+    /// investigated at their MDT.
     fn status_header(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>) {
         let mut object = ObjectWriter::new(out, true);
         object.string("command", b"status");
@@ -274,6 +279,8 @@ impl Inspector<'_> {
                 then.push(StatusStep::Array(key));
                 self.status_place(Place::Any, kind, then);
                 for (set, entry) in self.queues.sets.iter().enumerate() {
+                    // A set that has moved since the reply started may already have been written under a
+                    // client.
                     if entry.shown_at.is_none() && entry.moved <= run.up_to {
                         self.status_place(Place::Set(HostSetId::new(set as u32)), kind, then);
                     }
@@ -299,6 +306,9 @@ impl Inspector<'_> {
     }
 
     /// Writes the state of a client, and adds the steps for its requests and its batch slots.
+    ///
+    /// Writes nothing if the client has been removed since the reply started, which `serial` reveals. The
+    /// requests are listed only in a verbose reply.
     fn status_client(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
         let Some(entry) = self.client(mover, serial) else { return };
 
@@ -350,6 +360,9 @@ impl Inspector<'_> {
     }
 
     /// Writes one batch slot of a client. The object is empty if the slot is free or the client is gone.
+    ///
+    /// A slot whose tag has exceeded its idle time is not free in this sense, and still shows that tag. A
+    /// verbose reply adds the array of waiting requests even to an empty object.
     fn status_slot(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
             chunk.out.extend_from_slice(b", ");
@@ -373,6 +386,7 @@ impl Inspector<'_> {
         }
 
         if chunk.run.verbose {
+            // The array needs no comma if it is the object's first member.
             let key = if chunk.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             chunk.then.push(StatusStep::Array(key));
             // A tag that holds several slots lists its requests only in the first.

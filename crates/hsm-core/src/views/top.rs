@@ -117,6 +117,9 @@ impl Inspector<'_> {
 
     /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were
     /// kept.
+    ///
+    /// A batch's load is its number of queued and running requests, and `walk.most` batches are kept. Returns
+    /// the stage for the next step.
     fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> ScanStage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
@@ -156,6 +159,9 @@ impl Inspector<'_> {
     }
 
     /// Scans some classes, and adds each to the lines of its archive, mover, batch and owner.
+    ///
+    /// The lines of archives, movers and batches get only the age of their oldest queued request here. A
+    /// mover's line covers only the requests that are queued for it alone.
     fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> ScanStage {
         let end = self.queues.classes.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
@@ -186,6 +192,7 @@ impl Inspector<'_> {
                     walk.owners.insert(owner.clone(), Load::default());
                 }
                 if let Some(owner_load) = walk.owners.get_mut(owner) {
+                    // `refs` is the number of the class's requests in any state.
                     owner_load.waiting += u64::from(class.refs - class.running);
                     owner_load.running += u64::from(class.running);
                     owner_load.oldest = age.max(owner_load.oldest);
@@ -197,6 +204,9 @@ impl Inspector<'_> {
     }
 
     /// Copies the state of some connected or disconnected movers.
+    ///
+    /// It takes up to `MAX_MOVERS_PER_STEP` of them, starting after the position `after`, and returns the
+    /// stage for the next step.
     fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> ScanStage {
         let movers = if connected { self.movers_view.connected } else { self.movers_view.absent };
         let mut last = None;
@@ -224,6 +234,7 @@ impl Inspector<'_> {
         match last {
             Some(order) => ScanStage::Movers(connected, Bound::Excluded(order)),
             None if connected => ScanStage::Movers(false, Bound::Unbounded),
+            // Next are the movers that are known only by their drain, limit or quarantine.
             None => ScanStage::Awaited(None),
         }
     }
@@ -242,6 +253,7 @@ impl Inspector<'_> {
 
     /// Combines the results of the scan with the statistics of completed requests.
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
+        // A class of `Top` is a pair of action and archive id, not a class of the scheduler.
         let classes = self.views.history.flows.iter().map(|(key @ &(kind, archive_id), flow)| {
             let load = Load {
                 waiting: flow.waiting,
@@ -280,6 +292,8 @@ impl Inspector<'_> {
         };
     }
 
+    /// Copies the state of a mover or client, together with its policy and statistics. The mover's own report
+    /// is included only while it is connected.
     fn mover_view(&self, mover: MoverId, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);

@@ -28,6 +28,10 @@ fn has_succeeded(request: &Ended) -> bool {
 
 impl Inspector<'_> {
     /// Returns whether the daemon can use more requests, and for which archives it cannot.
+    ///
+    /// A mover counts as usable if it is connected and responsive, is not drained, and has not stopped for
+    /// lack of a destination. Quarantines and limits are not considered. The caller must fill in `fsname` and
+    /// `max_requests`.
     pub(crate) fn workload(&self) -> Workload {
         // Find the movers that accept requests.
         let mut has_unavailable_destination = false;
@@ -45,6 +49,7 @@ impl Inspector<'_> {
             }
         }
 
+        // `whole` means that no mover can write to the archive.
         let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
 

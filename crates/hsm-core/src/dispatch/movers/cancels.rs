@@ -49,6 +49,9 @@ impl Movers {
     }
 
     /// Takes the cancels for one reply: as many with the same archive id and flags as fit into `max_bytes`.
+    ///
+    /// The first cancel in the mover's queue determines the archive id and flags. The returned cancels are
+    /// marked as sent, so the caller must send them.
     pub(super) fn take_cancels(
         &mut self,
         cx: &mut Context,

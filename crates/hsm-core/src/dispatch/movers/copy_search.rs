@@ -68,6 +68,9 @@ impl Dispatch {
     ///
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
     /// local disk.
+    ///
+    /// Returns the change if a quarantine starts. None starts unless other movers can do all the work of this
+    /// one.
     pub(crate) fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
@@ -78,8 +81,10 @@ impl Dispatch {
             return None;
         }
         misses.disproved += 1;
+        // The miss also counts as one of the mover's recent errors.
         policy.window.add(cx.config.quarantine.window, cx.now.mono, false);
 
+        // Misses cause a quarantine even if `quarantine_errors` is 0. In the trial phase, one is enough.
         let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
             (Some(Quarantine::Until(_)), _) => return None,
             (Some(Quarantine::Trial(_)), _) => 1,

@@ -218,6 +218,9 @@ impl Movers {
         self.record_pauses(cx, effects);
     }
 
+    /// Checks that the running requests, connections, names and cancels of the movers agree with their
+    /// indexes and with the table.
+    ///
     /// # Panics
     /// If an invariant is violated.
     pub(super) fn check(&self, cx: &Context) {

@@ -159,6 +159,9 @@ pub(crate) enum ArchiveHealth {
 
 impl Movers {
     /// Updates the pause state of an archive with the result of a request.
+    ///
+    /// The request must still be on its mover, and `errno` is 0 for a success. Only ARCHIVEs count, and only
+    /// if `archive_pause_ms` is not 0. A successful trial on one paused mover ends the pause for all movers.
     pub(crate) fn update_archive_health(
         &mut self,
         cx: &mut Context,
@@ -174,11 +177,13 @@ impl Movers {
 
         let archive_id = cx.table.archive_id(handle);
         let mover: Box<str> = (*self.entries.at(request.owner).id).into();
+        // This is `None` unless this mover is among those that have failed to write to the archive.
         let pause = self.pauses.of.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
         let started_after_pause = pause.as_ref().is_some_and(|pause| request.state_sequence > pause.began);
 
         // Only a request that started after the failure proves that the archive works again.
         if errno == 0 {
+            // A success resets the mover's series of ambiguous errors.
             self.pauses.suspects.remove(&(mover, archive_id));
             if started_after_pause {
                 tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
@@ -204,6 +209,7 @@ impl Movers {
         }
         // Even the error of a request that is older than the pause is the latest evidence.
         if was_trial || is_archive_error(errno) {
+            // Start another pause, during which no failed mover gets a trial.
             pause.close(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
         }
@@ -377,6 +383,8 @@ impl Movers {
         let mut due = Vec::new();
         for (&archive_id, pause) in &mut self.pauses.of {
             if pause.due.is_some_and(|at| at <= now) {
+                // Forget the failed movers that have disconnected. Of the others, the one whose last trial is
+                // oldest gets a head start for the next trial.
                 pause.movers.retain(|name, _| connected.contains(&**name));
                 pause.open_in_turn(now);
                 due.push((archive_id, pause.movers.is_empty()));
@@ -412,6 +420,9 @@ impl Movers {
     }
 
     /// Loads a store record about a paused archive. Returns `false` for any other record.
+    ///
+    /// Returns `true` even if the record's value is invalid or pauses are turned off. No pause is loaded
+    /// then.
     pub(super) fn recovered_pause(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         let Some(archive_id) = name.strip_prefix(RECORD).and_then(|id| id.parse().ok()) else {
             return false;

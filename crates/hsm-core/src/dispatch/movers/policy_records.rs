@@ -60,6 +60,9 @@ impl Movers {
         }
     }
 
+    /// Loads the stored quarantine of the mover `name`. A quarantine that has expired continues with its
+    /// trial phase. It is discarded if `quarantine_errors` is 0. `record` is the name of the store record,
+    /// for the log.
     fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
         let Some((until, times)) = from_record(value) else {
             tracing::error!(record, value, "cannot parse the store record of a quarantine; ignoring it");

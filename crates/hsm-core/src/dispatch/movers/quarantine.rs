@@ -121,6 +121,10 @@ impl Movers {
 impl Dispatch {
     /// Updates a mover's statistics with the result of a request that was not cancelled. Returns the
     /// resulting change of its quarantine, if any.
+    ///
+    /// The request must still be on its mover, and `errno` is 0 for a success. `blame` tells whether the
+    /// archive has caused the error. Every error appears in the statistics, but not every error counts toward
+    /// a quarantine.
     pub(crate) fn update_mover_health(
         &mut self,
         cx: &mut Context,
@@ -161,6 +165,7 @@ impl Dispatch {
 
         let (errors, successes) = policy.window.counts(rules.window, cx.now.mono);
         let fails_too_often = errors >= rules.errors && errors > successes;
+        // A mover is not quarantined unless other movers can do all its work.
         if !fails_too_often || !self.can_spare(mover) {
             return None;
         }

@@ -60,6 +60,8 @@ impl Movers {
 
     /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
     /// connection with the same id.
+    ///
+    /// An accepted `ehlo` is not answered here. The caller must pass it to `Coordinator::finish_ehlo`.
     pub(crate) fn ehlo(
         &mut self,
         cx: &Context,
@@ -83,11 +85,13 @@ impl Movers {
         let first = self.host(host).mover;
         let first_conn = if first.is_some() { self.entries.at(first).conn } else { None };
         let Some(first_conn) = first_conn else {
+            // If a disconnected mover has this id, the peer continues as that mover, with its requests.
             let accepted = self.adopt(peer, host, ehlo);
             self.record_movable(cx, accepted.peer.mover, effects);
             return Some(accepted);
         };
 
+        // A second connection is already waiting for this id, so this is the third.
         if self.claims.contains_key(&host) {
             // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several
             // abandoned connections in the listen queue. The running probe decides.
@@ -141,6 +145,9 @@ impl Movers {
     }
 
     /// Makes a connection the mover for `host`. It inherits the state of a disconnected mover with that name.
+    ///
+    /// No connected mover may have that name. If a disconnected one has it, the result carries that mover's
+    /// `MoverId`, and the one in `peer` becomes invalid.
     pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
@@ -246,6 +253,9 @@ impl Movers {
 impl Dispatch {
     /// Handles a `recv`, after which the mover waits for work. Returns whether this was the first accepted
     /// `recv` on its connection.
+    ///
+    /// Only a refusal is answered here. The reply with work is sent when the mover is served, in this step or
+    /// a later one.
     pub(crate) fn recv(
         &mut self,
         cx: &mut Context,
@@ -271,6 +281,7 @@ impl Dispatch {
 
         // An anonymous peer turns out to be a mover only now.
         if !std::mem::replace(&mut entry.is_mover, true) {
+            // Make it available, and give its free batch slots to waiting tags.
             self.place_mover(cx, mover);
         }
         self.wake_mover(mover);

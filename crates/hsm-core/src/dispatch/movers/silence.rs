@@ -62,6 +62,9 @@ impl Movers {
     }
 
     /// Marks the requests of a mover whose lease has expired for requeuing.
+    ///
+    /// Its REMOVEs stay with it, unless it has reported that it keeps removed copies. If any request is taken
+    /// from the mover, its next message closes its connection.
     fn evict(&mut self, cx: &mut Context, mover: MoverId) {
         let entry = self.entries.at(mover);
         let up_to = cx.table.sequence();
@@ -82,6 +85,7 @@ impl Movers {
             mover = %entry.id, requests = taken,
             "mover's lease has expired; requeuing its requests"
         );
+        // These requests get sequence numbers above `up_to`, so `retire` does not mark them.
         for handle in kept {
             self.relink_active(cx, handle, mover);
         }
