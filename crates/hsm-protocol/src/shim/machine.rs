@@ -120,6 +120,9 @@ impl Shim {
     }
 
     /// Processes one event and appends the resulting effects to `effects`.
+    ///
+    /// After any event, it also handles the timeouts, reconnects if necessary, and sends the pending
+    /// messages.
     pub fn handle(&mut self, now: Mono, event: Event<'_>, effects: &mut Vec<Effect>) {
         match event {
             Event::Resolved { servers } => {
@@ -142,6 +145,8 @@ impl Shim {
             Event::Ended(end) | Event::Withheld(end) if self.refused.contains(&end.key) => {}
             Event::Ended(end) => {
                 self.in_flight.queue_completion(end, MdtReport::Sent);
+                // This completion acknowledges a cancel. Keep the cancelled request from beginning, if it has
+                // not begun.
                 if end.cancel && end.status != CANCEL_UNSUPPORTED {
                     self.cancel_acknowledged(end.key, effects);
                 }
@@ -149,6 +154,8 @@ impl Shim {
             Event::Withheld(end) => self.in_flight.queue_completion(end, MdtReport::Withheld),
             Event::Abandoned { key } => self.abandoned(now, key),
             Event::Probed { key, gone } => {
+                // The copytool has read this request but not begun it in time. `gone` means that its file no
+                // longer exists.
                 if self.was_dropped(&key, gone) {
                     self.fail_dropped(&key, gone, effects);
                 }
@@ -212,6 +219,9 @@ impl Shim {
     }
 
     /// Sends the new completions, a lease renewal and a request for work, as far as they are due.
+    ///
+    /// A completion stays queued until the daemon acknowledges it, and is sent again on the next connection
+    /// otherwise.
     fn send_pending(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
         let mut bytes = Vec::new();
         while let Some((end, report)) = self.in_flight.next_unsent() {
@@ -239,6 +249,9 @@ impl Shim {
         }
     }
 
+    /// Starts the handshake on a new connection by sending `ehlo`. Does nothing unless `conn` is the
+    /// connection attempt in progress. If a lease from a failover daemon has expired, the removes that have
+    /// not begun are given up first.
     fn connected(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
         let State::Connecting { conn: current, .. } = self.link.state else { return };
         if current != conn {
@@ -266,6 +279,7 @@ impl Shim {
             features: Features {
                 binary_data: true,
                 lease: true,
+                // This asks a standby to reject the mover, so that the mover tries its other servers.
                 other_hosts: self.link.wants_redirect(),
                 highest_epoch: self.epochs.highest(),
             },
@@ -321,6 +335,9 @@ impl Shim {
     }
 
     /// Handles one message from the daemon. The caller closes the connection on error.
+    ///
+    /// A message that does not fit the state of the connection is an error, as is a failed `ehlo`, `recv` or
+    /// `lease`. A rejected `done` is only logged.
     fn handle_message(
         &mut self,
         now: Mono,
@@ -331,6 +348,7 @@ impl Shim {
             (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
                 self.handshake_accepted(now, conn, sent, reply, effects)?;
             }
+            // A standby sends EREMOTE, so that the mover tries its next server.
             (State::Handshake { .. }, ServerMessage::Ehlo(Err(failure)))
                 if failure.status == i64::from(EREMOTE) =>
             {

@@ -293,6 +293,9 @@ impl<'de> Member<'de> for Fields {
 }
 
 impl Fields {
+    /// Builds the reply that `command` names from the parsed members. A nonzero `status` becomes a `Failure`
+    /// inside the reply, except in the reply to a report. An error is returned only for an unknown command,
+    /// or for a successful `recv` without a valid list.
     fn message(self) -> Result<ServerMessage, ReplyError> {
         let failure = match self.status {
             0 => None,

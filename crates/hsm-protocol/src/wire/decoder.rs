@@ -219,6 +219,9 @@ impl Decoder {
     }
 
     /// Finds the end of the current object.
+    ///
+    /// Returns the offset in the buffer just after the object, or `None` if more bytes are needed. The next
+    /// call continues where this one stopped.
     fn scan(&mut self) -> Result<Option<usize>, DecodeError> {
         let mut offset = self.scanned;
         // A block that the block scanner cannot handle is scanned byte by byte, and block scanning resumes at
@@ -272,6 +275,8 @@ impl Decoder {
     }
 
     /// Scans up to the next byte that can change the state.
+    ///
+    /// It also handles that byte. `from` must be below `stop`.
     #[inline]
     fn scan_bytes(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
         let rest = &self.buffer[from..stop];
@@ -289,6 +294,8 @@ impl Decoder {
             }
 
             State::Value => {
+                // After `{`, the next byte is examined even if it is plain, because only a key or `}` may
+                // follow.
                 let structural =
                     rest.iter().position(|byte| class(*byte) != Class::Plain || self.after_open_brace);
                 let Some(skip) = structural else { return Ok(Scanned::UpTo(stop)) };
@@ -319,6 +326,9 @@ impl Decoder {
     }
 
     /// Scans whole blocks until one needs byte-by-byte handling.
+    ///
+    /// The scanner must be inside an object, and not directly after a backslash. It also stops at the end of
+    /// the object, and when less than a block is left before `stop`, so it may make no progress.
     fn scan_blocks(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
         let mut offset = from;
         while let Some(bytes) = self.buffer[offset..stop].first_chunk::<BLOCK>() {

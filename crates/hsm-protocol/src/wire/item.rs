@@ -216,6 +216,8 @@ struct ItemFields {
 }
 
 impl<'de> Member<'de> for ItemFields {
+    /// Parses the value of one member. An invalid value is only recorded here, and `item` rejects it later,
+    /// so that one invalid item does not fail the whole message. Unknown members are kept.
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "hai_action" => self.action = Field::of(next(map, Integer)?.narrow()),
@@ -274,6 +276,9 @@ impl ItemFields {
         self.extra = String::from_utf8(text).unwrap_or_default();
     }
 
+    /// Validates the parsed members and builds the item. `Accept::Requests` also rejects a cancel, a missing
+    /// archive id, and archive id 0 for any action except a REMOVE. With `Accept::Anything`, a missing
+    /// archive id becomes 0.
     fn item(self, accept: Accept) -> Result<ActionItem, ItemError> {
         if let Some(key) = self.unreadable {
             return Err(ItemError::Unreadable(key));

@@ -116,6 +116,10 @@ impl Outbox {
     }
 
     /// Returns the writer's next step, given that all commits up to `durable` are durable.
+    ///
+    /// This moves entries from the queue into the send buffer until about `SLICE` bytes are ready. An entry
+    /// whose commit is not durable holds back all later ones. A `status` reply stays at the front until
+    /// `feed` has completed it.
     pub fn next(&mut self, durable: u64) -> Next<'_> {
         // Reuse the send buffer once it is written, unless a large reply has inflated it.
         if self.written == self.ready.len() {

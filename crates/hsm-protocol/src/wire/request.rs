@@ -140,6 +140,8 @@ struct Fields<'f> {
 }
 
 impl<'de> Member<'de> for Fields<'_> {
+    /// Parses the value of one member, whatever the command is. Unknown members are skipped. If a member
+    /// appears twice, the last one wins.
     fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "command" => self.command = Some(next(map, Text)?),
@@ -165,6 +167,7 @@ impl<'de> Member<'de> for Fields<'_> {
                 self.archive_ids = ArchiveIds::default();
                 next(map, Each(Any(Integer), |number| self.archive_ids.push(number)))?;
             }
+            // Invalid claims are reported to `bad_item` and left out.
             "hai_list" => self.hai_list = Some(self.items(map, "hai_list", Accept::Anything)?.0),
             "coordinatool" => self.features = next(map, Features::default())?.unwrap_or_default(),
 
@@ -204,6 +207,9 @@ impl Fields<'_> {
         Ok((good, bad))
     }
 
+    /// Builds the message that `command` names from the parsed members, and ignores the members of other
+    /// commands. An error closes the connection. Mistakes that get an error reply, such as an unknown value
+    /// of `locked`, are returned as messages.
     fn message(self) -> Result<Message, RequestError> {
         let command = self.command.as_ref().ok_or(RequestError::NoCommand)?;
         let command = command.as_deref().ok_or(RequestError::CommandNotString)?;
@@ -225,6 +231,8 @@ impl Fields<'_> {
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),
+            // A report is sent as `lease`, because an older daemon closes the connection on an unknown
+            // command.
             "lease" => Ok(match self.report {
                 Some(report) => Message::Report(Box::new(report.sanitized())),
                 None => Message::Lease { serial: self.serial.wide().unwrap_or(0) },

@@ -16,6 +16,9 @@ pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
 }
 
 /// Parses the mandatory members of an item, without consuming the closing brace.
+///
+/// Returns `None` unless the members have exactly the expected order and formatting. That does not mean that
+/// the item is invalid: the caller must then use the general parser.
 pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
     let action = Action::from_hsma(text.number(label!(first "hai_action"))?.narrow()?)?;
 

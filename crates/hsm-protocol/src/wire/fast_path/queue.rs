@@ -12,6 +12,9 @@ use crate::wire::request::MAX_NAME_BYTES;
 const MIN_ITEM_BYTES: usize = 256;
 
 /// Parses a `queue` in the standard formatting.
+///
+/// Returns `None` for any other message or formatting, and if any item is invalid. The caller must then use
+/// the general parser.
 pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut text = Text::new(object);
     let mut has_command = false;
