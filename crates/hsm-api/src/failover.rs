@@ -86,6 +86,9 @@ impl Failover {
     }
 
     /// Returns the alerts about failover.
+    ///
+    /// There are none while the daemon is starting, because it may not have seen its peers yet. If no daemon
+    /// is active, or the active one has a problem and is not serving, that is the only alert.
     pub fn hsm_alerts(&self) -> Vec<HsmAlert> {
         if self.starting {
             return Vec::new();

@@ -342,6 +342,8 @@ impl Text<'_> {
 }
 
 impl fmt::Display for Text<'_> {
+    /// Writes the reason as one line without a final period. Times are written as rough durations before or
+    /// after `self.now`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
             // The request is on a mover.
