@@ -114,6 +114,9 @@ fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
 }
 
 /// Describes one request: its state, the reasons for it, and its details.
+///
+/// `title` names the file. `now` is in nanoseconds since the epoch, and `moment` formats such a time. The end
+/// of a reason is shown only if it is in the future.
 fn explain(explanation: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, out: &mut String) {
     let request = &explanation.request;
     out.push_str(&format!(
