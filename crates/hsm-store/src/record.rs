@@ -271,6 +271,8 @@ pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
 }
 
 /// Returns the frames with correct checksums, and the ranges `(start, end)` of invalid bytes between them.
+///
+/// Bytes without a valid header after the last frame are not returned as a range.
 fn find_frames_and_gaps(salt: u32, bytes: &[u8]) -> (Vec<FrameAt>, Vec<(usize, usize)>) {
     let mut frames = Vec::new();
     let mut gaps = Vec::new();

@@ -49,6 +49,9 @@ impl<S: Segments> Journal<S> {
         moved
     }
 
+    /// Returns whether the oldest segment should be cleaned. A segment without live records always should be.
+    /// Otherwise the answer depends on the dead space in the whole journal, not on that in the oldest
+    /// segment.
     pub(super) fn wants_cleaning(&self) -> bool {
         // The last segment receives the new records, so it is never cleaned.
         if self.segments.len() < 2 {
@@ -63,6 +66,8 @@ impl<S: Segments> Journal<S> {
         let used_bytes: u64 =
             self.segments.iter().map(|segment| u64::from(segment.size) - FIRST_FRAME as u64).sum();
         let segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
+        // With all spare segments in place, the disk is not full. Tolerate as much dead data as live data,
+        // plus three segments.
         if self.spares.len() >= SPARE_SEGMENTS {
             return used_bytes > 2 * live_bytes + 3 * segment_bytes;
         }
@@ -87,6 +92,9 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Copies about `budget` bytes of live records to the end of the journal.
+    ///
+    /// The copies are not synced yet on return. The index points to them at once, which makes the originals
+    /// dead.
     fn move_records(&mut self, cleaner: &mut Cleaner, budget: usize) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
         let mut spent = 0;
@@ -105,6 +113,7 @@ impl<S: Segments> Journal<S> {
                 let copy = self.push(frame.kind, payload);
                 match frame.kind {
                     Kind::Put => self.index_put(key, entry.sequence, copy),
+                    // `refers_to` accepts only `Put` and `Assign` frames.
                     _ => self.index_assignment(&key, Some(copy)),
                 }
                 spent += payload.len();

@@ -23,6 +23,9 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Makes sure that the last segment has room for `bytes`, and switches to another segment if it has not.
+    ///
+    /// A switch seals and syncs the current segment. If `bytes` do not fit into a spare segment, a larger
+    /// segment is created.
     pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<(), StoreError> {
         if self.free() >= bytes {
             return Ok(());

@@ -198,6 +198,9 @@ impl<S: Segments> Journal<S> {
 
     /// Appends all of the operations or none of them. Operations on a request that is not stored, because it
     /// was rejected for lack of space, are skipped.
+    ///
+    /// The operations are durable only after `sync`. If the spare segments cannot be allocated, a batch with
+    /// any `Put` fails as a whole.
     pub fn append(&mut self, ops: &[StoreOp]) -> Result<(), StoreError> {
         // Check and measure all operations first, so that nothing can fail after the first one is written.
         let has_new_requests = ops.iter().any(|op| matches!(op, StoreOp::Put(_)));
@@ -235,6 +238,9 @@ impl<S: Segments> Journal<S> {
         Ok(())
     }
 
+    /// Buffers the frame of one operation and updates the index. The caller must have reserved the space.
+    /// Skips an operation other than `Put` on an unknown request, and an `Unassign` of a request without a
+    /// mover.
     fn write_op(&mut self, op: &StoreOp) {
         let key = key_of(op);
         let known = self.index.get(&key);
@@ -259,6 +265,7 @@ impl<S: Segments> Journal<S> {
             Kind::Put => self.index_put(key, sequence, location),
             Kind::Assign => self.index_assignment(&key, Some(location)),
             Kind::Unassign => self.index_assignment(&key, None),
+            // Only `Remove` is left: `push_payload` encodes a note as a `Put` or a `Remove`.
             _ => self.forget(&key),
         }
     }

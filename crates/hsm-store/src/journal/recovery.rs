@@ -59,6 +59,9 @@ impl ReadAhead {
 
 impl<S: Segments> Journal<S> {
     /// Reads all segments and passes the unfinished requests to `found`, in order of arrival.
+    ///
+    /// This also writes to the disk: it saves damaged data to quarantine files, and prepares the segments for
+    /// new records.
     pub fn recover(
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>),
@@ -93,6 +96,9 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Replays one segment into the index.
+    ///
+    /// Damaged records are saved to quarantine files and skipped. A segment with a damaged header is skipped
+    /// as a whole, and deleted once a copy is saved. A segment of a newer format version is an error.
     fn replay(&mut self, id: u32, replay: &mut Replay, recovery: &mut Recovery) -> Result<(), StoreError> {
         let (bytes, readable) = self.read_segment(id)?;
         let head = match SegmentHead::decode(id, &bytes) {
@@ -251,6 +257,9 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Passes the unfinished requests among `puts` to `found`, each with its mover.
+    ///
+    /// A record that cannot be decoded is saved to a quarantine file, and its request is dropped from the
+    /// index.
     fn deliver_requests(
         &mut self,
         puts: &[(u64, Location)],

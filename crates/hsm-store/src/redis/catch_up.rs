@@ -131,7 +131,10 @@ struct Replay {
 }
 
 impl RedisStore {
-    /// Starts writing changes to the spill instead of redis.
+    /// Starts writing changes to the spill instead of redis, and resets the state of catching up.
+    ///
+    /// With failover, this also ends the term, because a successor cannot read this host's spill. The store
+    /// then only saves a snapshot in the spill, and does not catch up.
     pub(super) fn fall_behind(&mut self, reason: &str, fault: Fault) {
         let spill = self.spill.path().display();
         if let Some(tenure) = &self.tenure {
@@ -158,6 +161,9 @@ impl RedisStore {
             connecting: None,
             next_try: now,
             rebuild: if needs_snapshot { Rebuild::Due(now) } else { Rebuild::No },
+            // `WrongData` was found by reading the server's stamp, so `check_server` need not read it again.
+            // If the stamp was another daemon's, the check must run: it is what stops this daemon from
+            // overwriting the keys. A new connection is checked in any case.
             is_server_checked: fault == Fault::WrongData && self.other_daemon.is_none(),
             replay: None,
             replayed: 0,
@@ -178,6 +184,9 @@ impl RedisStore {
     }
 
     /// Performs one step of catching up. Returns the delay until the next step.
+    ///
+    /// Once redis is up to date, `self.behind` stays `None`, so that changes go to redis again. A redis error
+    /// only restarts the attempt.
     pub(super) fn catch_up(&mut self, now: Instant) -> Duration {
         let Some(mut behind) = self.behind.take() else { return Duration::ZERO };
         if now >= behind.last_logged + LOG_INTERVAL {
@@ -226,6 +235,8 @@ impl RedisStore {
     }
 
     /// Advances the first unfinished stage: taking a snapshot, connecting, checking the server, replaying.
+    ///
+    /// After the end of a failover term, only the snapshot is taken.
     fn step(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Progress, RedisError> {
         const IDLE: Progress = Progress::ContinueAfter(RECONNECT_INTERVAL);
 
@@ -241,6 +252,8 @@ impl RedisStore {
         match behind.rebuild {
             Rebuild::Due(at) if now >= at => {
                 self.snapshots += 1;
+                // The committer learns of this through `wants_snapshot`, and asks the coordinator for the
+                // parts.
                 behind.rebuild = Rebuild::Wanted(self.snapshots);
                 return Ok(IDLE);
             }
@@ -260,6 +273,7 @@ impl RedisStore {
         if !behind.is_server_checked {
             return self.check_server(behind, now).map(Progress::ContinueAfter);
         }
+        // A snapshot is scheduled for later and will replace the spill, so do not replay yet.
         if matches!(behind.rebuild, Rebuild::Due(_)) {
             return Ok(IDLE);
         }
@@ -283,9 +297,13 @@ impl RedisStore {
     }
 
     /// Checks whether the server still has the expected data and whether another daemon has written to it.
+    ///
+    /// Returns the delay until the next step. If the keys are not this daemon's, drops the connection and
+    /// leaves the server unchecked. If data may be missing, schedules a snapshot.
     fn check_server(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Duration, RedisError> {
         let Some(link) = &mut self.link else { return Ok(RECONNECT_INTERVAL) };
         let found = Meta::read(link, &self.names)?;
+        // Once another daemon's stamp has been seen, this store never writes to redis again.
         if self.other_daemon.is_none() {
             self.other_daemon = found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed));
         }
@@ -343,6 +361,9 @@ impl RedisStore {
     }
 
     /// Replays the next [`STEP_BYTES`] of the spill, and completes the catch-up if nothing is left.
+    ///
+    /// Completing deletes the spill. If a spill file is damaged or unreadable, a new snapshot is scheduled
+    /// instead.
     fn replay(&mut self, behind: &mut CatchUp) -> Result<Progress, RedisError> {
         // A snapshot goes to temporary keys, so that redis never shows a part of it as the whole queue.
         let keys = if behind.rebuild == Rebuild::Done { KeySet::Temporary } else { KeySet::Live };
@@ -498,9 +519,12 @@ impl RedisStore {
         taken.map_err(|error| self.spill_error(error))
     }
 
+    /// Appends one part of a snapshot to the spill. The first part starts a new file. The last part adds the
+    /// notes, and deletes the files from before the snapshot.
     fn write_snapshot(&mut self, behind: &mut CatchUp, part: &Snapshot) -> std::io::Result<()> {
         let first_file = match behind.rebuild {
             Rebuild::Wanted(number) if number == part.number => {
+                // `true` marks the new file as the start of a snapshot.
                 self.spill.begin(&self.spill_head(), true)?;
                 let first_file = self.spill.current().unwrap_or_default();
                 behind.rebuild = Rebuild::Running(number, first_file);

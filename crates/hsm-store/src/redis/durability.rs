@@ -35,7 +35,8 @@ impl Durability {
         &self.warnings
     }
 
-    /// Queries the server if a check is due, and logs changed warnings.
+    /// Queries the server at most once per `CHECK_INTERVAL`. Logs the warnings when they change, and repeats
+    /// them every `WARNING_INTERVAL`.
     ///
     /// # Errors
     /// Fails on a connection error.

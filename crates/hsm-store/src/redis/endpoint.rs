@@ -115,6 +115,8 @@ impl Endpoint {
         })
     }
 
+    /// Connects, logs in and selects the database. Rejects a Sentinel, a cluster node, and a replica that the
+    /// Sentinels have reported as the master.
     fn open(&self, address: &Address, timeout: Duration) -> Result<Connection, ConnectError> {
         let Access { login, database, tls } = &self.access;
         let dial = Dial { address, login, key_prefix: "redis", tls: tls.as_ref(), timeout };

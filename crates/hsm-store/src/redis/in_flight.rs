@@ -184,6 +184,11 @@ impl RedisStore {
         spilled
     }
 
+    /// Confirms the transactions whose replies have arrived, oldest first. `timeout` is the wait for the
+    /// first reply only. Fails if redis has not replied for `REPLY_TIMEOUT`.
+    ///
+    /// While replies are outstanding, the result is `Intact` even after a data loss, which a later call
+    /// reports.
     fn try_process_replies(&mut self, mut timeout: Duration) -> Result<StampCheck, RedisError> {
         let Some(link) = &mut self.link else { return Err(not_connected()) };
         let in_flight = &mut self.in_flight;

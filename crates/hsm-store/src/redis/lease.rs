@@ -141,10 +141,14 @@ impl LeaseClient {
     }
 
     /// Updates the member records and reads all keys. A swap's `WATCH` precedes the read of the lease.
+    ///
+    /// The lease itself is not written here: `exchange` does that, and sets `swapped`. Fails if the server is
+    /// not a master.
     fn update_and_read(&self, session: &mut Session, exchange: &Exchange) -> Result<Observation, LeaseError> {
         let names = &self.names;
         let mut pipe = redis::pipe();
         if exchange.swap.is_some() {
+            // An earlier exchange leaves its `WATCH` behind if it did not get to write the lease.
             pipe.cmd("UNWATCH");
         }
         if let Some((name, record)) = &exchange.member {

@@ -139,6 +139,9 @@ impl Context {
     }
 
     /// Sends all queued requests before it waits for the oldest reply, so that redis stays busy.
+    ///
+    /// Returns `Ok` when the link is closed or dropped, without reading the outstanding replies. An error
+    /// that is returned ends the connection; other error replies are reported like any reply.
     fn serve(&self, mut connection: Connection, jobs: &Receiver<Job>) -> Result<(), RedisError> {
         let mut sent = VecDeque::new();
         loop {
@@ -154,6 +157,8 @@ impl Context {
             }
 
             let Some(Job { request, close_on_error }) = sent.pop_front() else { return Ok(()) };
+            // `receive_alone` may send the request again after an interrupted read, so it is only for the
+            // last request in flight.
             let reply = if sent.is_empty() {
                 request.receive_alone(&mut connection)
             } else {

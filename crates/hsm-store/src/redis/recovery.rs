@@ -41,7 +41,12 @@ fn take_mover(movers: &mut HashMap<String, String>, place: Place, key: &RequestK
 }
 
 impl RedisStore {
-    /// Reads all data and takes over the namespace. The third argument of `found` is [`Recovery::suspect`].
+    /// Replays a previous run's spill, passes all requests to `found`, deletes leftover fields, and takes
+    /// over the namespace. If redis rejects the spill, the store starts in the spilling state, without taking
+    /// over.
+    ///
+    /// The third argument of `found` is `Recovery::suspect`: a mover may be running a request that is
+    /// recovered without an assignment.
     pub(super) fn recover_all(
         &mut self,
         found: &mut dyn FnMut(ActionItem, Option<String>, bool),
@@ -102,6 +107,9 @@ impl RedisStore {
 
     /// Marks the namespace as owned by this run. If the server rejects writes, the store starts spilling and
     /// catches up later.
+    ///
+    /// The mark is a stamp with a higher generation than that in redis and that of the replayed spill. In a
+    /// failover term, falling behind ends the term.
     fn take_over(&mut self, meta: &Meta, spill_generation: Option<u64>) -> Result<(), StoreError> {
         // An earlier run that is still alive stops writing when it finds a higher generation.
         let stored_generation = meta.stamp.map_or(0, |stamp| stamp.generation);
@@ -127,6 +135,7 @@ impl RedisStore {
                     self.fall_behind(reason, Fault::WrongData);
                 }
             }
+            // Redis is running, but rejects writes.
             Err(error) if takes_nothing(&error) => {
                 // Continue with the previous run's stamp, because that is the one in redis.
                 self.confirmed = meta.stamp.unwrap_or(self.confirmed);
@@ -141,6 +150,9 @@ impl RedisStore {
 
     /// Passes all requests in redis to `found` in order of arrival, each with its mover and the `suspect`
     /// flag.
+    ///
+    /// Can set `recovery.suspect`, and moves invalid fields to the quarantine hash. Returns the second copies
+    /// of requests and the assignments without a request, which it does not delete.
     pub(super) fn deliver_requests(
         &mut self,
         recovery: &mut Recovery,
@@ -358,6 +370,9 @@ impl RedisStore {
 
     /// Moves invalid fields of the hash `key` to the quarantine hash, each with its value and in one
     /// transaction.
+    ///
+    /// Only the first `MAX_LOGGED_VALUES` values that this store finds are listed in `recovery`. It is not an
+    /// error if redis rejects writes.
     fn set_aside(
         &mut self,
         key: &str,

@@ -87,7 +87,12 @@ impl Plan {
 }
 
 impl RedisStore {
-    /// Writes a previous run's spill to redis.
+    /// Writes a previous run's spill to redis, and then deletes the spill. It is kept after an error, and if
+    /// redis rejects writes.
+    ///
+    /// The spill is deleted without a replay if no file has a header, if redis already has its changes, or if
+    /// another run has written to redis since and this is a failover term. A spill of another namespace or
+    /// file system is an error.
     pub(super) fn replay_previous_spill(
         &mut self,
         meta: &Meta,
@@ -119,6 +124,7 @@ impl RedisStore {
                 }
                 // The daemon can start from a merge in memory, unless another run's changes are involved.
                 // That result cannot be computed without writing to redis.
+                // `takes_nothing` means that redis is running, but rejects writes.
                 Err(ReplayError::Redis(error)) if takes_nothing(&error) && plan != Plan::Merge => {
                     let rejected =
                         RejectedSpill { head: spill.head, numbers, plan, reason: error.to_string() };

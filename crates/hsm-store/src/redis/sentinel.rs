@@ -96,6 +96,9 @@ impl Sentinels {
     }
 
     /// Queries one Sentinel and stores its report.
+    ///
+    /// Tries the connection of the previous query first, and opens a new one after any error except a
+    /// timeout. After a failure, the previous report stays stored.
     fn refresh(&self, index: usize, timeout: Duration) -> Result<(), ConnectError> {
         let idle = self.peer(index).idle_connection.take();
         match idle.map(|connection| self.query(index, connection, timeout)) {

@@ -270,6 +270,10 @@ impl RedisStore {
 
     /// Periodically checks the stamp, the number of fields and the server's settings, so that data loss is
     /// also detected while the store is idle.
+    ///
+    /// The stamp identifies the last commit and the run that wrote it. No transaction may be in flight.
+    /// Between two checks, this only fails if the link has failed or the term has ended, and otherwise
+    /// returns `Intact`. Another daemon's stamp is recorded in `other_daemon`, which blocks catching up.
     fn check_data(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
         self.usable_link()?.check_master()?;
         if self.last_stamp_check.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
