@@ -167,6 +167,9 @@ impl Descriptors {
 
     /// Reopens the descriptors that the copytool has closed, except the socket. Returns whether the epoll
     /// descriptor is new, in which case the caller must add the socket to it again.
+    ///
+    /// If either end of the record pipe was closed, the whole pipe is replaced, and its unread records are
+    /// lost.
     pub(crate) fn repair_descriptors(&self, mnt: &CStr, nonblocking: bool) -> Result<bool, Failure> {
         if !self.mnt.is_ours() || !self.by_fid.is_ours() {
             self.mnt.close();
@@ -187,6 +190,8 @@ impl Descriptors {
             .into_iter()
             .any(|descriptor| self.watches(descriptor));
         if !same_epoll {
+            // `forget` drops the number without closing it, because it may now refer to a file of the
+            // copytool.
             self.epoll.forget();
             for (descriptor, kind) in [(&self.timer, "timerfd"), (&self.wake, "eventfd")] {
                 if !descriptor.is_anon_inode(kind) {

@@ -372,6 +372,8 @@ pub(crate) fn is_gone(handle: &Handle, fid: &Fid) -> bool {
 }
 
 /// Reports a request as failed to the MDT although the copytool never began it.
+///
+/// This can block on the MDT, so call it without the engine's lock. A failure is only logged.
 pub(crate) fn report_failure_to_mdt(handle: &Handle, item: &ActionItem, errno: i32) {
     let fid = lu_fid::from(item.fid);
     let copy = abi::hsm_copy {

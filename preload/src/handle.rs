@@ -142,6 +142,9 @@ impl Handle {
     }
 
     /// Creates the handle and its shared memory. Neither is ever freed.
+    ///
+    /// The calling process becomes the owner of the connection to the daemon. On failure, closes `fds` and
+    /// returns a negative errno.
     fn allocate(
         mnt: &CStr,
         fds: Descriptors,
@@ -352,7 +355,13 @@ impl Handle {
         Some(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     }
 
-    /// Sends a record to the process that owns the connection to the daemon.
+    /// Writes a record to the record pipe, from which the process that owns the connection to the daemon
+    /// reads it. That may be the calling process.
+    ///
+    /// Blocks while the pipe is full, for up to `MAX_RECORD_WAITS` waits (about a minute). The record is
+    /// dropped, with only a log message, after that time, if the write fails, if the pipe is full and the
+    /// owner has exited or unregistered, or if the copytool has closed the pipe and this process cannot
+    /// reopen it.
     pub(crate) fn send_record(&'static self, record: &Record) {
         let bytes = record.encode();
         let mut waits = 0;
@@ -382,6 +391,8 @@ impl Handle {
             }
 
             // In a single-threaded copytool, only this thread can drain a full pipe.
+            // `pump` reads the pipe if this process is the owner. `false` forbids name lookups, which can
+            // block.
             self.pump(false);
         }
     }

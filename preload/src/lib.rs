@@ -215,6 +215,9 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
 /// An action list and its length in bytes.
 type ActionList = (*mut hsm_action_list, usize);
 
+/// Drives the connection until an action list is available, and makes the calling process its owner. Fails
+/// with `-ESHUTDOWN` after unregistering, and with `-EAGAIN` instead of waiting if the copytool is
+/// non-blocking. Name lookups and calls to an MDT can block even then.
 fn recv(handle: &'static Handle) -> Result<ActionList, c_int> {
     let _call = handle.enter();
     // The copytool may have daemonized since it registered, so the calling process takes over the connection.
@@ -339,11 +342,15 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
 
 /// Lets an attempt begin, or returns the negative errno for the copytool. A request that this mover cannot
 /// run any more goes back to the daemon.
+///
+/// A cancel is always admitted. For other actions, this can block for up to `LEASE_WAIT_TIMEOUT` while the
+/// lease is expired.
 fn admit(attempt: &Attempt) -> Result<(), c_int> {
     let Attempt { key, handle, .. } = attempt;
     if attempt.action == abi::HSMA_CANCEL {
         return Ok(());
     }
+    // The request was cancelled, or is no longer assigned to this mover.
     if !handle.shared.may_begin(key) {
         return Err(-libc::ECANCELED);
     }
@@ -570,6 +577,9 @@ enum Withhold {
 
 /// Decides whether a completion is kept from the MDT. It also blocks a cancelled request from beginning, and
 /// can wait for the lease.
+///
+/// `None` means that the completion is reported to the MDT as usual. `errval` is the action's result: 0 or an
+/// errno of either sign.
 fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     let Attempt { key, handle, action, .. } = *attempt;
     let errno = errval.saturating_abs();
@@ -595,6 +605,7 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)
+        // An empty progress report succeeds only if the MDT still has the request.
         && restore_progress(attempt, hsm_extent::default(), 0) == 0;
     no_copy.then_some(Withhold::NoCopy)
 }

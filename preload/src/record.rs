@@ -45,6 +45,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Returns the bytes for the pipe, padded with zeros. `decode` reads the fields in the same order.
     pub(crate) fn encode(&self) -> [u8; LEN] {
         let kind: u32 = match self.kind {
             Kind::Begun => 1,
