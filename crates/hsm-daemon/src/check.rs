@@ -87,6 +87,7 @@ pub(crate) fn check_credentials(settings: &Settings, now: SystemTime) -> Result<
     Ok(Credentials::open(security.sources(), security.policy.clone())?.warnings(now))
 }
 
+/// Returns the rows of the summary table, each a label and a value.
 fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
     let hsm = &settings.hsm;
     let mut summary = vec![

@@ -162,6 +162,9 @@ impl Worker {
         }
     }
 
+    /// The main loop of the store thread. Runs until `Job::Close`, or until the `Committer` is dropped, in
+    /// which case the store is not closed. While there is a backlog or the store is full, retries every
+    /// `RETRY_INTERVAL`.
     fn run(mut self, queue: &Reader<Job>) {
         if !self.store.has_room() {
             // A previous run filled the store.
@@ -173,6 +176,7 @@ impl Worker {
         let mut retry_at: Option<Instant> = None;
         loop {
             let maintenance_at = self.maintain().map(|wait| Instant::now() + wait);
+            // `false`: no further commit is about to follow, so the store need not wait for a larger batch.
             self.begin_sync(false);
 
             if self.backlog.is_empty() && !self.is_full {
@@ -233,7 +237,8 @@ impl Worker {
         (self.report)(Report::SnapshotTaken(part.number));
     }
 
-    /// Processes queued jobs until a sync starts or the queue is empty. Breaks if the store was closed.
+    /// Processes `first` and then queued jobs, until a sync starts, a snapshot part has been processed, or
+    /// the queue is empty. Breaks if the store was closed.
     fn process_jobs(&mut self, first: Job, queue: &Reader<Job>) -> ControlFlow<()> {
         let mut next = Some(first);
         while let Some(job) = next {
@@ -252,6 +257,7 @@ impl Worker {
                 }
             }
 
+            // `true`: more commits may follow at once, so the store may decline and collect a larger batch.
             if self.begin_sync(true) {
                 break;
             }
@@ -380,7 +386,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Tries to write the backlog.
+    /// Tries to write the backlog, in order and up to the first failure. Blocks until the syncs have
+    /// finished.
+    ///
+    /// In a store without room, first writes only the removals, to free space. Once the backlog is empty,
+    /// reports that the store is no longer full. The commits that were reported as failed are not reported
+    /// again.
     fn retry(&mut self) {
         self.finish_syncs();
 

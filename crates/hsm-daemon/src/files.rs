@@ -28,6 +28,8 @@ pub struct Files {
 impl Files {
     /// Starts the required threads, which pass their results to `send_event`. `space` enables monitoring of
     /// the file system's space usage.
+    ///
+    /// Without a mount, only the locator is started.
     pub fn start(
         mount: Option<CurrentMount>,
         locator: Option<LocatorSettings>,

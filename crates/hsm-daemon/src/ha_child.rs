@@ -120,6 +120,8 @@ impl Supervisor {
     }
 
     /// Forwards reload and stop commands to the child until it exits. Breaks if a stop was requested.
+    ///
+    /// `Continue` tells the caller to start a new manager.
     fn supervise(&self, child: &mut Child) -> ControlFlow<()> {
         loop {
             match child.try_wait() {

@@ -93,6 +93,9 @@ impl Inherited {
         self.old_roots.into_iter().chain(root).collect()
     }
 
+    /// Groups descriptors by their name and file type. A directory that is not part of the one usable
+    /// registration goes to `old_roots`, so that the caller can end its registration. All other unusable
+    /// descriptors are closed.
     fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, expected_root_name: &str) -> Self {
         let mut listeners = VecDeque::new();
         let mut pipes = Vec::new();

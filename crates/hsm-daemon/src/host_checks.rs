@@ -176,6 +176,8 @@ fn unresolved_finding(key: &'static str, name: &str, port_key: &str, error: &Loo
     }
 }
 
+/// Checks the host names, password files and TLS files for redis, without connecting to it. Checks nothing if
+/// redis is unused or optional.
 fn check_redis(settings: &Settings) -> Vec<Finding> {
     let is_required = match settings.store {
         StoreKind::Redis => true,

@@ -80,6 +80,8 @@ impl BufferShare {
     }
 
     /// Records that this peer now buffers `bytes`, and enforces the total limit.
+    ///
+    /// Enforcing disconnects the peers whose large buffers are oldest, which may include this peer.
     pub fn set(&mut self, connection: &Rc<Connection>, bytes: usize) {
         if bytes == self.bytes {
             return;

@@ -99,6 +99,9 @@ pub fn bind(host: &str, port: &str, log_label: &str) -> io::Result<std::net::Tcp
 
 /// Reuses a listening socket from the previous run if it matches the configured address, and otherwise calls
 /// [`bind`].
+///
+/// Without a match, it closes the inherited sockets that have the configured port, and can block for 10 s
+/// until the port is free. The other inherited sockets stay in `inherited`.
 pub fn adopt_or_bind(
     inherited: &mut Inherited,
     host: &str,

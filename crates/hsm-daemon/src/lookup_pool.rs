@@ -135,6 +135,8 @@ impl<O: Resolver> Pool<O> {
     }
 
     /// Queues lookups without blocking. Cached results are delivered immediately.
+    ///
+    /// For those, `on_result` runs on the calling thread.
     pub(crate) fn look_up(&self, queries: Vec<O::Query>) {
         let config = &self.shared.config;
         let now = Instant::now();
@@ -169,6 +171,8 @@ impl<O: Resolver> Pool<O> {
     }
 }
 
+/// The loop of a worker thread: resolves one batch at a time, without holding the lock, until the pool is
+/// dropped. Answers that arrive after the batch's timeout are cached, but not delivered.
 fn work<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     while !state.closed {

@@ -221,6 +221,9 @@ fn endpoint_with_passwords(
     Endpoint::through_sentinels(sentinels, access)
 }
 
+/// Connects to redis, and records in the spill directory that this redis is in use. The inner error is a
+/// failed connection, which the caller may tolerate. The outer error is a local problem, such as an unusable
+/// password file or spill directory.
 fn open_redis(
     settings: &Settings,
     fsname: &str,
@@ -246,6 +249,7 @@ fn open_redis(
     if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{description}\n")) {
         tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
     }
+    // If `state` has a journal from a run without redis, the recovery migrates its requests.
     Ok(Ok(Opened { store: Box::new(store.with_tenure(tenure)), embedded: Some(state.to_owned()) }))
 }
 
@@ -281,6 +285,9 @@ pub(super) fn read_password(path: &Path) -> Result<String, PasswordFileError> {
 
 /// Recovers the stored requests and passes them to `take` in parts, followed by [`Event::RecoveryEnded`].
 /// Stops early if `take` returns `false`.
+///
+/// If the directory `embedded` has a journal, its requests and notes are moved into `store` and delivered
+/// too.
 ///
 /// # Errors
 /// Fails if the store cannot be read.
@@ -338,6 +345,9 @@ fn log_recovery(store: &dyn Store, recovery: &Recovery) {
 
 /// Migrates the requests and notes of a local journal into `store`. The journal is left over from a run
 /// without redis.
+///
+/// `requests` and `notes` are those recovered from `store`. The migrated ones are added to them, and the
+/// journal is emptied.
 fn migrate_journal(
     directory: &Path,
     store: &mut dyn Store,

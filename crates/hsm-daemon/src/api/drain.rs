@@ -43,6 +43,10 @@ struct UndrainBody {
 }
 
 /// `POST /api/v1/hsm/drain`: `{"name": "upgrade", "reason": "...", "seconds": 600, "wait": 60}`.
+///
+/// Sets a hold, which is a named suspension of dispatch, and waits until no request is running, but at most
+/// `wait` seconds (capped at `MAX_WAIT_SECONDS`). The response is also a success if that time runs out, so
+/// the caller must check `running`. The hold stays in place afterwards.
 pub(super) async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let DrainBody { name, fsname, reason, seconds, wait } = body::parse(&bytes)?;
     check_hold_request(&context, &name, fsname.as_deref())?;

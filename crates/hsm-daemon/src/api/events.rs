@@ -166,6 +166,9 @@ struct Subscription {
 struct Ended;
 
 impl Subscription {
+    /// Sends the active alerts, and then each new event and alert change that matches the filter. Never
+    /// returns `Ok`: the stream ends when the client disconnects, when it reads so slowly that it misses
+    /// events, or when the daemon stops.
     async fn stream(
         mut self,
         context: &Context,

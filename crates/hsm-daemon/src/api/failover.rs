@@ -67,6 +67,9 @@ pub(super) async fn status(State(context): State<Context>) -> ApiResult {
 }
 
 /// `POST /api/v1/hsm/switchover`: `{"to": NAME}`. Responds when the next daemon is serving.
+///
+/// Fails if no daemon serves after `SWITCHOVER_TIMEOUT`, or if another daemon than the chosen standby does.
+/// The switchover is not undone in either case.
 pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let Switchover { to } = body::parse(&bytes)?;
     let Handle { mut view, switchovers } = handle(&context)?.clone();

@@ -13,6 +13,9 @@ const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
 /// tell later whether it was disabled.
 const SECOND_DAEMON_ALERT_DURATION: Duration = Duration::from_secs(3600);
 
+/// Returns the alerts for a missing copytool registration, stopped MDT coordinators, a recently refused
+/// second daemon, and a guard against second daemons that is not active. A missing registration without an
+/// error is reported only after `REGISTRATION_GRACE`.
 pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
 

@@ -58,6 +58,9 @@ pub(super) async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> 
 }
 
 /// Collects the current per-MDT counts and obstacles.
+///
+/// Requests whose MDT is not found within `MDT_LOOKUP_TIMEOUT` are counted under the MDT `None`, and are left
+/// out of the check for obstacles.
 pub(super) async fn gather(context: &Context) -> Result<Mdts, Stopping> {
     let in_daemon = count(context).await?;
     let on_mdts = context.core.query(|core, _| core.waiting_at_mdts().clone()).await?;

@@ -283,6 +283,7 @@ fn mover_queues(page: &mut Page, movers: &[&MoverView]) {
     }
 }
 
+/// Adds the metrics that movers measure themselves. `reports` has the id and the report of each such mover.
 fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
     let help = "File data that coordinatool-mover has copied, including that of running requests.";
     page.family("lustre_hsm_mover_copied_bytes_total", Kind::Counter, help);
@@ -446,6 +447,7 @@ fn retry_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
+/// The counters for requests and cancels that enter, leave or return to the queue.
 fn queue_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         ("lustre_hsm_admitted_total", "Requests accepted by the daemon.", counters.admitted),
@@ -486,6 +488,7 @@ fn queue_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
+/// The current numbers of requests that wait for a special reason, and of the core's other objects.
 fn queue_gauges(page: &mut Page, counters: &Counters) {
     let gauges = [
         (

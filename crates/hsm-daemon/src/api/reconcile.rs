@@ -136,6 +136,10 @@ fn internal(error: impl ToString) -> Problem {
 }
 
 /// Streams an uploaded listing to the core, and waits for its report.
+///
+/// An upload that breaks off, stalls or is too long aborts the reconciliation; the result is then still `Ok`,
+/// with the core's reply to the abort. A complete listing also updates the known MDT settings, and with them
+/// the core's request timeout.
 async fn process_upload(
     core: &CoreHandle,
     reconciler: &Reconciler,

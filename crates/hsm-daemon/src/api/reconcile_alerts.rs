@@ -12,6 +12,8 @@ fn warning(kind: AlertKind, subject: &str, text: String, action: Option<Suggeste
     alert::new(Severity::Warning, kind, subject, text, action)
 }
 
+/// Returns the warnings about predecessors (earlier daemons that did not stop cleanly), requests that were
+/// not adopted, MDTs without an observer, and a failed reconciliation.
 pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
     for predecessor in &condition.predecessors {
@@ -91,6 +93,9 @@ pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
     Some(warning(AlertKind::FailoverWithoutLists, "", text.to_owned(), None))
 }
 
+/// Returns the alert text for a predecessor whose mount is registered as a copytool, still or again. Returns
+/// `None` otherwise, and if its client UUID is unknown. `has_source` means that the daemon can read the MDTs'
+/// listings by itself.
 fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) -> Option<String> {
     let host = &predecessor.host;
     let uuid = predecessor.uuid.as_deref()?;
@@ -132,6 +137,7 @@ fn unadopted_action(unadopted: &Unadopted, condition: &Condition) -> Option<Sugg
     }
 }
 
+/// Returns the alert text for requests that a reconciliation has not adopted: the cause and the fix.
 fn unadopted_text(unadopted: &Unadopted) -> String {
     const STUCK: &str = "requests of a copytool that is gone are stuck at the MDTs";
 

@@ -93,6 +93,9 @@ async fn send(out: &Sender<Chunk>, chunk: Chunk) -> Result<(), Aborted> {
 }
 
 /// Writes the response envelope by hand, so that only one step's requests are in memory at a time.
+///
+/// `limit` counts the requests that match both `select` and `state`. Aborts in the middle of the JSON text if
+/// the client disconnects or reads nothing for `IDLE_TIMEOUT`, or if the daemon stops.
 async fn write(
     context: &Context,
     select: &views::Select,

@@ -128,6 +128,9 @@ impl Api {
     }
 
     /// Like [`Api::serve`], for a daemon whose coordinator is replaced in each term.
+    ///
+    /// `core` leads to the coordinator of the current term. The sockets move to the API thread, so a second
+    /// call does nothing.
     pub(crate) fn serve_through(
         &mut self,
         core: CoreHandle,

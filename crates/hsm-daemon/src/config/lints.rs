@@ -78,6 +78,8 @@ impl EarlierLines {
 
 /// Returns a warning if the value uses syntax that other configuration formats interpret but this one takes
 /// literally.
+///
+/// Also warns about numbers that are read as octal. Only the first finding is returned.
 pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
     if value.ends_with('\\') {
         return Some("the `\\` is part of the value: a line cannot be continued".to_owned());

@@ -180,6 +180,8 @@ impl Loader {
         }
     }
 
+    /// Applies one line of the configuration file. `place` is its `FILE:LINE`. An unknown key or a missing
+    /// value is only a warning, and the line is skipped. An invalid value is an error.
     fn read_line(&mut self, line: &Line<'_>, place: &str, earlier: &mut lints::EarlierLines) {
         let (name, value) = match line.kind {
             LineKind::Pair { key, value } => (key, value),
@@ -232,6 +234,7 @@ impl Loader {
         }
     }
 
+    /// Applies the command line. Call this after the file and the environment, whose values it overrides.
     fn read_options(&mut self, options: &Options) {
         let texts = [
             ("host", "--host", options.host.as_deref()),
@@ -262,6 +265,7 @@ impl Loader {
             self.option("archive_id", "--archive", value);
         }
 
+        // `--verbose` and `--quiet` move the log level relative to the configured one.
         let steps = i32::from(options.verbose) - i32::from(options.quiet);
         self.settings.verbose = self.settings.verbose.moved(steps);
 

@@ -186,6 +186,8 @@ impl RedisKeys {
         Ok(())
     }
 
+    /// Checks the Sentinel keys against each other, and stores them in `settings`. Any Sentinel makes redis
+    /// required, even if `redis_host` is empty.
     fn apply_sentinels(&self, settings: &mut Settings) -> Result<(), Conflict> {
         if self.sentinels.is_empty() {
             let dependents = [

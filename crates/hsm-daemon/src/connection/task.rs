@@ -64,6 +64,9 @@ enum CloseCause {
 }
 
 /// Serves one peer until its connection ends.
+///
+/// The caller must have registered the connection with `Shell::connected`. `handshake` is the timeout for the
+/// peer's first message, not for TLS; zero disables it.
 pub async fn serve(
     shell: Rc<Shell>,
     connection: Rc<Connection>,
@@ -135,6 +138,8 @@ impl Task {
             if let Some(reason) = self.connection.close_reason.get() {
                 return Err(CloseCause::Closed(reason));
             }
+            // Another connection claims this mover's id. A probe shortens the TCP timeouts for a few seconds,
+            // to find out whether this peer is still alive.
             if self.connection.probe.take() {
                 self.begin_probe();
             }
@@ -148,6 +153,7 @@ impl Task {
                 return Err(CloseCause::Peer);
             }
 
+            // `held` is a message that had to wait for the recovery of the store.
             if let Some(message) = self.held.take_if(|message| self.shell.takes_now(message)) {
                 self.shell.handle(Event::Message { conn: self.connection.id, message });
             } else if self.may_read() && self.may_have_message {
@@ -242,6 +248,9 @@ impl Task {
     }
 
     /// Sends as much output as possible without blocking.
+    ///
+    /// Stops early with `Partial` after `SLICES_PER_YIELD` slices of a long reply. Fails, which closes the
+    /// connection, once the failover term has ended.
     fn write(&mut self) -> Result<WriteOutcome, CloseCause> {
         let connection = &self.connection;
         let mut slices = 0;
@@ -258,6 +267,8 @@ impl Task {
                 Next::Write(bytes) => match connection.transport.try_write(bytes) {
                     Ok(written) => {
                         outbox.wrote(written);
+                        // Reading has stopped, but the peer still accepts output, so it gets more time for
+                        // the rest.
                         if self.linger_until.is_some() {
                             self.linger_until = Some(Instant::now() + LINGER_TIMEOUT);
                         }
@@ -373,6 +384,9 @@ impl Task {
     }
 
     /// Decodes the next message with the general parser. Invalid input stops reading.
+    ///
+    /// Returns `None` for invalid input, and if no message is complete. In the second case, the buffer is
+    /// counted against the limit for all peers, which can disconnect this peer or others.
     fn read_message(&mut self) -> Option<Message> {
         let label = &self.connection.label;
         let log = &self.inputs.nonsense;

@@ -69,6 +69,9 @@ impl Daemon<'_> {
     }
 
     /// Takes part in the election until the daemon is stopped.
+    ///
+    /// Starts the API, and reports readiness to the service manager while the daemon is still a standby.
+    /// Leaves the election before it returns, also after an error in a term.
     pub(super) async fn serve_with_failover(
         &mut self,
         lease: LeaseClient,
@@ -107,6 +110,8 @@ impl Daemon<'_> {
     }
 
     /// Returns this daemon's part in the election, and the witness in Lustre if the mount supports one.
+    ///
+    /// The witness lets daemons notice each other through file locks in Lustre, independently of redis.
     fn election_config(
         &self,
         lease: &LeaseClient,
@@ -163,6 +168,10 @@ impl Daemon<'_> {
     }
 
     /// Waits until this daemon is elected. Returns `None` if it is stopped first.
+    ///
+    /// Meanwhile it redirects or forwards peers to the active daemon. Whenever another daemon starts serving,
+    /// it deletes this host's spill and ends the copytool registrations of the previous run, including the
+    /// one in `link`.
     async fn stand_by(
         &mut self,
         participant: &mut Participant<'_>,
@@ -234,6 +243,11 @@ impl Daemon<'_> {
     }
 
     /// Serves one term, and reports its end to the election.
+    ///
+    /// A term that fails to start or to stop cleanly is not an error: the daemon becomes a standby again, or
+    /// exits if it has got a stop signal. The errors are a second stop signal and a takeover by a daemon that
+    /// the election does not cover; neither is reported to the election. `tenure` is the term's permission to
+    /// act, which ends with the lease.
     async fn lead(
         &mut self,
         participant: &mut Participant<'_>,
@@ -257,6 +271,7 @@ impl Daemon<'_> {
             }
         };
 
+        // `suspect`: the store may have lost assignments, so movers may run requests that look unassigned.
         elector.handle(failover::Event::Serving { suspect: term.suspect });
         supervisor::status(&format!(
             "serving {} as the active daemon, with epoch {}",

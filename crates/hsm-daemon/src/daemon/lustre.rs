@@ -26,6 +26,9 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
     /// Returns the mount, and the registration of the previous run if there is one for this mount.
+    ///
+    /// Takes `self.mount`, so call it only once. An adopted registration starts sending requests to `inputs`
+    /// at once. One for another mount is added to `old_roots`, to be ended later.
     pub(super) fn adopt_registration(
         &mut self,
         inputs: &UnboundedSender<Input>,
@@ -57,6 +60,9 @@ impl Daemon<'_> {
     }
 
     /// Registers as a copytool unless a registration was `adopted`, and lets the shell call Lustre.
+    ///
+    /// A new registration first ends those in `old_roots`. Also starts the threads for file lookups. Without
+    /// a mount, returns `None`, and every Lustre call of the shell fails.
     pub(super) async fn connect_lustre(
         &mut self,
         mount: Option<CurrentMount>,

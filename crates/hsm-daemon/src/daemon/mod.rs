@@ -209,6 +209,8 @@ enum Mode {
 }
 
 impl Daemon<'_> {
+    /// Binds the sockets, waits until no other daemon excludes this one, and serves with or without failover
+    /// until the daemon is stopped. Without Lustre, there is no check for a second daemon.
     async fn serve(mut self) -> Result<(), DaemonError> {
         let mut signals = Signals::new()?;
         let clock = Clock::new();
@@ -258,6 +260,10 @@ impl Daemon<'_> {
     }
 
     /// Serves one term until the daemon is stopped.
+    ///
+    /// This is the life cycle without failover. After a clean stop, it passes the listening sockets to the
+    /// service manager, and at a restart also the copytool registration. If another daemon takes over, it
+    /// fails without closing the store.
     async fn serve_alone(
         &mut self,
         outputs: Outputs,

@@ -49,6 +49,9 @@ pub(super) fn read_store(
 
 /// Feeds the recovered requests to the core. Returns whether the store may have lost assignments. Recovery
 /// runs to the end even if a stop signal arrives in the meantime.
+///
+/// Only a second stop signal aborts it. The first one is consumed here, so the caller must check
+/// `signals.stop.was_received()`.
 pub(super) async fn recover(
     shell: &Rc<Shell>,
     mut recovered_parts: RecoveredParts,

@@ -12,8 +12,11 @@ use crate::security::settings::SecuritySettings;
 use crate::shell::Shell;
 
 impl Daemon<'_> {
-    /// Applies the settings that can change at run time, and logs those that need a restart. An invalid
-    /// configuration changes nothing.
+    /// Applies the settings that can change at run time, and logs those that need a restart. A standby has no
+    /// `shell`.
+    ///
+    /// An invalid configuration changes nothing. An unusable certificate or key file keeps only the previous
+    /// roles, certificates and keys; the other settings are applied.
     pub(super) fn reload(&mut self, shell: Option<&Rc<Shell>>) {
         let loaded = match config::load(self.options, &System) {
             Ok(loaded) => loaded,

@@ -29,6 +29,9 @@ impl SoleDaemon {
     ///
     /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so
     /// that the MDTs do not send requests to a daemon that is not serving.
+    ///
+    /// Fails with `SecondDaemon` if another daemon is serving. The wait is for a daemon that holds the lock
+    /// but does not respond, or for a slow Lustre, and has no time limit.
     pub(super) async fn acquire(
         mount: &CurrentMount,
         archive_ids: &[u32],

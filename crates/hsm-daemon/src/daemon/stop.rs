@@ -70,6 +70,9 @@ impl Term {
         }
     }
 
+    /// Waits for the store and for the replies to peers, and then closes the reporting files, the request
+    /// record and the store. The shell ignores events from then on. Each wait has a time limit. Only a store
+    /// that fails to close, or does not close in time, is an error.
     async fn close_outputs(&mut self) -> Result<(), DaemonError> {
         let shell = &self.shell;
 
@@ -90,6 +93,7 @@ impl Term {
 
         let Some(mut committer) = committer else { return Ok(()) };
         committer.close();
+        // `closed` is the task that delivers the store's reports. It ends with the result of closing.
         match tokio::time::timeout(STORE_STOP_TIMEOUT, &mut self.closed).await {
             Ok(Ok(Some(Err(error)))) => Err(DaemonError::NotClosed(error)),
             Ok(_) => {

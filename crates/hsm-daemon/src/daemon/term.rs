@@ -113,7 +113,12 @@ impl Daemon<'_> {
         })
     }
 
-    /// Starts a term. Its tasks run in the current `LocalSet`. `tenure` limits a failover term.
+    /// Starts a term: accepts movers, waits until the store is recovered, connects to Lustre, and starts
+    /// reconciliation and the API's calls to the core. Its tasks run in the current `LocalSet`.
+    ///
+    /// `tenure` limits a failover term, and is `None` without failover. Fails with `TermEnded` if it has
+    /// ended by the end of the recovery. A first stop signal does not interrupt the start, so the caller must
+    /// check for one.
     pub(super) async fn start_term(
         &mut self,
         resources: &mut Resources,
@@ -128,6 +133,8 @@ impl Daemon<'_> {
 
         // Accept movers immediately. They are dispatched requests once recovery has finished.
         let open = self.open_listeners(listeners, &shell, &resources.names)?;
+        // `suspect` means that the store may have lost assignments, so a mover may be running a request that
+        // was recovered as unassigned. Without a store, nothing is recovered.
         let suspect = match recovered_parts {
             None => false,
             Some(recovered_parts) => recover(&shell, recovered_parts, &mut resources.signals).await?,
@@ -145,6 +152,8 @@ impl Daemon<'_> {
 
         let periodic = Periodic::new(Rc::clone(&shell), resources.reconciler.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
+        // This task passes the messages of the Lustre, file and store threads to the shell for the whole
+        // term. It ends when the store has been closed, so `Term::stop` awaits it for the result of closing.
         let closed = tokio::task::spawn_local(deliver_inputs(
             Rc::clone(&shell),
             self.fsname.clone(),

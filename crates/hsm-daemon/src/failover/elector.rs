@@ -62,6 +62,9 @@ pub(crate) struct Elector {
 
 impl Elector {
     /// Starts the threads. `redis_name` describes the server in error messages.
+    ///
+    /// Also runs the first step of the election. Later steps happen only while `run` is polled with the
+    /// returned `results`.
     pub(crate) fn start(
         config: Config,
         clock: Clock,

@@ -75,6 +75,8 @@ impl Peers {
 }
 
 /// Serves the ports until it is dropped, which also closes the forwarded connections.
+///
+/// The forwarded connections are also closed when a daemon with another epoch becomes active.
 pub(crate) async fn serve(
     plain: Option<&std::net::TcpListener>,
     tls: Option<&std::net::TcpListener>,
@@ -115,6 +117,9 @@ async fn accept_on(
 }
 
 /// Redirects or forwards one peer. Only a failure to reach the active daemon is an error.
+///
+/// A peer that has already disconnected, or sends no complete message within `SETUP_TIMEOUT`, is dropped
+/// silently.
 async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
     if is_abandoned(&peer) {
         return Ok(());

@@ -62,6 +62,8 @@ pub(crate) struct LocatorKeys {
 
 impl LocatorKeys {
     /// Parses a locator key.
+    ///
+    /// `finish` warns if any of the other keys is set without `locator`.
     pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
         if key == "locator" {
             self.means = locator_kind(value)?;
@@ -92,6 +94,8 @@ impl LocatorKeys {
 
     /// Applies the settings to `hsm`. Returns the locator's settings, and warnings about keys that have no
     /// effect.
+    ///
+    /// Without `locator`, leaves `hsm` unchanged, and warns only about the last such key.
     pub(crate) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
         let Some(means) = self.means else {
             let warning =

@@ -127,9 +127,11 @@ impl Rule {
         }
     }
 
-    /// Counts an active record, and notes its copytool.
+    /// Updates `seen` for an active record. Requests of this daemon's own mount are not counted. For an
+    /// archive that this daemon does not serve, only the requests of predecessors are counted.
     fn observe(&mut self, record: &Listed, has_foreign_copytool: bool) {
         let agent = &record.agent;
+        // `agent` is the client UUID of the copytool that has the request. `hsm.actions` does not name it.
         if agent.is_empty() {
             self.seen.assumed_no_other_copytool |= self.allows(record, has_foreign_copytool);
             return;

@@ -85,6 +85,11 @@ impl Periodic {
         }
     }
 
+    /// Runs a round when one is scheduled or requested, when a predecessor is added, and when the settings
+    /// change. Returns only when the daemon stops.
+    ///
+    /// `settled_at` is when the movers have had time to claim their running requests. A change of the
+    /// settings ends that time early.
     async fn reconcile_when_due(&self, mut settled_at: Instant) {
         let predecessors = &self.reconciler.predecessors;
         let mut settings = self.reconciler.settings.clone();
@@ -92,9 +97,12 @@ impl Periodic {
         let mut next = Some(settled_at);
 
         loop {
+            // These are the claim files of earlier daemons, not the claims of movers. They become
+            // predecessors.
             self.reconciler.collect_claims();
             tokio::select! {
                 () = sleep_until(next) => {}
+                // Clearing `counters` keeps the next round from skipping the lists.
                 () = predecessors.added() => history.counters = None,
                 () = self.reconciler.wake.notified() => {
                     history.counters = None;
@@ -165,6 +173,9 @@ impl Periodic {
     }
 
     /// Reconciles once, and reports the result to the log, the alerts and the callers that wait for it.
+    ///
+    /// A round that finds no list to read reports nothing. The callers are answered only by a settled round,
+    /// which is one that starts after the movers have had time to claim their requests.
     async fn run_round(&self, round: &Round, history: &mut History) {
         // A caller expects a complete result, which an unsettled round cannot give.
         let waiters = if round.is_settled { self.reconciler.take_waiters() } else { Vec::new() };
@@ -219,7 +230,11 @@ impl Periodic {
         }
     }
 
-    /// Returns `None` if no list needs to be read, because the predecessors have got no new request.
+    /// Asks the observers where the MDTs are, and reconciles with their lists. Returns `None` if no list
+    /// needs to be read, because the predecessors have got no new request.
+    ///
+    /// An urgent round reads only `active_requests`, unless a caller waits for it (`is_requested`). Other
+    /// rounds also read the long list `actions`.
     async fn reconcile_from_observers(
         &self,
         observers: &Arc<Observers>,
@@ -267,6 +282,9 @@ impl Periodic {
     }
 
     /// Streams one listing to the core, and waits for its report.
+    ///
+    /// `round.settings.timeout` applies to the reading and to the wait separately. A complete listing also
+    /// updates the known MDT settings, and its report updates the state of the predecessors.
     async fn reconcile(
         &self,
         source: Source<'_>,

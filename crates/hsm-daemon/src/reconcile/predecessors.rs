@@ -44,7 +44,7 @@ pub(crate) struct Predecessor {
     since: Instant,
 }
 
-/// AdoptionScope store a predecessor has used.
+/// Which store a predecessor has used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreOf {
     /// It stored every request in this daemon's store before dispatching it, and listed every mover there.
@@ -233,6 +233,8 @@ impl Predecessor {
             return !self.is_reconciled;
         }
 
+        // `sent_to` has a count only for a copytool that the listing shows as registered. The registration
+        // counts as gone after two conclusive listings of all MDTs in a row without it.
         if evidence.copytools.sent_to(uuid).is_some() {
             self.registration = Registration::Present;
         } else if evidence.copytools.is_absent(uuid) {

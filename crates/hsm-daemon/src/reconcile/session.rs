@@ -37,7 +37,8 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Does the same I/O as [`Reconciler::begin`].
+    /// Fixes the adoption rule for one listing. Returns the description with which the core starts the
+    /// reconciliation, and the session. It reads this mount's client UUID, so it can block.
     pub(crate) fn begin(reconciler: &Reconciler, plan: Plan) -> (Listing, Self) {
         let began = Instant::now();
         let scope = plan.scope.unwrap_or_else(|| reconciler.settings.borrow().adopt);
@@ -132,6 +133,8 @@ impl Session {
     }
 
     /// Returns why requests without a live copytool were not adopted, if there are any.
+    ///
+    /// Only the first reason that applies is returned.
     fn unadopted(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
         let Seen { orphans, unserved, .. } = self.rule.seen;
         if !can_adopt && report.left > 0 && (orphans > 0 || !self.departing.is_empty()) {

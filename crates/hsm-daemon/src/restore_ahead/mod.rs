@@ -113,6 +113,8 @@ impl Worker {
         Ok(())
     }
 
+    /// Notes which restores have finished, and requests as many new ones as the plan allows. Ends with an
+    /// error if the file system is too full, or at the first request that fails.
     fn round(&mut self, mount: &Mount) -> io::Result<()> {
         if self.plan.is_idle() {
             return Ok(());
@@ -120,6 +122,7 @@ impl Worker {
         self.detect_finished_restores(mount);
 
         let used = space::used(mount)?;
+        // At the limit, this drops all planned files. The restores that are already requested continue.
         if self.plan.space_used(used) {
             return Err(io::Error::other(format!(
                 "stopped restoring ahead because the file system is {used} % full (see \

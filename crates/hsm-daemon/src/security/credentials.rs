@@ -130,6 +130,7 @@ impl Credentials {
             let state = self.state();
             (state.sources.clone(), state.stamps.clone())
         };
+        // A stamp is the metadata by which a change of a file is detected.
         let stamps = sources.stamps();
         if stamps == before {
             return false;

@@ -198,6 +198,7 @@ impl Listeners {
     /// # Errors
     /// Fails if the TLS thread cannot be created or a socket cannot be registered with the runtime.
     pub fn open(self, acceptor: Acceptor) -> io::Result<Open> {
+        // The maximum number of concurrent TLS handshakes.
         let handshakes = self.handshakes();
         let acceptor = Rc::new(acceptor);
         let mut tasks = Vec::new();

@@ -85,7 +85,8 @@ impl Default for SecuritySettings {
 const PSK_ACCESS: [Access; 3] = [Access::Mover, Access::Admin, Access::ReadOnly];
 
 impl SecuritySettings {
-    /// Parses a security key.
+    /// Parses a configuration key for TLS, roles or the local socket. `place` is where the key was set, and
+    /// is kept for the messages of `problems`.
     pub(crate) fn set_key(&mut self, key: &str, value: &str, place: &str) -> Result<(), ValueError> {
         match key {
             "tls" => {

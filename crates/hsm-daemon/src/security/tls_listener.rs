@@ -55,6 +55,9 @@ pub struct TlsListener {
 impl TlsListener {
     /// Starts the thread and returns a channel of authenticated connections.
     ///
+    /// `handshake` can only shorten `HANDSHAKE_TIMEOUT`, and zero leaves it unchanged. A connection beyond
+    /// `max_handshakes` aborts the oldest handshake.
+    ///
     /// # Errors
     /// Fails if the thread or its runtime cannot be created.
     pub fn start(
