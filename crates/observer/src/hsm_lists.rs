@@ -92,6 +92,9 @@ pub fn print(root: &Path, fsname: &str, list: HsmList) -> Result<(), ListError> 
 }
 
 /// Opens the files of a listing in the order in which they are printed. Returns each with its path.
+///
+/// A setting that cannot be opened is left out, but a missing list is an error. The result is empty if this
+/// server has no MDT of `fsname`.
 fn open_files(
     parameters: &Parameters,
     fsname: &str,

@@ -84,7 +84,7 @@ impl HsmStreams {
     /// Starts a listing and waits for its first bytes.
     ///
     /// # Errors
-    /// Relocks the cause if the listing fails before it has produced any output.
+    /// Returns the cause if the listing fails before it has produced any output.
     pub async fn open(&self, fsname: &str, list: HsmList) -> Result<ListingBody, StreamError> {
         let deadline = Duration::from_secs(self.options.deadline);
         let lock = Arc::clone(&self.locks[list as usize]).lock_owned();
@@ -104,6 +104,8 @@ impl HsmStreams {
 }
 
 /// Sends the output of a reader process, followed by its result. Releases `lock` when the process is gone.
+///
+/// Kills the process after any error, including a client that has stopped reading.
 async fn run_reader(
     mut child: Child,
     list: HsmList,
@@ -131,6 +133,9 @@ async fn run_reader(
 }
 
 /// Sends the output of a reader process. `deadline` limits each pause of the process and of the client.
+///
+/// Succeeds only if the process exits with the status 0. There is no limit for the total time, and the
+/// process is not killed here.
 async fn forward(
     child: &mut Child,
     sender: &mpsc::Sender<Chunk>,

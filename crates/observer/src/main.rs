@@ -59,6 +59,8 @@ fn run(options: &Options) -> Result {
     runtime()?.block_on(serve(options, tls))
 }
 
+/// Listens on all `--listen` addresses, starts polling the sources, and returns at SIGTERM. Fails if any
+/// address cannot be bound. Only the first bound address is written to the address file.
 async fn serve(options: &Options, tls: Option<Endpoint>) -> Result {
     let mut stop = signal(SignalKind::terminate())?;
     let readings = Readings::default();

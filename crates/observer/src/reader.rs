@@ -217,6 +217,7 @@ async fn find_plugins(readings: Readings, options: Options) {
 
 /// Polls one source periodically. Returns only if the source is a plugin whose file was removed.
 async fn poll_source(readings: Readings, origin: Origin, options: Options) {
+    // The file in which one reader process leaves its counters for the next. Only some sources use it.
     let mut baseline = None;
     loop {
         let since = Instant::now();

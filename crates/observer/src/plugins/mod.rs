@@ -91,6 +91,9 @@ pub async fn query(path: &Path, deadline: Duration) -> Result<Reading, PluginErr
 }
 
 /// Sends the request `list` to a plugin, and returns its standard output.
+///
+/// Refuses a plugin with unsafe permissions. After a failure or at the `deadline`, kills the plugin's process
+/// group and waits for the plugin without a time limit.
 async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, PluginError> {
     check_permissions(path).map_err(|error| PluginError::NotStarted(error.into()))?;
     let request = json!({"version": 1, "action": "list", "host": coordinatool_system::hostname()});

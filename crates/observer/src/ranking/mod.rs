@@ -107,6 +107,7 @@ impl Ranker {
         now: Duration,
         entries: impl Iterator<Item = Result<Entry, E>>,
     ) -> Result<RankedTarget, E> {
+        // A baseline has the counters of a target's entries at one reading. Rates are the differences to it.
         let before = self.before.0.remove(target).filter(|before| before.read_at < now);
         let interval = before.as_ref().map(|before| Interval::since(before, now));
 
@@ -121,6 +122,7 @@ impl Ranker {
             entry_count += 1;
             let key = keys.assign(&entry);
             let counts = Counts::of(&entry.operations);
+            // An entry beyond these limits is still ranked now, but has no rates in the next reading.
             if entry_count <= MAX_ENTRIES_PER_TARGET && next.entries.len() < self.free_baseline_bytes {
                 next.push(key, &counts);
             } else {

@@ -31,6 +31,8 @@ pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &m
     })
 }
 
+/// Ranks the clients of one target, and returns the target's JSON. Only the busiest clients get metrics.
+/// Connected clients are counted only on an MDT.
 fn read_target(
     parameters: &Parameters,
     target: &Target,

@@ -205,6 +205,8 @@ fn numbers<const N: usize>(
     })
 }
 
+/// Reads one mounted target, adds its metrics, and returns its JSON representation. `component` is `ost`,
+/// `mdt` or `mgt`, and `backend` is `ldiskfs` or `zfs`.
 fn target(
     parameters: &Parameters,
     name: String,

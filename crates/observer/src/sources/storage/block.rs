@@ -9,6 +9,8 @@ use crate::component::{Component, Health, plain_wwid};
 
 /// Returns all block components by id, which is the kernel name. `failed_paths` has the device numbers of the
 /// paths that multipath has marked as failed.
+///
+/// Devices of size 0 are left out, unless they have failed.
 pub(crate) fn components(block: &Path, failed_paths: &BTreeSet<&str>) -> BTreeMap<String, Component> {
     let mut all = BTreeMap::new();
     for name in entries(block) {
@@ -83,6 +85,8 @@ fn sized(directory: &Path, name: &str, kind: &str) -> Component {
     component
 }
 
+/// Describes one block device from its `directory` in `/sys/block`. The health is only that of its own
+/// `device/state`. `components` derives the health of multipath devices and arrays later.
 fn device(directory: &Path, name: &str) -> Component {
     // The creator of a device mapper device puts a prefix before the UUID: `mpath-` (multipathd), `LVM-`, or
     // `part1-` (kpartx).

@@ -49,6 +49,9 @@ struct Pool {
 }
 
 /// Adds the storage metrics and returns the JSON of this source.
+///
+/// Runs `zpool` and `dmsetup` if they are installed and needed. They always query this host, whatever `root`
+/// is.
 pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
