@@ -370,6 +370,9 @@ pub(crate) struct Action {
 impl Action {
     /// Parses an action from its URL. Returns `None` if the verb is unknown, or if its manager or daemon has
     /// never responded.
+    ///
+    /// Also returns `None` if the rule, the group to move or the storage component does not exist. Neither
+    /// the user's role nor the value is checked here.
     pub(crate) fn from_url(url: &Url, site: &Site) -> Option<Self> {
         let (verb, scope) = verb_in_url(url)?;
         let at = url.get("at");
@@ -544,6 +547,7 @@ impl Action {
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
             (Parameter, "set") => json!({"name": self.part, "value": value}),
+            // The other verb of a parameter is `unset`.
             (Parameter, _) => json!({"name": self.part, "value": null}),
             (Component, _) => {
                 let (plugin, component) = self.part.split_once('/').unwrap_or_default();

@@ -15,6 +15,8 @@ use crate::files::at;
 use crate::history::History;
 use crate::http::{self, App};
 
+/// Runs the web UI with its state in `directory`. Also sets up the process: logging, the umask and the open
+/// file limit. Fails if another web UI uses the directory.
 pub(crate) fn run(config: &Config, directory: &Path) -> io::Result<()> {
     tracing_subscriber::fmt()
         .with_writer(io::stderr)

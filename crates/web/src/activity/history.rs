@@ -95,6 +95,9 @@ impl ActivityHistory {
 
     /// Returns the periods that overlap `range`, oldest first. An unreadable file has none; it raises an
     /// alert at the next write.
+    ///
+    /// A period is a minute, or a quarter of an hour if it is older than a day or lies inside a long range.
+    /// Periods without data, and those older than `RETENTION_SECONDS`, are left out.
     pub(crate) fn read(
         &self,
         place: Place<'_>,

@@ -27,6 +27,9 @@ pub(crate) fn record(site: &Site, before: &Site, history: &ActivityHistory, now:
 }
 
 /// Returns the rankings of the minute at `start` that new readings have changed.
+///
+/// A reading is new if `site` has it and `before`, the site at the previous recording, does not. A window is
+/// the load between two readings of one server.
 fn changed_rankings<'a>(
     site: &'a Site,
     before: &Site,

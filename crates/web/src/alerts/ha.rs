@@ -165,6 +165,8 @@ fn with_button(
     }
 }
 
+/// Returns an alert for each unclean or offline node and for each failed resource. Every alert names all file
+/// systems on the cluster's nodes.
 fn pacemaker_alerts(site: &Site, cluster: &Pacemaker) -> Vec<Alert> {
     let mut found = Vec::new();
     for host in &cluster.hosts {

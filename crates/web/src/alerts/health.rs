@@ -94,6 +94,8 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
         .with_command("journalctl -k")
 }
 
+/// Returns the alert for a target that was already found to be slow. The advice depends on whether the
+/// target's load explains its latency.
 fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
     let mut text = format!("target is slow: it takes {} per {}", latency(comparison.latency), measure.noun());
     if let Some(peers) = comparison.peers {

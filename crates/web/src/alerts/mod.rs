@@ -66,12 +66,16 @@ impl AlertLedger {
     /// Fills in the start time and silence of the current `alerts`, and sorts them by urgency. Returns an
     /// event for each alert that was raised or cleared. Alerts are cleared only if `is_complete`, which means
     /// that all sources have been polled.
+    ///
+    /// Also drops the silences (acknowledgements and mutes) that have ended. The caller must save the ledger.
     pub(crate) fn update(&mut self, alerts: &mut [Alert], is_complete: bool, now: u64) -> Vec<Event> {
         for alert in alerts.iter() {
             self.migrate_key(alert);
         }
 
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
+        // `awaited` has the acknowledged alerts from before a restart. They are not cleared until the rules
+        // have had time to find them again.
         self.awaited.retain(|key, until| now < *until && !present.contains(key));
         let mut events = if is_complete { self.clear_all_except(&present, now) } else { Vec::new() };
 

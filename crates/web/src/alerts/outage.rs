@@ -47,6 +47,9 @@ fn server_history(outage: &Outage<'_>, now: u64) -> String {
 }
 
 /// Describes the targets that are furthest from serving clients again.
+///
+/// Only one kind is described: unavailable targets, or else those in recovery, or else the running ones. The
+/// text is empty if the server had no targets.
 fn failover_progress(outage: &Outage<'_>) -> String {
     let mut unavailable = Vec::new();
     let mut recovering = Vec::new();
@@ -125,6 +128,7 @@ fn advise(alert: Alert, outage: &Outage<'_>) -> Alert {
     const WAITING: &str = "Clients wait for these targets. Do not mount them by hand.";
     const REDUNDANCY: &str = "Find the cause in the server's log, then power it on to restore redundancy";
 
+    // Without an HA manager, the evidence comes from Pacemaker or from targets that have moved.
     let OutageEvidence::Manager { at, status } = outage.evidence else {
         if outage.has_unavailable_targets() {
             let advice = format!("{WAITING} To follow the failover, run:");

@@ -73,7 +73,8 @@ fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     Some(alert.with_advice(advice).with_command(UNIT_STATUS))
 }
 
-/// `prefix` is empty for the active engine, so that an acknowledgement outlasts a takeover.
+/// Converts an alert that a policy engine reports. `prefix` names the engine, in the text and in the alert's
+/// key. It is empty for the active engine, so that an acknowledgement outlasts a takeover.
 fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> Alert {
     let reported::Alert { kind, severity, subject, message } = alert;
     let severity = match severity {

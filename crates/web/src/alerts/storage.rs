@@ -56,7 +56,8 @@ fn grouped_faults(site: &Site) -> BTreeMap<FaultGroup<'_>, Vec<Node<'_>>> {
     groups
 }
 
-/// `targets` are those that depend on the faulty `nodes`.
+/// Returns the one alert for the faulty components `nodes`, or `None` if there are none. `targets` are those
+/// that depend on them.
 fn group_alert(
     site: &Site,
     group: &FaultGroup<'_>,

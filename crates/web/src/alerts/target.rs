@@ -64,6 +64,9 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     found
 }
 
+/// Returns the alert for a target that is unmounted or whose state is unknown. There is none if its server's
+/// observer does not respond, if it was stopped deliberately, or if a manager has newer evidence that it is
+/// running.
 fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
     if target.state == MountState::Mounted {
         return None;

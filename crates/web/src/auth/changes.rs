@@ -31,6 +31,9 @@ pub(crate) enum Rejection {
 impl Change {
     /// Returns the new state of the account `name`, or `None` if it is to be removed. `has_proxy` is whether
     /// a reverse proxy is configured.
+    ///
+    /// Nothing is stored here. Rejects a change that takes away the last administrator who can log in with a
+    /// browser.
     pub(super) fn apply(
         self,
         name: &str,

@@ -47,6 +47,7 @@ pub(crate) struct Map<'a> {
 }
 
 impl Render for Map<'_> {
+    /// Renders the cells as one stretched image, with the row names and with a time axis or column names.
     fn render(&self) -> Markup {
         let (grid, column_names) = match self.columns {
             Columns::Times(grid) => (Some(grid), &[][..]),

@@ -18,6 +18,8 @@ pub(crate) enum Style {
     StackedAreas,
 }
 
+/// Renders all series with their axes and a legend. The value axis runs from 0 to the rounded-up maximum,
+/// which is that of the sum for stacked areas. A NaN leaves a gap.
 pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -> Markup {
     let mut heights: Vec<Vec<f32>> = all.iter().map(|series| series.values.to_vec()).collect();
     if style == Style::StackedAreas {

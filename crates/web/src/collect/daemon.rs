@@ -22,6 +22,11 @@ const TAKEOVER_GRACE: Duration = Duration::from_secs(6);
 const TAKEOVER_POLL_DELAY: Duration = Duration::from_millis(200);
 const FAILED_LIST_PERIOD_SECONDS: u64 = 30;
 
+/// Keeps the daemon's entry in the site current, and records events for changes of movers and for takeovers.
+/// `at` is the key of that entry, whichever daemon of a failover group responds.
+///
+/// A single daemon counts as lost at the first error. A group counts as lost only after `TAKEOVER_GRACE`, and
+/// when each of its daemons has failed.
 pub(crate) async fn poll_forever(at: String, mut connection: Connection, state: Arc<SharedState>) {
     let mut known = Daemon::default();
     let mut revision = 0;

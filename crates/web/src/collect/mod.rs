@@ -90,6 +90,8 @@ impl Apis {
 }
 
 /// Starts the polling tasks, the snapshot publisher and the history recorder.
+///
+/// Returns the connections through which the HTTP handlers reach managers, daemons and policy engines.
 pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<History>) -> io::Result<Apis> {
     let tls = if config.observe_tls || config.has_apis() { Some(open_certificate(config)?) } else { None };
 

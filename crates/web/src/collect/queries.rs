@@ -154,6 +154,9 @@ pub(crate) struct QueryCache {
 impl QueryCache {
     /// Returns the cached reply if it is still valid, and otherwise queries the manager. While the manager is
     /// unreachable, returns only the cached reply.
+    ///
+    /// Returns `None` if the manager has never sent a status, or is unreachable and nothing is cached. A
+    /// failed query is cached like a reply. An automatic refresh never repeats a costly query.
     pub(crate) async fn get(
         self: Arc<Self>,
         (at, mut connection): (String, Connection),

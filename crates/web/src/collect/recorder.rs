@@ -25,6 +25,9 @@ pub(crate) fn start(state: Arc<SharedState>, history: Arc<History>, tls: Option<
     Ok(())
 }
 
+/// Once per slot of `SLOT_SECONDS`, writes the metrics and the rankings to the history, and refreshes `tls`
+/// from its files. Once per hour, computes the growth trend of each target. Never returns: a write error
+/// becomes an alert.
 fn run(state: &SharedState, history: &History, tls: Option<&Endpoint>) {
     let mut before = state.snapshot();
     let mut hour_of_trends = 0;

@@ -130,6 +130,9 @@ impl SharedState {
     }
 
     /// Evaluates the alert rules and publishes a new snapshot. Blocks on disk I/O.
+    ///
+    /// Also updates the incidents, and saves the events, alerts and incidents if they have changed. A failure
+    /// to save is shown as an alert in a later snapshot.
     pub(crate) fn publish(&self) {
         let mut records = self.records.lock();
         let PendingChanges { site, mut events, mut needs_refresh } = self.take_pending_changes();

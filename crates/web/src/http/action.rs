@@ -117,6 +117,9 @@ pub(crate) async fn submit(request: UserRequest) -> HandlerResult {
 }
 
 /// Carries out a confirmed action, and returns the response of the API.
+///
+/// The caller has checked the user's role. Before a stop of file systems, this suspends the dispatch of HSM
+/// requests. That hold stays in place if the stop then fails.
 async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serde_json::Value, SubmitError> {
     let typed = request.form.get("typed").trim();
     let reason = request.form.get("reason").trim();

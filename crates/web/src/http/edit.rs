@@ -73,6 +73,9 @@ fn silence(request: &UserRequest, alert: &Alert, effects: &[Alert], next_page: &
 }
 
 /// Handles `POST /dashboard?do=&widget=`. The dashboard's `name` is in the URL or in the form.
+///
+/// `do` is the edit, which applies to all users. Choosing the default dashboard needs an administrator, and
+/// every other edit an operator.
 pub(crate) async fn dashboard(request: UserRequest) -> HandlerResult {
     request.require(if request.url.get("do") == "default" { Role::Administrator } else { Role::Operator })?;
     request
@@ -103,6 +106,8 @@ pub(crate) async fn dashboard(request: UserRequest) -> HandlerResult {
 
 /// Handles `POST /forget?name=`. Forgets a permanently removed target, or all unmounted targets of a file
 /// system.
+///
+/// A target whose state is unknown also counts as unmounted. Its history file is renamed, not deleted.
 pub(crate) async fn forget(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
     request

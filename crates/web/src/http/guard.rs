@@ -110,6 +110,9 @@ pub(crate) struct UserRequest {
 impl FromRequest<Arc<App>> for UserRequest {
     type Rejection = HandlerResult;
 
+    /// Authenticates the user, reads the form body, and checks the CSRF token unless the method is safe. The
+    /// role is not checked here. A rejection is `Ok` with the login redirect or status 401, or `Err` with an
+    /// error page.
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, HandlerResult> {
         let (head, body) = request.into_parts();
         let user = identify(app, &head)
@@ -118,6 +121,7 @@ impl FromRequest<Arc<App>> for UserRequest {
 
         // A browser adds its credentials to any request, so a change also needs the CSRF token.
         let form = form(body).await.map_err(Err)?;
+        // A user with a bearer token has no `form_token`, and needs none.
         if !head.method.is_safe()
             && user.form_token.as_ref().is_some_and(|token| digest(token) != digest(form.get("token")))
         {

@@ -122,6 +122,8 @@ async fn serve_proxy(listener: UnixListener, router: Router) {
     }
 }
 
+/// Accepts HTTPS connections forever, and serves each in its own task. A connection beyond
+/// `MAX_CONNECTIONS_PER_ADDRESS` is closed without a response.
 async fn serve_browsers(
     listener: TcpListener,
     mut tls: TlsAcceptor,
@@ -176,6 +178,8 @@ async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: 
     serve_http(stream, protocol, peer, router).await
 }
 
+/// Serves HTTP on one connection, from a browser or from the proxy. After `MAX_CONNECTION_AGE`, the
+/// connection is shut down gracefully.
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     protocol: Protocol,

@@ -63,6 +63,9 @@ async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn
 
 /// Responds with the new content as soon as it differs from `shown_revision`, or with no content if it does
 /// not change in time.
+///
+/// The browser chooses the time, up to `MAX_WAIT_SECONDS`. The content is always compressed with gzip, and is
+/// shared by all users with the same role.
 async fn update(
     mut request: UserRequest,
     queries: &[Query],
@@ -107,7 +110,7 @@ fn shows_logs(request: &UserRequest) -> bool {
     request.url.path() == "/logs"
 }
 
-/// Refreshes the data in `call` until its revision differs from `shown` or the deadline passes. Returns
+/// Refreshes the data in `request` until its revision differs from `shown` or the deadline passes. Returns
 /// whether the revision changed.
 async fn wait_for_change(
     request: &mut UserRequest,
@@ -128,8 +131,8 @@ async fn wait_for_change(
         } else {
             deadline.min(Instant::now() + REPLY_CHECK_INTERVAL)
         };
-        // Check again after either a change or the timeout. `changed` cannot fail, because `call` keeps the
-        // sender alive.
+        // Check again after either a change or the timeout. `changed` cannot fail, because `request` keeps
+        // the sender alive.
         let _ = timeout_at(next_check, snapshots.changed()).await;
     }
 }

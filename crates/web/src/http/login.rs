@@ -21,6 +21,9 @@ pub(crate) async fn form(uri: Uri) -> Html<String> {
     Html(login(&guard::url(&uri), None))
 }
 
+/// Handles `POST /login`: checks the password, starts a session, and redirects to `next` if that is a local
+/// page. The limit on attempts applies before the password is checked. `from` is `None` for a request through
+/// the proxy.
 pub(crate) async fn log_in(
     State(app): State<Arc<App>>,
     Extension(Peer(from)): Extension<Peer>,

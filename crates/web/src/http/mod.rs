@@ -70,6 +70,8 @@ pub(crate) struct App {
 }
 
 impl App {
+    /// Loads the dashboards from the state `directory`. Fails if they or the accounts cannot be read, but
+    /// only warns if no account exists.
     pub(crate) fn new(
         config: &Config,
         directory: &Path,

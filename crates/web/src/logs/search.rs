@@ -85,6 +85,9 @@ pub(crate) struct Found<'a> {
 }
 
 /// Returns one page of the matching lines.
+///
+/// The page ends after about `MAX_ROWS` rows or after `MAX_LINES` matching lines, so a row's count covers
+/// only the repeats on this page.
 pub(crate) fn search<'a>(store: &'a Store, filter: &Filter<'_>) -> Found<'a> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     let mut row_of_pattern = HashMap::new();

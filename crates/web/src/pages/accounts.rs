@@ -38,6 +38,8 @@ fn account_cells(account: &Account, user: &User) -> Vec<Cell> {
     ]
 }
 
+/// Renders the fields of the form that adds an account. The name, the role and the login method are filled in
+/// from `entered`, the fields of a rejected form. The password is not.
 fn new_account_fields(entered: &Url, has_proxy: bool) -> Markup {
     let mut methods = vec![(LoginMethod::Password, "Password"), (LoginMethod::Token, "Token, for a script")];
     if has_proxy {

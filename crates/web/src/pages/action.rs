@@ -19,6 +19,9 @@ pub(crate) struct Preview {
 
 /// Renders the confirmation page. Options are links that reload the preview, not form fields, so the Confirm
 /// button always does exactly what the preview describes.
+///
+/// `problem` is why the previous confirmation has failed, and `reason` is the text that the user had entered.
+/// If the preview has failed, the page has no Confirm button.
 pub(crate) fn page(
     view: &View<'_>,
     user: &User,

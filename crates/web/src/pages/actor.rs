@@ -14,6 +14,8 @@ use crate::units::Unit;
 
 const MAX_CHART_OPERATIONS: usize = 8;
 
+/// Renders the page of the actor (a job, user or client) that `name` in the URL selects. Returns `None` only
+/// if `name` is empty: an unknown actor is shown as idle.
 pub(crate) fn page(view: &View<'_>, kind: ActorKind) -> Option<Page> {
     // The URL can have an id, or the name of a user or client.
     let name = view.url.get("name");

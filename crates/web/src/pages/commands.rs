@@ -155,6 +155,8 @@ fn job_row(job: &JobStatus) -> Vec<Cell> {
     ]
 }
 
+/// Returns the cells of one step. The duration of a running step is the time so far. A step that has ended
+/// without an exit code shows its outcome in that column.
 fn step_row(view: &View<'_>, step: &Step) -> Vec<Cell> {
     let state = match &step.end {
         None => badge("warning", "running"),

@@ -59,6 +59,8 @@ fn is_away_from_home(group: &GroupStatus) -> bool {
     group.location.as_ref().is_some_and(|host| *host != group.home)
 }
 
+/// Renders the card of the cluster whose manager is at the address `at`: the counts of groups and hosts, the
+/// managers' roles, and the latest command if it is recent.
 fn summary(view: &View<'_>, at: &str, status: &DetailedStatus) -> Markup {
     let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
     let away = status.groups.iter().filter(|group| is_away_from_home(group)).count();
@@ -123,6 +125,8 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     )
 }
 
+/// Returns the cells of one resource group, with the two actions that suit its phase. An unmanaged group
+/// offers only `manage`.
 fn group_cells(view: &View<'_>, at: &str, group: &GroupStatus) -> Vec<Cell> {
     let (tone, verbs) = match group.phase {
         Phase::Running => ("ok", ["move", "stop"]),

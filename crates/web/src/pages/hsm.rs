@@ -179,6 +179,8 @@ impl Hsm<'_> {
 
     /// Renders the reason why a whole queue is waiting. The page of a single request shows the reasons
     /// specific to it.
+    ///
+    /// The reason is inferred from the daemon's status, and only the first that applies is shown.
     fn waiting_reason(&self, class: &ClassLoad) -> Markup {
         if class.load.waiting == 0 {
             return html! { (DASH) };
@@ -225,8 +227,11 @@ impl Hsm<'_> {
         )
     }
 
+    /// Returns the cells for `MOVER_COLUMNS`. The throughput and the checksum failures are known only for a
+    /// mover that sends reports.
     fn mover_cells(&self, mover: &Mover) -> Vec<Cell> {
         let (tone, verb) = match mover.state() {
+            // `release` ends the quarantine. It is unrelated to releasing a file.
             "quarantined" => ("critical", "release"),
             _ if mover.drained => ("warning", "undrain"),
             "away" | "probation" => ("warning", "drain"),

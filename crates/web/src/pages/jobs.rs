@@ -18,6 +18,8 @@ const MAX_CHART_JOBS: usize = 9;
 const ORDERS: [(&str, &str); 3] =
     [("", "Rank by largest share"), ("operations", "By operations"), ("bytes", "By throughput")];
 
+/// Renders the page for the whole site, or for the part of it that `only` in the URL names. The charts show
+/// the selected time range. The tables show the current rates by default.
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let only = view.url.get("only");
     let scope = ActivityScope::new(view.site, only);

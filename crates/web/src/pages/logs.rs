@@ -141,6 +141,7 @@ fn time_range_us(url: &Url, now: u64) -> Range<u64> {
     start..end.min(url.number("before").unwrap_or(u64::MAX))
 }
 
+/// Renders the filters. A new search or time span drops `before`, the position of a paused or older page.
 fn controls(view: &View<'_>) -> Markup {
     const FIELDS: [(&str, &str); 3] = [("server", "Server"), ("target", "Target"), ("text", "Text")];
     const SEVERITIES: [(&str, &str); 3] =

@@ -96,6 +96,7 @@ impl Table<'_> {
         let next_order = match (direction, is_numeric) {
             (None, false) | (Some(Direction::Descending), true) => title.to_owned(),
             (None, true) | (Some(Direction::Ascending), false) => format!("-{title}"),
+            // After the second direction, the link returns to the default order.
             _ => String::new(),
         };
         let link = self.view.url.with(&self.page_parameter(), "").with(&self.sort_parameter(), next_order);

@@ -45,6 +45,8 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new(name, content))
 }
 
+/// Renders the card with the target's state, servers and usage. The age of the last reading is shown only for
+/// a target that is not known to be mounted.
 fn summary(view: &View<'_>, target: &Target) -> Markup {
     let group_link = view.site.group_of(target).map(|group| {
         html! { a href=(Url::new("/ha").with("groups", &group.id)) { (group.id) } }
@@ -121,6 +123,8 @@ pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
     table.render(targets.iter().copied(), text, |target| volume_cells(view, target))
 }
 
+/// Returns the cells of a target's device, from the storage data of its current or last server. If that has
+/// no size for the device or pool, the target's own size is shown.
 fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
     // The path names a block device for ldiskfs, and a dataset of a pool for ZFS.
     let path = target.facts.device.as_deref().unwrap_or("–");

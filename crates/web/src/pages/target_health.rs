@@ -146,6 +146,8 @@ fn pages(count: u64) -> String {
 }
 
 /// Renders a histogram of reads and writes. A bucket is its upper bound, its reads and its writes.
+///
+/// `label` formats an upper bound. Renders nothing if there are no buckets.
 fn histogram<'a>(
     title: &str,
     note: &str,

@@ -130,6 +130,9 @@ impl Site {
     }
 
     /// Describes the outage of a host that the manager at the address `at` reports as down.
+    ///
+    /// Its targets are those of the groups that were on the host when it went down, according to the
+    /// manager's events. Groups that an operator has stopped are left out.
     fn managed_outage<'a>(
         &'a self,
         at: &'a str,

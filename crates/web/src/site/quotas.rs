@@ -112,7 +112,11 @@ pub(crate) struct Summary {
     pub are_limits_known: bool,
 }
 
-/// `kind` is `user`, `group` or `project`.
+/// Adds up the usage of each id over all servers, and attaches its limits. `kind` is `user`, `group` or
+/// `project`.
+///
+/// Servers with outdated data are left out, so the usage can be too low. An id with limits but without a
+/// usage record is not listed.
 pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
     let tables = current_tables(site, file_system, kind);
 

@@ -143,6 +143,8 @@ impl Server {
 
     /// Stores a new reading of `source`. `seconds` is the time since the previous one, if rates can be
     /// computed.
+    ///
+    /// `json` is the reading itself. Unknown sources are ignored.
     fn take_reading(
         &mut self,
         server: &str,

@@ -103,6 +103,10 @@ impl Mdt {
     }
 
     /// Estimates the load of a job. Returns `None` if the MDT's own statistics contradict it.
+    ///
+    /// The thresholds are not applied here, so the result is only a candidate for a storm. `previous_rate` is
+    /// the job's rate in the previous window, if there is one. The contradiction is an MDT whose peak rate is
+    /// below half of the job's average.
     fn measure(
         &self,
         job: &Row,

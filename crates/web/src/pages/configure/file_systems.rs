@@ -243,6 +243,7 @@ fn file_system_actions(
     more: &[&str],
 ) -> Markup {
     // A file system that is not in service yet has only one next step.
+    // `found` means that the file system is not imported yet.
     if system.found {
         return import_button(view, cluster, &system.name);
     }

@@ -53,6 +53,9 @@ enum PageError {
 }
 
 /// Renders a page with the Configure tabs, for the cluster that the URL selects.
+///
+/// `content` runs only if the manager has sent a status, and its error is shown below the tabs. Returns
+/// `None` if the URL names an unknown manager.
 fn tabbed(
     view: &View<'_>,
     title: &str,

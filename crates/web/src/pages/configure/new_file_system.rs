@@ -47,6 +47,8 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     })
 }
 
+/// Renders the form with the name and one selector for each `free` disk. It changes nothing: submitting it
+/// opens the confirmation page of `create`.
 fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
     // The second button reloads this page with the choices so far and `rest=ost`.
     let mut chosen = DiskChoice::all_in(view.url);
@@ -94,6 +96,8 @@ fn choose_rest_as_osts(chosen: &mut Vec<DiskChoice>, free: &[Volume<'_>]) {
     }
 }
 
+/// Renders the selector of one disk, with an option for each role on each host that sees the disk. Renders
+/// nothing for a disk without a serial number.
 fn disk(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Markup {
     let (Some(serial), Some((_, device))) = (volume.serial, volume.seen.first()) else { return html! {} };
     let hosts: Vec<_> = volume.seen.iter().map(|(host, _)| host.as_str()).collect();

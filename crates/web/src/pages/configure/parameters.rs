@@ -81,6 +81,8 @@ fn other_parameter_form(cluster: &Cluster<'_>, system: &str) -> Markup {
     get_form(&action(cluster, system, "", "set"), fields)
 }
 
+/// Returns the cells of one parameter in the list. `method` is `None` if the configuration logs on the MGS
+/// could not be read, and the state is then shown as unknown.
 fn row(
     view: &View<'_>,
     cluster: &Cluster<'_>,

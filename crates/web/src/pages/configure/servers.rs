@@ -80,6 +80,8 @@ impl ServerRow<'_> {
         format!("{} {nids} {}", self.host.id, self.mounted_targets.join(" "))
     }
 
+    /// Returns the cells for `COLUMNS`. The NIDs and the Lustre version come from the query of the server's
+    /// agent, and are missing if that has failed.
     fn cells(&self, view: &View<'_>, cluster: &Cluster<'_>) -> Vec<Cell> {
         let host = self.host;
         let name = host.id.as_str();

@@ -20,6 +20,8 @@ pub(crate) fn queries(_: &Url) -> Vec<Query> {
     vec![SURVEY, Query::FileSystems]
 }
 
+/// Renders the tab from the manager's replies to `queries`. The servers' devices are not queried again when
+/// the page refreshes itself.
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     tabbed(view, "Configure", |cluster| {
         let surveys: Surveys = view.parsed_reply(&SURVEY)?;

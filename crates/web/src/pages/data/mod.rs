@@ -20,6 +20,8 @@ use crate::time::{format_time, span};
 use crate::units::{Unit, bytes};
 use crate::url::Url;
 
+/// Renders the page of the file system in the URL. If no policy engine serves that one, it shows the first
+/// file system that has an engine. Only an active engine gets action buttons.
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let alerts = view.alerts_about(|alert| alert.kind.is_of_policy_engine());
     let names: BTreeSet<_> = view.site.engines.values().filter_map(Engine::fsname).collect();

@@ -99,6 +99,8 @@ impl Activity {
 }
 
 impl Window {
+    /// Builds the rankings of one kind of actor (job, user or client) from a reading. Targets for which the
+    /// reading has no rates are left out.
     fn new(kind: ActorKind, time: Range<u64>, reading: &Reading) -> Self {
         let mut window = Self { kind, time, targets: BTreeMap::new(), file_systems: BTreeMap::new() };
         let mut texts = SharedTexts::default();

@@ -62,6 +62,8 @@ pub(super) fn find(servers: &Servers, now: u64) -> BTreeMap<String, ReportedStat
 }
 
 /// Returns the states that one server reports, each with the name of its target.
+///
+/// Readings that are older than `MAX_AGE_SECONDS` are ignored.
 fn reported_by(server: &Server, now: u64) -> Vec<(&str, ReportedState)> {
     let mut found = Vec::new();
     if is_recent(server, "host", now)

@@ -91,6 +91,8 @@ impl LatencyCheck {
             comparison.peers = peers.or(self.last_slow.and_then(|last| last.peers));
         }
 
+        // `since` is set while the target counts as slow. The threshold is then lower, so that the alert does
+        // not come and go.
         let factor = if self.episode.since().is_some() { CLEAR_FACTOR } else { 1.0 };
         let is_slow = comparison.threshold().is_some_and(|threshold| latency >= threshold * factor);
         self.episode.observe(period, is_slow);

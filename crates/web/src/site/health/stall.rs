@@ -28,7 +28,9 @@ pub(crate) struct StallCheck {
 }
 
 impl StallCheck {
-    /// `is_polled` tells whether the MDTs should currently be sending `statfs` to this target.
+    /// Applies the three rules of `Stall` to the latest intervals of a target and of its disk. An interval of
+    /// the target counts only once. `is_polled` tells whether the MDTs should currently be sending `statfs`
+    /// to this target.
     pub(crate) fn observe(
         &mut self,
         target: Option<&TargetInterval>,
@@ -48,6 +50,7 @@ impl StallCheck {
 
         let expects_statfs = is_polled && self.statfs_intervals >= REGULAR_STATFS_INTERVALS;
         self.silence.observe(target.period, expects_statfs && !target.has_requests);
+        // Once `statfs` is expected, an interval without it keeps the count, so that a stall stays detected.
         if target.has_statfs {
             self.statfs_intervals = self.statfs_intervals.saturating_add(1);
         } else if !expects_statfs {
