@@ -119,7 +119,8 @@ impl Agent {
         }
     }
 
-    /// Processes one event and appends the resulting actions to `effects`.
+    /// Processes one event and appends the resulting actions to `effects`. Panics unless the first event is
+    /// `Event::Recovered`.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         assert!(
             self.recovered || matches!(event, Event::Recovered { .. }),
@@ -139,6 +140,7 @@ impl Agent {
             Event::Emptied { order } => self.emptied(order),
             Event::Stored { count, error } => self.stored(now, count, error.as_deref()),
             Event::Leave => self.begin_shutdown(),
+            // The deadlines are checked below, after every event.
             Event::Tick => {}
         }
 

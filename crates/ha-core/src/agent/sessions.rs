@@ -156,7 +156,9 @@ impl Agent {
         }
     }
 
-    /// Handles a manager's request to register its epoch.
+    /// Handles a manager's request to register its epoch. This only begins to store the registration, and
+    /// `registration_stored` completes it. A rejected request closes the connection. `batch` is the number of
+    /// the manager's last batch in etcd, if it uses etcd.
     fn handle_registration(&mut self, link: LinkId, request: &protocol::Seal, batch: Option<u64>) {
         let Some(session) = self.sessions.get(&link) else { return };
         let Some(hello) = &session.hello else { return };
@@ -209,7 +211,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Completes a registration after its record was written. `error` is set if the write has failed.
+    /// Completes a registration after its record was written. `error` is set if the write has failed. On
+    /// success, the other registered connections are closed, and only `link` may send operations.
     pub(super) fn registration_stored(
         &mut self,
         now: Now,

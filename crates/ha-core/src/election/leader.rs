@@ -154,7 +154,8 @@ impl Leader {
     }
 
     /// Checks an effect just before it is executed. Returns `None` if the effect is held; it is then returned
-    /// later as [`Output::Confirmed`].
+    /// later as [`Output::Confirmed`]. Once the etcd lease has expired, an effect that changes a host is
+    /// returned as `Released::TooLate`, and must not be executed.
     pub fn admit(&mut self, now: Mono, effect: Effect) -> Option<Released> {
         match &effect {
             Effect::Send { link, message: ToAgent::Hello(hello) } if hello.lease_ms.is_some() => {
@@ -180,6 +181,7 @@ impl Leader {
 
         // This process may have stalled since etcd confirmed the decision, and a successor may be acting.
         let is_too_late = effect.changes_a_host() && !self.lease.is_valid(now);
+        // `Duration::MAX` makes `too_late` return the event that replaces the effect.
         if is_too_late && let Some(instead) = effect.too_late(Duration::MAX) {
             return Some(Released::TooLate(effect, instead));
         }
@@ -247,7 +249,9 @@ impl Leader {
         if self.has_records() { confirmation_due.min(self.write_due) } else { confirmation_due }
     }
 
-    /// Returns the next etcd request, if one is due. `state` must include all appended records.
+    /// Returns the next etcd request, if one is due. `state` must include all appended records. Only one
+    /// request is in flight at a time, so this returns `None` until `answered` was called for the previous
+    /// one.
     pub fn request(&mut self, now: Mono, state: &State) -> Option<Request> {
         if now < self.next_deadline() {
             return None;
@@ -359,6 +363,7 @@ impl Leader {
         if answer.values.get(LEADERSHIP) != Some(&self.leadership) {
             return Err(LeadershipLoss::Replaced);
         }
+        // The head names the last stored batch. It must be that of the current write, or else unchanged.
         let head = answer.values.get(HEAD);
         let written = self.write.take_if(|write| head == Some(&keys::encode(&write.head)));
         if written.is_none() && head != self.head.as_ref() {
@@ -420,6 +425,8 @@ impl Write {
         transaction.changes.push(put(HEAD, keys::encode(&self.head)));
     }
 
+    /// Adds the next part of a snapshot to a transaction. The last part also makes the snapshot the current
+    /// one, and deletes the log and all other snapshots.
     fn add_snapshot_part(&self, snapshot: &SnapshotProgress, transaction: &mut Transaction) {
         let position = self.head.position;
         let part = snapshot.stored_parts;

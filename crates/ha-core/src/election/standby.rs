@@ -304,6 +304,7 @@ impl Standby {
             {
                 Step::Claim
             }
+            // Remain a standby, and add this manager to the list of managers in etcd if it is missing.
             Some(_) if self.polled.read.values.contains_key(&keys::manager(self.me.run)) => Step::Poll,
             Some(_) => Step::Register,
         }

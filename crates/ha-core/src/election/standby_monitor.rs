@@ -94,6 +94,7 @@ impl StandbyMonitor {
         }
 
         // A host that is down, or that came up after the standby's check, is not the standby's problem.
+        // `period` is the longest time between two checks of one host.
         let min_connected = result.period.saturating_mul(2);
         let unreached: Vec<_> = result
             .unreached

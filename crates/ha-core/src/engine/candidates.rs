@@ -162,6 +162,8 @@ impl Engine {
     }
 
     /// Removes a candidate host of a definition. The caller must have the proof that it is inactive there.
+    /// This also forgets the hosts that are neither configured nor needed any more, and marks all groups for
+    /// reconciliation.
     pub(super) fn drop_candidate(&mut self, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.resources.get(&definition) else { return };
         let identity = entry.identity.clone();

@@ -14,6 +14,7 @@ use super::machine::Engine;
 use super::view::View;
 
 impl View<'_> {
+    /// Describes for the operator what a reload with `new` would do. Changes nothing.
     pub(super) fn consequences_of_reload(&self, now: Now, new: &Config) -> Vec<String> {
         let mut consequences = Vec::new();
         if new.settings.etcd != self.config.settings.etcd {
@@ -76,12 +77,14 @@ impl View<'_> {
     }
 
     /// Describes the effect on members of a running group that have no replacement in the new configuration.
+    /// `group` is from the current configuration, and `after` is the view with the new one.
     fn consequences_of_removal(&self, group: &Group, after: &View<'_>) -> Option<String> {
         let id = &group.id;
         let host = self.location(group)?;
         let is_removed = !after.config.groups.contains_key(id);
 
-        // Removed processes are stopped. All other removed resources keep running.
+        // A group with a level consists of processes, which are stopped when they are removed. All other
+        // removed resources keep running.
         if group.rules.level.is_some() {
             return if is_removed { Some(format!("{id} will be stopped on {host}")) } else { None };
         }
@@ -112,7 +115,8 @@ impl View<'_> {
             .any(|resource| after.config.groups.contains_key(&resource.group))
     }
 
-    /// Describes the effect on a group of the new configuration.
+    /// Describes the effect on a group of the new configuration. `after` is the view with that configuration.
+    /// An existing group that is not running or is already frozen gets no description.
     fn consequences_for_group(&self, group: &Group, after: &View<'_>) -> Vec<String> {
         let id = &group.id;
         let old = self.config.groups.get(id);

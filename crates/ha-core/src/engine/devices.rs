@@ -120,7 +120,9 @@ impl Engine {
         device.map_or_else(|| "(unknown)".to_owned(), |device| device.name.clone())
     }
 
-    /// Handles the result of a regular check of a fence device.
+    /// Handles the result of a regular check of a fence device. A report that a connected host is off is only
+    /// noted here. The device is distrusted later, if the host sends another message and all devices of the
+    /// level have reported it as off.
     pub(super) fn device_checked(
         &mut self,
         now: Now,

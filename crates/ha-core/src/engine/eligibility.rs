@@ -42,13 +42,16 @@ impl Engine {
         has_passed
     }
 
-    /// Repeats a group's test on its current host and on the hosts where the test failed.
+    /// Repeats a group's test on its current host and on the hosts where the test failed. Only the tests that
+    /// are due are sent, and a timer is set for the others. A passed test is repeated only if the test has an
+    /// interval.
     pub(super) fn repeat_tests(&mut self, now: Now, group: &Group, location: Option<&HostId>) {
         let Some(test) = &group.rules.test else { return };
         if self.view().is_stopped_by_operator(group) {
             return;
         }
         if let Some(host) = location {
+            // The group is on this host, so the next start there needs a new test.
             self.eligibility.use_result(&group.id, host, now.mono);
         }
 

@@ -16,9 +16,13 @@ use super::timers::Timer;
 
 impl Engine {
     /// Handles an agent that has registered this epoch or a higher one from another manager process. Raises
-    /// this manager's epoch if that is allowed. Returns true if the registration should proceed.
+    /// this manager's epoch if that is allowed. Returns true if the registration should proceed. Raising the
+    /// epoch drops the connections to all other hosts. If it returns false, this manager has stopped acting,
+    /// and has closed the connection to this host.
     pub(super) fn raise_epoch(&mut self, now: Now, id: &HostId, welcome: &Welcome) -> bool {
         let is_takeover = self.leadership.is_taking_over(id);
+        // `obeys` is the manager that is registered with the agent, and `sealed` is the epoch of that
+        // registration.
         let has_other_manager = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
         if has_other_manager && !is_takeover {
             // Leave the decision to the agent: it will reject the registration and name its manager.

@@ -94,7 +94,8 @@ impl Engine {
         self.groups.touch(group.clone());
     }
 
-    /// Completes the operator command that requested a power change or power query.
+    /// Completes the operator command that requested a power change or power query. A query succeeds whether
+    /// the host is on or off.
     pub(super) fn complete_power_command(
         &mut self,
         now: Now,
@@ -170,7 +171,10 @@ impl View<'_> {
         Progress::Running { doing: self.describe_group(id) }
     }
 
+    /// Returns the progress of `deactivate` or `leave`. Only managed groups are awaited. A host that is not
+    /// connected counts as empty at once, even if its groups have not failed over yet.
     fn progress_of_emptying(&self, host: &HostId) -> Progress {
+        // "Active" means that no operator has deactivated the host.
         if self.is_active(host) {
             return failed(format!("{host} was activated again before all its groups had left"));
         }
@@ -197,6 +201,7 @@ impl View<'_> {
         running_unless_empty(&under_way)
     }
 
+    /// Returns the progress of an operator's start of `resource`, which is a member of the group `id`.
     fn progress_of_start(&self, id: &GroupId, resource: &ResourceId) -> Progress {
         let Some(group) = self.config.groups.get(id) else { return not_configured(id) };
         if !self.config.resources.contains_key(resource) {
@@ -223,6 +228,8 @@ impl View<'_> {
         Progress::Running { doing: self.describe_group(id) }
     }
 
+    /// Returns the progress of an operator's stop. It is done when no report suggests that the resource is
+    /// active on any host, and its children are proven stopped on the connected hosts.
     fn progress_of_stop(&self, group: &GroupId, resource: &ResourceId) -> Progress {
         let Some((id, definition)) = self.resources.definition_of(resource) else {
             return not_configured(resource);

@@ -23,12 +23,16 @@ impl Engine {
         }
 
         let mut waits = Vec::new();
+        // `take_next_steps` sets this mark again if the group still has to stop an MDT.
         self.hsm.forget_stop(id);
+        // Clear the failures of a member whose disk refused a start, if it is now seen running.
         self.end_explained_refusals(&group);
         let phase = self.take_next_steps(&mut GroupPass { now, group: &group, waits: &mut waits });
+        // Schedule an HSM reconciliation for each MDT that has started or moved.
         self.locate_mdts(now, &group);
 
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
+        // Only a group with rules, such as `apart_from` or a test, needs this.
         if group.rules != Default::default() && !waits.is_empty() {
             self.reconcile_by(&group, now.mono + self.config.settings.heartbeat_interval);
         }
@@ -53,7 +57,8 @@ impl Engine {
         }
     }
 
-    /// Sends the operations that a group needs next, and returns its phase.
+    /// Sends the operations that a group needs next, and returns its phase. Sends nothing if the group is
+    /// unmanaged or active on several hosts, or if this manager may not act.
     fn take_next_steps(&mut self, pass: &mut GroupPass<'_>) -> Phase {
         let GroupPass { now, group, .. } = *pass;
         let location = match self.view().place(group) {
@@ -75,12 +80,14 @@ impl Engine {
         }
 
         if !self.view().acts() || !self.view().is_managed(&group.id) {
+            // Stop preferring the last host for a restart, and only track where the group is now.
             self.groups.forget_place(&group.id);
             self.groups.plan_on(&group.id, location.as_ref());
             return self.view().observed_phase(group, location.as_ref());
         }
 
         self.repeat_tests(now, group, location.as_ref());
+        // A group that has failed on a host is still handled there, because it must be stopped there first.
         match location.or_else(|| self.view().location_in_error(group)) {
             Some(host) => self.reconcile_on_host(pass, &host),
             None => self.reconcile_without_host(pass),

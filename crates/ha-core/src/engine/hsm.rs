@@ -91,7 +91,8 @@ impl Engine {
     }
 
     /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains
-    /// that are incomplete, or `None` if there is no such MDT.
+    /// that are incomplete, or `None` if there is no such MDT. This only begins or joins the drains, and does
+    /// not block. An empty list means that the MDTs may stop.
     fn drain_for(
         &mut self,
         now: Now,

@@ -185,6 +185,7 @@ impl Engine {
     /// Dispatches a message from an agent with which this manager's epoch is registered.
     fn received_while_up(&mut self, now: Now, id: &HostId, link: LinkId, message: FromAgent) {
         match message {
+            // The agent has armed its watchdog. Store its times, on which a later manager may rely.
             FromAgent::Armed if !self.hosts.departing().contains(id) => {
                 self.record_watchdog(id, self.view().watchdog(id));
             }
@@ -209,6 +210,7 @@ impl Engine {
                 self.operation_refused(now, id, order, &reason);
             }
 
+            // `received` has handled heartbeats. Ignore handshake messages, and `Armed` during a shutdown.
             _ => {}
         }
     }
@@ -237,7 +239,10 @@ impl Engine {
         }
     }
 
-    /// Handles an agent's first message, and asks the agent to register this manager's epoch.
+    /// Handles an agent's first message, and asks the agent to register this manager's epoch. It may instead
+    /// reject the host, or find that this manager was replaced or that etcd has lost data. In `welcome`,
+    /// `obeys`, `sealed` and `sealed_by` are the manager, the epoch and the manager process of the agent's
+    /// current registration.
     fn welcome_received(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
         if let Some(rejection) = self.check_welcome(id, &welcome) {
             return self.refuse_host(now, id, rejection);
@@ -308,7 +313,10 @@ impl Engine {
         self.groups.touch_host(id);
     }
 
-    /// Completes the handshake. From now on, the agent accepts no operation of an older manager.
+    /// Completes the handshake. From now on, the agent accepts no operation of an older manager. The host now
+    /// counts as connected: it is unfenced if necessary, and all its resources are probed. `unfinished` lists
+    /// the operations that still have processes there, and `started` the resources that the agent has started
+    /// and not stopped.
     fn epoch_registered(
         &mut self,
         now: Now,

@@ -66,6 +66,7 @@ impl Engine {
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
         let mut engine = Self::idle(now, start, Resources::default());
 
+        // This has an effect only if the manager runs without etcd, from a copy of the state in etcd.
         engine.detach_copy(new_manager);
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
@@ -74,12 +75,14 @@ impl Engine {
         engine.record_event(now, EventKind::ManagerStarted, "cluster", None, Some(comment));
 
         engine.groups.configure(&engine.config, now);
+        // Migrate the candidates that an older version has stored.
         engine.identify_candidates();
         engine.apply_configuration(now);
 
         // Continue where the previous manager process has stopped.
         engine.load_absent_hosts();
         engine.begin_succession(now);
+        // These are the intents of power changes.
         engine.recover_intents(now);
         engine.end_interrupted_commands();
         engine.resume_jobs(now);

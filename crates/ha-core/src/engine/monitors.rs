@@ -97,7 +97,8 @@ impl Engine {
     }
 
     /// Fast path for the common case: accepts a monitor result that changes only timestamps, and returns
-    /// true. The next monitor is already scheduled.
+    /// true. The next monitor is already scheduled. If it returns false, nothing was changed, and the caller
+    /// must process the result in full.
     pub(super) fn accept_unchanged_monitor(
         &mut self,
         now: Now,

@@ -30,7 +30,8 @@ const REFUSED_STOP_RETRY_HEARTBEATS: u32 = 5;
 
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
-    /// a required proof.
+    /// a required proof. Also panics if a manager that may not act sends a start or stop. A manager that
+    /// another one has replaced sends nothing, not even a probe.
     pub(super) fn send_operation(
         &mut self,
         now: Now,
@@ -119,7 +120,8 @@ impl Engine {
             self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
         }
 
-        // A refusal counts even if the start was sent on an earlier connection, or by an earlier manager.
+        // A refusal counts even if the start was sent on an earlier connection, or by an earlier manager. It
+        // comes from the disk's multi-mount protection, and blocks the start on all hosts.
         if finished.outcome == Outcome::DISK_IN_USE {
             self.start_refused_by_disk(now, &finished.resource, host, &finished.reason);
         }
@@ -164,6 +166,8 @@ impl Engine {
         if definition.on.contains_key(&sent.host) { Some(definition.spec.id.clone()) } else { None }
     }
 
+    /// Handles the result of a start. After a success, the resource counts as running without a probe. After
+    /// a failure, its state is unknown until the probe that is sent here has a result.
     fn start_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
         if !finished.outcome.succeeded() {
             // A refusal by the disk is already recorded, as a fatal failure.
@@ -203,7 +207,9 @@ impl Engine {
         self.probe(now, sent.definition, &sent.host);
     }
 
-    /// Handles the result of a probe or monitor.
+    /// Handles the result of a probe or monitor. A failure of a running resource is first checked again, and
+    /// changes its state only after `monitor_failures` in a row. The result can also lift a required fencing,
+    /// or drop a former candidate host.
     fn monitor_finished(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
         let PendingOperation { definition, ref host, .. } = *sent;
 
@@ -254,7 +260,8 @@ impl Engine {
     }
 
     /// Returns true if a failed monitor of a running resource is tolerated for now, and schedules another
-    /// one. A single failure may be spurious, so it is confirmed before the resource is stopped.
+    /// one. A single failure may be spurious, so it is confirmed before the resource is stopped. Meanwhile,
+    /// the resource counts as running but degraded.
     fn recheck_before_failing(
         &mut self,
         now: Now,
@@ -342,7 +349,8 @@ impl Engine {
         sent.is_some_and(|sent| now.mono >= sent.at + self.max_duration(definition, sent.action))
     }
 
-    /// Handles an agent's refusal to run a start, stop, probe, monitor or test.
+    /// Handles an agent's refusal to run a start, stop, probe, monitor or test. If the agent has registered a
+    /// newer manager, this manager stops acting.
     pub(super) fn operation_refused(&mut self, now: Now, host: &HostId, order: OrderId, refusal: &Refusal) {
         if self.eligibility.test_of(order).is_some() {
             return self.test_refused(now, order, refusal);
@@ -384,7 +392,9 @@ impl Engine {
         }
     }
 
-    /// Handles a refusal that an immediate repetition of the operation would get too.
+    /// Handles a refusal that an immediate repetition of the operation would get too. A refused start counts
+    /// as a failure of the resource, of the kind `recovery`. A refused stop is sent again later. A refused
+    /// probe sets the state to failed, unless the resource is running.
     fn agent_cannot_run(&mut self, now: Now, sent: &PendingOperation, why: &str, recovery: Recovery) {
         let what = Outcome::NotRun(why.to_owned()).to_string();
         let is_running =

@@ -8,6 +8,8 @@ use coordinatool_ha_model::protocol::Hello;
 use super::machine::Engine;
 
 impl Engine {
+    /// Replaces the configuration, except for its etcd settings. Reconnects to each agent whose address or
+    /// handshake settings have changed, and discards the reports of fence devices that were replaced.
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {
         // A manager process keeps the store that it started with.
         config.settings.etcd.clone_from(&self.config.settings.etcd);

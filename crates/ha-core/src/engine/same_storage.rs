@@ -155,7 +155,8 @@ impl<'a> StorageUsers<'a> {
         }
     }
 
-    /// Links the removed definitions of a reused name, and returns the new scopes.
+    /// Links the removed definitions of a reused name, and returns the new scopes. The links are appended to
+    /// `links`.
     fn link_within_scopes(
         &self,
         old_scopes: &StorageScopes,
@@ -184,7 +185,7 @@ impl<'a> StorageUsers<'a> {
     }
 
     /// Returns the configured resources that may use the device of a removed definition: those with its name
-    /// or with a host in its `scope`.
+    /// or with a host in its `scope`. If there are none, returns those that are new to this storage name.
     fn successors(
         &self,
         removed: &StorageUser<'a>,

@@ -106,7 +106,9 @@ impl Engine {
         self.timers.set_if_earlier(Timer::ServiceNodes, now.mono + REFRESH_INTERVAL / 10);
     }
 
-    /// Returns each source of NIDs that can be read now, with the host to query.
+    /// Returns each source of NIDs with the host to query: every configured host, and the sources of a file
+    /// system whose MGS or MDT0000 is running. The caller checks whether a query is due and the host is
+    /// connected.
     fn service_node_queries(&self) -> Vec<(NidSource, HostId, Query)> {
         let mut queries = Vec::new();
         for host in self.config.hosts.keys() {

@@ -83,6 +83,7 @@ impl Engine {
     pub(super) fn reconcile_on_host(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         let GroupPass { now, group, .. } = *pass;
         self.groups.plan_on(&group.id, Some(host));
+        // For a floating group, make this host its only current candidate.
         self.float_to(now, group, Some(host));
 
         // Removed processes are stopped before any other action on their group.
@@ -91,7 +92,8 @@ impl Engine {
             return Phase::Stopping;
         }
 
-        // Stop the group if it must not run here, whether or not another host can take it.
+        // Stop the group if it must not run here, whether or not another host can take it. For an instance of
+        // a shared resource, `need` is whether its parents need it. For any other group, it is `None`.
         let need = self.view().need_for(group);
         if need == Some(SharedNeed::Unneeded) {
             return self.stop_group(pass, host);
@@ -110,6 +112,7 @@ impl Engine {
             return phase;
         }
 
+        // Leave a shared resource as it is while its parents are unmanaged or their state is uncertain.
         if matches!(need, Some(SharedNeed::Undecided | SharedNeed::Unmanaged)) {
             return self.view().observed_phase(group, Some(host));
         }
@@ -153,6 +156,8 @@ impl Engine {
     }
 
     /// Stops a group that should move and has a destination. Returns `None` if the group stays for now.
+    /// Otherwise returns the group's phase, also while it keeps running for a drain of HSM work. A later
+    /// reconciliation starts the group on another host.
     fn move_if_needed(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Option<Phase> {
         let GroupPass { now, group, .. } = *pass;
         let destination = match self.view().relocation(now, group, host) {
@@ -192,6 +197,9 @@ impl Engine {
         worst.phase()
     }
 
+    /// Takes the next step for one member on its group's host: stops it if an operator has requested that,
+    /// and otherwise starts it if it is not running. Sends nothing while a start or stop of the member is
+    /// pending.
     fn reconcile_member(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -216,6 +224,7 @@ impl Engine {
         }
 
         if self.view().is_kept_stopped(member) {
+            // Stop the member after its children, and after the drain of HSM work.
             let is_stopped = self.view().children_are_down(member, host)
                 && !self.wait_for_drain(pass, member)
                 && self.stop_resource(pass, member, host);
@@ -228,7 +237,9 @@ impl Engine {
         self.bring_member_up(pass, member, host)
     }
 
-    /// Takes the next step for a member that should be running and is not.
+    /// Takes the next step for a member that should be running and is not. That step is a stop if the member
+    /// has failed on this host. A start waits for the retry delay, the ancestors, the predecessors and the
+    /// proofs, and gathering those may fence a host.
     fn bring_member_up(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -346,7 +357,9 @@ impl Engine {
         definitions.into_iter().all(|definition| self.stop_definition(pass, member, definition, host))
     }
 
-    /// Stops one current or former definition of a resource. Returns true when it is proven stopped.
+    /// Stops one current or former definition of a resource. Returns true when it is proven stopped. A call
+    /// takes at most one step: it waits, probes or sends the stop. If stops keep failing or an operation is
+    /// overdue, it has the host fenced.
     fn stop_definition(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -513,7 +526,8 @@ impl Engine {
         }
     }
 
-    /// Starts the root of a group that is not running anywhere.
+    /// Starts the root of a group that is not running anywhere. It first gathers the proofs for all members,
+    /// which may fence a host. Later reconciliations start the other members.
     fn start_group(&mut self, pass: &mut GroupPass<'_>, destination: &HostId) -> Phase {
         let GroupPass { now, group, .. } = *pass;
 
@@ -571,7 +585,9 @@ impl Engine {
         proofs
     }
 
-    /// Requests every proof that a start still lacks, and returns the overall state of the proofs.
+    /// Requests every proof that a start still lacks, and returns the overall state of the proofs. This may
+    /// fence an unreachable host, or stop the resource and its dependents on a host where it has died. The
+    /// result is the state before these requests.
     fn gather_proofs(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -581,6 +597,7 @@ impl Engine {
         let now = pass.now;
         let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
 
+        // This sends nothing. It sets the time from which probes count as proofs, unless that is already set.
         self.resources.request_proofs(definition, now.mono);
         let missing = self.view().missing_for_start(definition, destination, now.mono);
         let awaits_probes =
@@ -592,6 +609,7 @@ impl Engine {
                 MissingProof::Probe(host, definition) => self.probe(now, definition, &host),
                 MissingProof::PowerStatus(host) => self.query_power(now, &host),
                 MissingProof::Registration(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
+                // The host is unreachable and not known to be off, so fence it if the policy allows that.
                 MissingProof::Host(host) => self.wait_for_fencing(pass, &host),
                 MissingProof::Busy(host, definition) => self.wait_for_operation(pass, definition, &host),
                 // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
@@ -600,6 +618,7 @@ impl Engine {
                 MissingProof::Stop(host) => {
                     self.stop_tree(pass, member, &host);
                 }
+                // A fresh probe has found the resource running there, or has failed.
                 MissingProof::Active(host, definition) => {
                     if let Some(reason) = self.why_active(definition, host) {
                         pass.waits.push(reason);

@@ -98,8 +98,10 @@ impl Engine {
     }
 
     /// Suspends starts, stops and fencing if an agent has seen a newer state than etcd holds, which means
-    /// that etcd has lost data.
+    /// that etcd has lost data. This also revokes all off-proofs from operators and watchdogs. An operator's
+    /// takeover ends the suspension.
     pub(super) fn compare_batches(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
+        // `sealed_by`, `obeys` and `sealed` are the process, manager and epoch of the agent's registration.
         let Some(run) = welcome.sealed_by else { return };
         if !self.view().uses_etcd() || run == self.leadership.run() {
             return;
@@ -110,6 +112,7 @@ impl Engine {
         let has_unknown_batch = welcome.batch.is_some() && !self.state.lineage.contains(position);
         let is_ahead = welcome.obeys == Some(self.leadership.manager())
             && (welcome.sealed >= self.state.epoch || has_unknown_batch);
+        // `missing` has the lost batches that were already reported.
         if !is_ahead || self.state.missing.contains(position) {
             return;
         }

@@ -370,7 +370,10 @@ impl PowerChange {
         self.go_to(switching)
     }
 
-    /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last.
+    /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last. A
+    /// round of calls ends at the first device that is not in the desired state. Rounds repeat until
+    /// `round.until`. After that, the level is switched again if it has attempts left, or else the next level
+    /// follows.
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if self.devices.get(next).is_some_and(|device| device.lacks_status) {

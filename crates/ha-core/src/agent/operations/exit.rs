@@ -50,7 +50,8 @@ impl Finding {
 }
 
 impl Agent {
-    /// Handles the exit of an operation's main process.
+    /// Handles the exit of an operation's main process. Kills the leftover processes, stores the outcome of
+    /// an operation that changes the host, and reports the result to the manager.
     pub(in crate::agent) fn exited(&mut self, id: OrderId, exit: MainProcessExit) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let spec = operation.spec.clone();
@@ -107,6 +108,8 @@ impl Agent {
         }
     }
 
+    /// Sends the result of an operation to the manager. `unfinished` means that leftover processes are still
+    /// being killed, so the result is no proof yet.
     fn report_exit(
         &mut self,
         id: OrderId,
@@ -125,6 +128,7 @@ impl Agent {
             took_ms: exit.took_ms,
             advised_interval_ms: exit.advised_interval_ms,
             unique: exit.unique,
+            // The resource was started in this boot and not stopped since, so "not running" is no proof.
             unstopped: is_probe && self.unstopped.contains_key(&Resource::identify(&spec.resource)),
         };
 

@@ -53,6 +53,7 @@ impl Stored {
 
 impl Agent {
     /// Restores the registration and the operations. `alive` lists the operations that still have processes.
+    /// Those without a stored intent are killed.
     pub(in crate::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
         let mut stored = Stored::default();
         for record in records {
@@ -79,6 +80,8 @@ impl Agent {
         }
     }
 
+    /// Restores one operation that a previous agent process stored in this boot. Depending on how it ended,
+    /// its remaining processes count as the running resource, are killed, or are awaited.
     fn recover_operation(&mut self, intent: &Intent, completion: &Completion, has_processes: bool) {
         let order = intent.order;
         let spec = &intent.operation;

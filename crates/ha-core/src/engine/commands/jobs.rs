@@ -94,7 +94,8 @@ impl View<'_> {
             == resources.get(target).map(|resource| &resource.group)
     }
 
-    /// Plans a pause, resumption, cancellation or retry of a command with jobs.
+    /// Plans a pause, resumption, cancellation or retry of a command with jobs. A retry is also possible
+    /// after the command has finished.
     pub(super) fn plan_steering(
         &self,
         command: CommandId,
@@ -139,6 +140,8 @@ impl View<'_> {
         })
     }
 
+    /// Plans a retry of all jobs of a command that have not succeeded. Rejects it if one of them is unsafe to
+    /// repeat, or if another command is working on the same object.
     fn plan_retry(
         &self,
         command: CommandId,

@@ -27,7 +27,8 @@ fn format_duration(time: Duration) -> String {
 }
 
 impl View<'_> {
-    /// Plans the start of a maintenance period, or its end if `time` is zero.
+    /// Plans the start of a maintenance period, or its end if `time` is zero. `target` names a group or a
+    /// host. `None` means the whole cluster.
     pub(super) fn plan_maintenance(
         &self,
         now: Now,

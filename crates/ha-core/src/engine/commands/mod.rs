@@ -86,7 +86,8 @@ impl Engine {
         self.effect(Effect::Reply { token, answer });
     }
 
-    /// Records a command and its changes, and begins to track it.
+    /// Records a command and its changes, and begins to track it. Also runs the plan's follow-up, which may
+    /// begin a fencing, a reload or jobs.
     fn carry_out(&mut self, now: Now, plan: CommandPlan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
         self.record_event_by(now, plan.event, &plan.object, None, &by, reason.clone());
@@ -116,6 +117,8 @@ impl Engine {
         id
     }
 
+    /// Runs the part of a command that its records alone do not accomplish. The records must be applied
+    /// first. `by` is the operator, and `comment` is the reason that the operator gave.
     fn run_follow_up(
         &mut self,
         now: Now,
@@ -138,6 +141,7 @@ impl Engine {
             }
 
             FollowUp::Power(host, kind) => {
+                // This variant is also the reason for an operator's power-on or power query.
                 let reason = PowerReason::Fence(FenceReason::Operator { comment });
                 self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
             }

@@ -26,6 +26,9 @@ enum Evacuation<'a> {
 
 /// Commands that empty a host.
 impl View<'_> {
+    /// Plans to move the managed groups off a host, and to place no new ones there. Clones keep running.
+    /// Without `force`, the command is rejected if a group would have no other host. With it, such a group
+    /// stays on the host.
     pub(super) fn plan_deactivate(&self, now: Now, host: HostId, force: bool) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
@@ -57,7 +60,9 @@ impl View<'_> {
         })
     }
 
-    /// Checks that every group that is on a host, or is about to start there, has another host.
+    /// Checks that every group that is on a host, or is about to start there, has another host. Unmanaged
+    /// groups and groups that follow a `together_with` companion are not checked. The check also fails if all
+    /// partners of the host are deactivated.
     fn check_deactivation_strands_nothing(&self, now: Now, host: &HostId) -> Result<(), Denial> {
         let deactivate = DeniedOperation::Deactivate { host: host.clone() };
 
@@ -74,6 +79,7 @@ impl View<'_> {
             }
         }
 
+        // The groups that are about to start there. `best_host` excludes the host that is passed to it.
         for group in self.groups.of_host(host).filter_map(|id| self.config.groups.get(id)) {
             if self.is_bound_for(now, group, host)
                 && let Err(obstacles) = self.best_host(now, group, Some(host))
@@ -100,6 +106,8 @@ impl View<'_> {
         needs_a_host && self.host_to_start_on(now, group).is_ok_and(|destination| destination == *host)
     }
 
+    /// Plans to empty a host. Unlike a deactivation, this also stops its clones, and the managed groups that
+    /// no other host can run.
     pub(super) fn plan_leave(&self, now: Now, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         self.require_host(&host)?;
@@ -174,6 +182,7 @@ impl View<'_> {
     }
 
     /// Returns the managed groups that are away from their home `host`. Fails unless all of them can return.
+    /// Floating groups, clone instances and groups with `together_with` have no home, and are left out.
     fn groups_to_fail_back(&self, now: Now, host: &HostId) -> Result<Vec<&Group>, Denial> {
         if self.partners(host).is_empty() {
             let reason = "Host does not have a failover partner.".to_owned();
@@ -212,6 +221,8 @@ impl View<'_> {
             && self.location(group).as_ref() != Some(host)
     }
 
+    /// Plans the move of a group to `to`, or to the best other host if `to` is `None`. The plan only stores
+    /// the destination. The group's reconciliation then stops and starts it.
     pub(super) fn plan_move(
         &self,
         now: Now,
@@ -236,6 +247,7 @@ impl View<'_> {
                 self.check_destination(now, group, &to)?;
                 to
             }
+            // The current host is passed in order to exclude it.
             None => self.best_host(now, group, location.as_ref()).or_else(|obstacles| {
                 conflict(format!("Could not move '{id}': {}.", describe_obstacles(&obstacles)))
             })?,

@@ -57,6 +57,8 @@ impl View<'_> {
         })
     }
 
+    /// Plans a power-on, a power-off or a query of the power state. A power-off is a fencing, but unlike
+    /// `plan_fence` it checks neither the host's partners nor earlier fencings.
     pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<CommandPlan, Denial> {
         self.require_host(host)?;
         // The command may replace a running power query, but not a power change.
@@ -90,6 +92,8 @@ impl View<'_> {
         })
     }
 
+    /// Plans an operator's confirmation that a host is off. It becomes an off-proof that does not expire, and
+    /// no fence device is called to verify it.
     pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         // The host need not be configured: a removed host can still block a start.

@@ -41,7 +41,7 @@ const RETRY_DELAYS: [Duration; 3] =
 
 impl Engine {
     /// Stores an intent if needed and begins a power run. The new run may replace only a power query or a
-    /// fencing that is waiting for a retry.
+    /// fencing that is waiting for a retry. Panics if the host has any other run.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
         let (procedure, action) = match request.kind {
             PowerKind::Fence { .. } => (self.plan_change(host, Goal::Off, now.mono), Some(FenceAction::Off)),
@@ -181,12 +181,13 @@ impl Engine {
         match (run.kind(), verdict) {
             (PowerKind::Fence { .. }, Verdict::Off { acted }) => {
                 // A device that was switched may control another machine, so the other hosts must respond
-                // before the result counts.
+                // before the result counts. `acted` is false if the host was already off.
                 let unheard = self.bystanders_to_hear(&run);
                 if acted && !unheard.is_empty() {
                     self.fencing.verify(host.clone(), run, unheard, now.mono);
                     return self.await_bystanders(now, host);
                 }
+                // This is `None` while the host is still connected. The command then completes later.
                 command = self.fence_succeeded(now, host, &run, acted);
             }
             (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(host, &run) => {

@@ -14,7 +14,8 @@ use crate::engine::view::fence_policy::FenceDelay;
 
 impl Engine {
     /// Fences a host if the policy allows it, because `group` needs proof that the host is off. Returns what
-    /// the group is now waiting for.
+    /// the group is now waiting for. Without fencing, this may still query the power state, or create an
+    /// off-proof if the host's watchdog must have reset it.
     pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
         // A self-protected host resets itself. That is a proof even if its fence devices never respond.
         if let Some(reset_by) = self.view().watchdog_reset_deadline(id)

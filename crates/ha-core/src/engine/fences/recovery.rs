@@ -63,7 +63,7 @@ impl Engine {
     }
 
     /// Completes the attempts of a previous manager process, after their calls have expired and the power
-    /// state was queried.
+    /// state was queried. If the host is off, that report can become its off-proof.
     pub(super) fn earlier_attempts_expired(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
         let is_off = *outcome == PowerOutcome::Off;
 

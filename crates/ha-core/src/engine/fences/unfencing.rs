@@ -41,6 +41,8 @@ impl Engine {
             return;
         }
 
+        // `reserve_agents` fails while the first call of the same fence agent is running for another host.
+        // `unfencing_finished` then calls this function again.
         let devices = self.fencing.devices_to_unfence(&view.levels(host));
         if devices.is_empty() {
             // The host's fence agents are known to have nothing to undo.

@@ -111,6 +111,8 @@ impl Engine {
     }
 
     /// Returns a cached answer that is fresh enough. Otherwise sends the query, unless it is already pending.
+    /// Returns `Ok(None)` while the answer is outstanding. The job waits with the reason if the host cannot
+    /// run queries, or if the last query has failed.
     fn answer(
         &mut self,
         now: Now,

@@ -26,7 +26,9 @@ use crate::engine::parts::resources::StateOnHost;
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);
 
 impl Engine {
-    /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached.
+    /// Takes the next step towards a job's goal. Returns `Ok` once the goal is reached. Until then it returns
+    /// `JobHalt::Waits`, also after it has sent a step, and is called again in the next pass. No `await_`
+    /// function blocks.
     pub(super) fn advance_to_goal(&mut self, context: &JobContext, goal: &JobGoal) -> Result<(), JobHalt> {
         match goal {
             JobGoal::InService(system) => match pool_in_key(&context.object) {
@@ -75,7 +77,8 @@ impl Engine {
     }
 
     /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
-    /// if the flag changed.
+    /// if the flag changed. Before a change, the job waits until its command is not paused and the group is
+    /// managed. Before a stop, it also waits for the drain of HSM work.
     fn set_stopped_flag(
         &mut self,
         context: &JobContext,
@@ -172,9 +175,10 @@ impl Engine {
     }
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
-    /// except plugin actions are idempotent.
+    /// except plugin actions are idempotent. Returns `Ok` only in a later call, once the step has succeeded.
     fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), JobHalt> {
         let is_plugin = matches!(change, Change::Plugin(_));
+        // `ends` has the results of this job's earlier steps.
         if let Some(end) = context.ends.last() {
             let was_made_earlier =
                 matches!(change, Change::Lctl(call) if was_removed_already(call, &end.reason));
@@ -194,10 +198,12 @@ impl Engine {
 
         let host = match place {
             Place::Host(host) => host.clone(),
+            // On the host where the resource is running.
             Place::Beside(resource) => match self.resources.running_on(resource) {
                 Some(host) => host.clone(),
                 None => return Err(JobHalt::Waits(format!("{resource} is not running"))),
             },
+            // On a host that could run the resource, which must be proven stopped.
             Place::InPlaceOf(resource) => {
                 self.check_is_kept_stopped(resource)?;
                 self.host_in_place_of(context, resource, change)?
@@ -266,7 +272,7 @@ impl Engine {
     }
 
     /// Shuts a host down through its own service manager. If the host has fence devices, they must also
-    /// report it as off.
+    /// report it as off. An operator's confirmation can replace that report.
     fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
@@ -329,7 +335,8 @@ impl Engine {
             .any(|job| !self.is_confirmed_off(&job.object.as_str().into()))
     }
 
-    /// Powers a host on once, and waits until it is connected.
+    /// Powers a host on once, and waits until it is connected. The job fails if the host has not connected
+    /// when its time to boot ends. A host without a fence device is awaited without a time limit.
     fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {

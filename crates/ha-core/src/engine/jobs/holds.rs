@@ -54,7 +54,8 @@ impl Engine {
         self.touch_jobs(now);
     }
 
-    /// Recomputes which groups are held.
+    /// Recomputes which groups are held. Also recomputes which ZFS pools and datasets are not in service. A
+    /// group for which either has changed loses its proofs, and is probed again.
     pub(super) fn hold_groups(&mut self, now: Now) {
         let new = self.new_zfs_resources().collect();
         for resource in self.groups.set_new_resources(new) {

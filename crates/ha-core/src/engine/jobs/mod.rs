@@ -102,6 +102,8 @@ impl Engine {
         }
     }
 
+    /// Makes one pass over the jobs of a command: advances those of the current stage, and records those that
+    /// end. For a cancelled command, it has the running steps killed instead. Returns the command's progress.
     fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
         self.close_lost_steps(now, id);
         self.jobs.begin_pass(id);
@@ -128,6 +130,8 @@ impl Engine {
         self.view().progress_of_jobs(id)
     }
 
+    /// Advances one job, unless its last step is still running. Returns `Ok` once the job has reached its
+    /// goal.
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), JobHalt> {
         let all = self.state.jobs.get(&command);
         let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
@@ -152,6 +156,7 @@ impl Engine {
             command,
             index,
             object: job.object.clone(),
+            // This sends nothing. It returns the time from which answers count as proofs for this job.
             since: self.jobs.request_proofs(command, index, now.mono),
             ends: counted.filter_map(|step| step.end.clone()).collect(),
             is_paused: all.control == Control::Paused,

@@ -31,6 +31,8 @@ const SPARE_STEPS: usize = 4;
 
 /// The job of a pool.
 impl Engine {
+    /// Takes the next step for a new pool: creates it if it has `vdevs`, checks its multi-mount protection,
+    /// and records it as in service. Returns `Ok` only in a later call, once the pool's resource is running.
     pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), JobHalt> {
         let Some(pool) = self.config.zpool(name) else {
             return Err(JobHalt::Fails(format!("pool {name} is no longer in the configuration")));
@@ -39,6 +41,7 @@ impl Engine {
             return self.await_running(&name.into());
         }
 
+        // Wait for any unfinished step on this pool.
         self.await_device(context, &pool_key(name))?;
         let importer = self.find_importer(context, &pool)?;
         if let Some(wanted) = NewPool::of(&pool) {
@@ -60,6 +63,8 @@ impl Engine {
     }
 
     /// Takes the next step to create a pool. Returns `Ok` once it is imported, and all its hosts can find it.
+    /// The pool is created on its first host. `importer` is the host that has imported a pool of this name,
+    /// if any.
     fn create_pool(
         &mut self,
         context: &JobContext,
@@ -90,6 +95,7 @@ impl Engine {
             }
         };
 
+        // This fails the job only if earlier steps have failed, or have had no effect.
         give_up_on_pool(context, pool)?;
         let resource = ResourceId::from(pool.name.as_str());
         self.await_usable_host(&resource, home)?;
@@ -117,7 +123,8 @@ impl Engine {
     }
 
     /// Makes sure that each failover host finds the disks of a created pool as its home host does. A host
-    /// that is off reads the partition tables when it boots.
+    /// that is off reads the partition tables when it boots. `at_home` is the home host's report on those
+    /// disks. A call sends at most one step, which makes a host read the partition tables again.
     fn share_pool(
         &mut self,
         context: &JobContext,
@@ -140,6 +147,7 @@ impl Engine {
 
                 match &member.content {
                     MemberContent::UnreadPartitions => {
+                        // This fails the job only if earlier steps have failed, or have had no effect.
                         give_up_on_pool(context, pool)?;
                         let change = PoolChange::RereadPartitions(wanted.clone());
                         return self.send_pool_step_if_allowed(context, host, &change);
@@ -233,6 +241,7 @@ impl Engine {
             Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
             Some(_) => Err(JobHalt::Waits(self.view().describe_group(&group))),
             None => {
+                // The pool is not running, so this only chooses between a wait and a failure.
                 self.await_running(pool)?;
                 Err(JobHalt::Waits(self.view().describe_group(&group)))
             }

@@ -41,7 +41,9 @@ enum FirstMount {
 }
 
 impl Engine {
-    /// Takes the next step for a new target, according to what its device shows now.
+    /// Takes the next step for a new target, according to what its device shows now. Returns `Ok` once the
+    /// target is in service and running. `context.object` is the target's name, and `system` is that of its
+    /// file system.
     pub(super) fn put_into_service(&mut self, context: &JobContext, system: &str) -> Result<(), JobHalt> {
         let system = self.config.file_systems.get(system).cloned();
         let mut targets = system.iter().flat_map(|system| &system.targets);
@@ -58,6 +60,7 @@ impl Engine {
         };
 
         let serial = format.device.serial.clone();
+        // Wait for any unfinished step on this device.
         self.await_device(context, &serial)?;
         self.check_has_no_other_device(target)?;
 
@@ -80,6 +83,7 @@ impl Engine {
                 return Err(JobHalt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
             Condition::Blank | Condition::Unused => {
+                // Do not format again after one failed step, unless that step was killed.
                 give_up_after(context, 1)?;
                 self.check_pool_of(context, target, host)?;
                 if condition == Condition::Blank {
@@ -286,7 +290,8 @@ impl Engine {
     }
 
     /// Checks that the target's index is not registered with the MGS, except by an earlier first mount of
-    /// this same target. After such an attempt, the agent would force the registration.
+    /// this same target. After such an attempt, the agent would force the registration. The check passes
+    /// without a query if the MGS is not running or not in service.
     fn check_index(
         &mut self,
         context: &JobContext,

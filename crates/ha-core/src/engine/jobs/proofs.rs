@@ -109,6 +109,9 @@ impl Engine {
         first_halt(halts.collect())
     }
 
+    /// Checks that `host` does not use the disk with this serial. A connected host must show that in a fresh
+    /// list of its devices, and any other host must be proven off. If the disk is in use, the job fails
+    /// instead of waiting.
     fn prove_unused_on(
         &mut self,
         context: &JobContext,
@@ -126,7 +129,7 @@ impl Engine {
         )?;
 
         // A disk with partitions always counts as in use. Its partitions also report any other use of the
-        // disk.
+        // disk. So if the partitions may be the job's own, check them instead of the whole disk.
         let mut same: Vec<_> =
             survey.devices.iter().filter(|device| device.is_partition_of(serial)).collect();
         if partitions == Partitions::AreForeign || same.is_empty() {
@@ -223,7 +226,8 @@ impl Engine {
         first_halt(halts)
     }
 
-    /// Requests one missing proof for a job, and returns why the job waits for it.
+    /// Requests one missing proof for a job, if a request can produce it, and returns why the job waits. This
+    /// never fences a host, and never stops a resource that a probe finds running.
     fn request_proof(
         &mut self,
         context: &JobContext,
@@ -233,26 +237,34 @@ impl Engine {
     ) -> JobHalt {
         let now = context.now;
         let host = match proof {
+            // The host has not yet reported what the previous manager started. There is nothing to request:
+            // it reports that when it connects.
             MissingProof::Registration(host) => {
                 return JobHalt::Waits(WaitReason::HostNotRegistered { host }.to_string());
             }
+            // A fresh probe has found the resource running, or has failed. The job can only wait.
             MissingProof::Active(host, definition) => {
                 let known = self.resources.known_on(definition, &host);
                 let detail =
                     known.and_then(|known| known.comment.as_deref()).unwrap_or("the probe found it running");
                 return JobHalt::Waits(format!("{resource} may be active on {host}: {detail}"));
             }
+            // The host is not connected, and its off-proof is too old or absent. Query its power state.
             MissingProof::PowerStatus(host) | MissingProof::Host(host) => {
                 match self.prove_off(now, &host, context.since) {
                     Ok(()) => host,
                     Err(halt) => return halt,
                 }
             }
+            // An operation on the resource is in progress there. Only wait for its end.
             MissingProof::Busy(host, _) => host,
+            // The host is connected, but has no recent probe that settles the state.
             MissingProof::Probe(host, definition) => {
                 self.probe(now, definition, &host);
                 host
             }
+            // Probes find the resource not running, but it was started there and never stopped. Only a
+            // successful stop proves that it is inactive.
             MissingProof::Stop(host) => {
                 // The resource may have been started under an older definition.
                 let dead = self

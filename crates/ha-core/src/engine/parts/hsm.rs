@@ -155,7 +155,9 @@ impl HsmState {
         self.stopping.remove(group);
     }
 
-    /// Adds an MDT to the drain of its file system. Returns true if this began a new drain.
+    /// Adds an MDT to the drain of its file system. Returns true if this began a new drain. A new drain
+    /// schedules the call that holds HSM work. `time_limit` and `origin` apply only to a new drain, so an MDT
+    /// that joins later does not extend the deadline.
     pub(crate) fn join(
         &mut self,
         system: &str,

@@ -49,6 +49,7 @@ impl View<'_> {
 
 /// Alerts about the manager.
 impl View<'_> {
+    /// Returns the alerts about this manager's right to act, and about its stored state.
     fn cluster_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         if let Some(epoch) = self.leadership.superseded() {
@@ -275,8 +276,11 @@ impl View<'_> {
         self.groups.iter().filter_map(move |(id, group)| self.group_alert(now, id, group))
     }
 
+    /// Returns the alert for a group that is frozen, has failed, or has a reason to wait. A group without
+    /// such a reason gets none, even if it is stopped.
     fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
-        // Such a group is down just like one that has failed on all of its hosts.
+        // A group that has failed on all available hosts is still being retried, so its phase is not
+        // `Failed`. But it is down just like one that has failed on all of its hosts.
         if matches!(group.phase, Phase::Planned | Phase::Starting)
             && let Some((resource, failure)) = self.failure_on_available_hosts(now, id)
         {
@@ -290,7 +294,7 @@ impl View<'_> {
 
         let kind = match group.phase {
             Phase::Frozen => AlertKind::GroupFrozen,
-            // The refusal has its own alert.
+            // A start that the disk's multi-mount protection has refused has its own alert.
             Phase::Failed if self.has_disk_refusal(id) => return None,
             Phase::Failed => AlertKind::GroupFailed,
             _ if group.waits_for.is_empty() => return None,
@@ -343,6 +347,7 @@ impl View<'_> {
     }
 
     /// Returns alerts for configured targets that are not in service and that no running command is creating.
+    /// There is one alert for each file system, which names the first such target.
     fn new_target_alerts(&self) -> Vec<DetailedAlert> {
         let busy_objects: BTreeMap<_, _> = self.objects_with_open_jobs().collect();
         let mut alerts = Vec::new();

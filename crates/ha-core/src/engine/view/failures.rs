@@ -75,8 +75,8 @@ impl View<'_> {
     ///
     /// This is the rule for decisions: it sets the phase
     /// [`Failed`](coordinatool_ha_model::status::Phase::Failed), and releases the resources that wait for
-    /// this one. It counts unavailable hosts too, on which the resource may never have been tried. not failed
-    /// is unavailable. [`Self::failure_on_available_hosts`] covers that case, for the alert only.
+    /// this one. It counts unavailable hosts too, on which the resource may never have been tried.
+    /// [`Self::failure_on_available_hosts`] ignores those hosts, for the alert only.
     pub(crate) fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {
         self.state.failures.contains_key(resource) && self.has_failed_on_all(now, resource, group.hosts())
     }

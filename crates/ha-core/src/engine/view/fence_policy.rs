@@ -54,7 +54,8 @@ impl View<'_> {
         Ok(reason)
     }
 
-    /// A host is fenced only if it is lost, or has a resource that cannot be stopped.
+    /// Returns why a host needs fencing, or else what `group` waits for. A host is fenced only if it is lost,
+    /// or has a resource that cannot be stopped. `may_fence` checks whether the fencing is also allowed.
     fn reason_to_fence(
         &self,
         id: &HostId,
@@ -75,6 +76,7 @@ impl View<'_> {
                 let last_fence_error = self.last_fence_error(id).map(str::to_owned);
                 Err(FenceWait::HostUnseen { detail, last_fence_error })
             }
+            // The host has shut down, but the group was not seen stopped during that shutdown.
             HostState::Off => Err(FenceWait::NotProvenStopped { group: group.id.clone(), detail }),
             HostState::Refused => Err(FenceWait::HostRefused { detail }),
             HostState::Connected | HostState::Suspect | HostState::AgentDown => {

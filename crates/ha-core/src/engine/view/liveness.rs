@@ -83,6 +83,8 @@ impl View<'_> {
             return Assessment::until(Liveness::Booting, deadline);
         }
 
+        // A host that this manager process has not reached yet may be booting, so it normally gets more time.
+        // If no manager has ever seen it, that time has no limit.
         let not_reached = Liveness::NotReached { kernel_answers: host.refused_since.is_some() };
         match self.first_contact(id, host) {
             FirstContact::AwaitedForever => return Assessment { liveness: not_reached, recheck_at: None },

@@ -41,7 +41,8 @@ impl View<'_> {
     }
 
     /// Like [`Self::can_take`], but does not check whether clients would find the group's targets on the
-    /// host.
+    /// host. Returns the first obstacle. Apart from the host's own state, these are a failed test of the
+    /// group there, and the rules `apart_from` and `together_with`.
     pub(crate) fn check_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::UnknownHost { host: id.clone() }) };
 
@@ -191,6 +192,7 @@ impl View<'_> {
             };
         }
 
+        // The group must not stay. `best_host` excludes the host that is passed to it.
         if let Some(cause) = self.reason_to_leave(now, group, location) {
             return match self.best_host(now, group, Some(location)) {
                 Ok(destination) => Relocation::MoveTo(destination),

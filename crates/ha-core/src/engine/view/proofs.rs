@@ -68,7 +68,9 @@ impl View<'_> {
         self.missing_proofs(definition, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
     }
 
-    /// Like [`Self::missing_for_start`], for a job that has its own proof window.
+    /// Returns the proofs that a start of `definition` on `target` lacks within `window`. Every candidate
+    /// host of every definition of the same resource needs one, including `target`. Jobs call this directly,
+    /// because they have their own proof window.
     pub(crate) fn missing_proofs(
         &self,
         definition: DefinitionId,
@@ -88,6 +90,8 @@ impl View<'_> {
                     Some(entry) if host != target => {
                         self.missing_while_disconnected(host, entry, known, window)
                     }
+                    // The host is unknown, or it is the target and not connected. An off-proof does not help
+                    // there.
                     _ => Some(MissingProof::Host(host.clone())),
                 });
             }

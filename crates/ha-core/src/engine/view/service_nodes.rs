@@ -27,6 +27,8 @@ impl View<'_> {
         systems.flat_map(|system| self.service_node_alerts_of(system, &nodes)).collect()
     }
 
+    /// Returns the alerts of one file system: one for each target that runs on a host where clients cannot
+    /// find it, and one for each host where that would happen after a failover.
     fn service_node_alerts_of(&self, system: &FileSystem, nodes: &ServiceNodes) -> Vec<DetailedAlert> {
         let since = self.leadership.begun_at();
         let mut alerts = Vec::new();

@@ -87,6 +87,8 @@ impl View<'_> {
         }
     }
 
+    /// Builds the status of a host. `active` means that no operator has deactivated it. `fenced` means that
+    /// it was fenced, or that an automatic fencing was attempted, since its last reset.
     fn host_status(&self, id: &HostId, host: &HostEntry) -> HostStatus {
         let address = if host.address.contains(':') {
             format!("[{}]:{}", host.address, host.port)
@@ -116,6 +118,8 @@ impl View<'_> {
         }
     }
 
+    /// Builds the status of a group. `managed` shows only the operator's flag, so it stays true during a
+    /// maintenance and while a job holds the group.
     fn group_status(&self, now: Now, group: &Group) -> GroupStatus {
         let entry = self.groups.get(&group.id);
         let flags = self.group_flags(&group.id);
@@ -154,6 +158,8 @@ impl View<'_> {
         })
     }
 
+    /// Builds the status of each member of a group, with secret parameters hidden. Only the configured
+    /// definition of a member is shown, and only the failures that still count.
     fn member_statuses(&self, now: Now, group: &Group) -> Vec<ResourceStatus> {
         let mut depths: BTreeMap<&ResourceId, usize> = BTreeMap::new();
         let mut statuses = Vec::new();

@@ -269,7 +269,8 @@ impl Fencing {
             _ => run.activity = Activity::Ready,
         }
 
-        // A manager that may no longer act can still query the power, but must not switch it.
+        // A manager that may no longer act can still query the power, but must not switch it. Only an attempt
+        // that switches something has an intent.
         let switches = run.attempt.intent.is_some();
         if switches && !conditions.acts {
             return Some(PowerStep::failure("the manager stopped managing the cluster during the attempt"));

@@ -66,6 +66,7 @@ impl Hosts {
         settings: &Settings,
     ) {
         let Some(host) = self.entries.get_mut(id) else { return };
+        // `unanswered` means that not even the host's kernel has responded.
         host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
 
         match error {

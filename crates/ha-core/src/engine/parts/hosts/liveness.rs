@@ -58,6 +58,7 @@ impl Liveness {
 }
 
 impl fmt::Display for Liveness {
+    /// Writes the `detail` of a host's status, which also appears in events and alerts.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connected => f.write_str("receiving heartbeats"),

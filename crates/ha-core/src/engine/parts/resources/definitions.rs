@@ -106,7 +106,8 @@ impl Resources {
         !(definition.is_process_root() && self.current.contains_key(&definition.spec.id))
     }
 
-    /// Returns the id of a definition, and creates the definition if it is new.
+    /// Returns the id of a definition, and creates the definition if it is new. A new definition has no
+    /// candidate hosts, and is not marked as configured.
     fn define(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> DefinitionId {
         let existing =
             self.named(&spec.id).find(|id| self.definitions.get(id).is_some_and(|known| known.spec == *spec));

@@ -91,7 +91,7 @@ impl Resources {
     }
 
     /// Returns all definitions that may refer to the same resource: those for the same device, and older ones
-    /// with the same name.
+    /// with the same name. The result includes `definition` itself.
     pub(crate) fn same_resource(
         &self,
         definition: DefinitionId,

@@ -109,6 +109,8 @@ impl Resources {
                 known.unstopped = true;
                 known.not_running_reports = 0;
                 known.failed_monitors = 0;
+                // The resource runs here, so the shutdowns that an earlier manager process stored for its
+                // other hosts now count as proofs.
                 self.confirm_earlier_shutdowns(definition);
             }
             KnownState::Stopped | KnownState::NotInstalled => {
