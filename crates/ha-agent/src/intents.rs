@@ -53,6 +53,7 @@ impl Intents {
             bytes => bytes.map_err(|error| with_path(&path, error))?,
         };
         let read = records::read::<IntentRecord>(&bytes);
+        // Damage is not an error: the agent starts with the remaining records.
         for place in &read.damaged {
             tracing::error!("{} is damaged at {place}; the record on that line is lost", path.display());
         }
@@ -164,8 +165,8 @@ fn compaction_threshold(compacted: &RecordsFile) -> u64 {
     MIN_COMPACTION_BYTES.max(2 * compacted.length())
 }
 
-/// Keeps the highest registered epoch (`Sealed`), and the operations of this boot whose results the manager
-/// has not acknowledged.
+/// Keeps the highest registered epoch (`Sealed`), and the operations of this boot that are not marked as
+/// `Forgotten`, in their original order.
 fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
     let mut registration: Option<(Epoch, IntentRecord)> = None;
     let mut operations: BTreeMap<OrderId, Vec<IntentRecord>> = BTreeMap::new();

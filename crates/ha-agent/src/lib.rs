@@ -88,7 +88,8 @@ fn usage_failure(error: impl ToString) -> Failure {
     Failure::User(vec![error.to_string()])
 }
 
-/// Loads the certificates. Returns `None` if TLS is disabled.
+/// Loads the certificates. Returns `None` if TLS is disabled. That is allowed only if all addresses in
+/// `listening` are loopback addresses.
 fn tls_endpoint(options: &Options, host: &str, listening: &[SocketAddr]) -> Result<Option<Endpoint>> {
     // Without TLS, everyone who can connect could run programs as root.
     if options.insecure_loopback {
@@ -185,6 +186,7 @@ impl RecoveredState {
     }
 }
 
+/// Starts the agent from the state that an earlier agent process has left, and blocks until it has to exit.
 fn run(options: &Options) -> Result<(), Failure> {
     let host = match &options.host {
         Some(host) => host.clone(),

@@ -94,6 +94,8 @@ impl Links {
     }
 }
 
+/// Accepts connections forever, and serves each in its own task. A connection is dropped if its source
+/// address has too many unfinished handshakes, or if `MAX_LINKS` authenticated connections exist already.
 async fn accept(
     listener: TcpListener,
     endpoint: Option<Endpoint>,
@@ -174,7 +176,8 @@ async fn authenticate(
     }
 }
 
-/// Passes messages between an authenticated connection and the event loop, until either side closes it.
+/// Passes messages between an authenticated connection and the event loop, until either side closes it. It is
+/// also closed if the peer sends no message within `FIRST_MESSAGE_TIMEOUT`.
 async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: mpsc::Sender<Input>) {
     let (reader, writer) = tokio::io::split(stream);
     let (outgoing, frames) = mpsc::channel(MAX_QUEUED_MESSAGES);

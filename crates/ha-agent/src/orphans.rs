@@ -71,7 +71,9 @@ impl Orphans {
         }
     }
 
-    /// Checks an operation's processes once, and stops tracking it when there is something to report.
+    /// Checks an operation's processes once. If none is left, reports that and stops tracking the operation.
+    /// Otherwise `Kill` kills them, and a later call reports their end. `Watch` reports a lost outcome and
+    /// stops tracking once the main process has exited.
     async fn poll(&mut self, order: OrderId, action: OrphanAction) {
         // Removing the cgroup fails if a process has joined it since the check.
         if !self.isolation.is_populated(order).await && self.isolation.remove(order) {

@@ -130,7 +130,10 @@ impl OperationRunner {
         true
     }
 
-    /// Runs an operation and returns its `Exited` event.
+    /// Runs an operation and returns its `Exited` event. The operation must have been registered. This
+    /// returns after the main process has exited or timed out, even if other processes remain. If the
+    /// resource agent reports "not running" although the storage is in use on this host, the outcome becomes
+    /// a failure.
     pub(crate) async fn run(self: Rc<Self>, order: OrderId, operation: Operation) -> Event {
         let start = Instant::now();
         let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation))
@@ -146,6 +149,7 @@ impl OperationRunner {
             _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned()),
             Err(error) => not_run(&error),
             Ok(prepared) => {
+                // For a mounted Lustre target, pass the device name that the mount table has.
                 let adjusted = with_kernel_device_name(&self.paths, &operation).await;
                 let (outcome, reason) =
                     self.execute(order, adjusted.as_ref().unwrap_or(&operation), &prepared).await;
@@ -206,7 +210,8 @@ impl OperationRunner {
         Ok(Prepared { resource_agent, timeout, advised_interval, disk })
     }
 
-    /// Runs the resource agent. Returns the outcome and its reason, which for a query is the result.
+    /// Runs the resource agent. Returns the outcome and its reason, which for a query is the result. A stop
+    /// on a suspended ZFS pool fails at once, without running the resource agent.
     async fn execute(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> (Outcome, String) {
         if let Some(reason) = why_stop_would_hang(&self.paths.root, operation) {
             return (Outcome::Exited(1), reason);
@@ -226,7 +231,8 @@ impl OperationRunner {
             return not_run(&cause);
         }
 
-        // Resource agents report a refusal by the disk like any other failure.
+        // Resource agents report a refusal by the disk like any other failure. `disk` is set only for a
+        // start. The refusal comes from the disk's multi-mount protection.
         if !outcome.succeeded()
             && let Some(disk) = &prepared.disk
             && let Some(user) = disk.describe_other_user(&self.paths.root, &stderr).await
@@ -249,7 +255,7 @@ impl OperationRunner {
     }
 
     /// Waits for the main process, and terminates it if it times out. Also returns the end of its standard
-    /// error.
+    /// error. For a resource on a ZFS pool, the timeout is postponed while ZFS is importing pools.
     async fn wait(
         &self,
         order: OrderId,
@@ -286,6 +292,8 @@ impl OperationRunner {
         (outcome, tail.text())
     }
 
+    /// Starts an operation's main process, with a cleared environment. The child is this program as
+    /// `exec-in`, which joins the operation's cgroup, if any, and then executes the resource agent.
     fn spawn(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> std::io::Result<Spawned> {
         let cgroup = self.isolation.prepare(order)?;
         let (stderr_reader, stderr_writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;

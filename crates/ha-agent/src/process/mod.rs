@@ -166,7 +166,7 @@ impl Process<'_> {
     }
 
     /// Runs the eligibility checks. If a required check fails, runs `cleanup` and returns the check's last
-    /// output line as the reason.
+    /// output line as the reason. The exit codes of optional checks and of `cleanup` are ignored.
     fn check_eligibility(&self, checks: &[Check], cleanup: &[String]) -> io::Result<OcfResult> {
         fs::create_dir_all(&self.directory)?;
         let runtime = coordinatool_system::runtime()?;

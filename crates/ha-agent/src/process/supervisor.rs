@@ -67,6 +67,9 @@ pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<(
     coordinatool_system::runtime()?.block_on(supervise(process, mode, line))
 }
 
+/// Runs the shell command `line` until a stop signal arrives, and then terminates its process group. In the
+/// mode `Respawn`, the command is started again whenever it exits. In any other mode, this returns at its
+/// first exit.
 async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
     let stop = service::stop()?;
     tokio::pin!(stop);

@@ -61,7 +61,9 @@ async fn inspect(
     inspect_block_device(paths, wanted, &in_pools).await.map_err(InspectError::Unusable)
 }
 
-/// Reads the content, the use and the intent of a block device. Fails if any of them is uncertain.
+/// Reads the content, the use and the intent of a block device. Fails if any of them is uncertain. `in_pools`
+/// lists the disks of imported ZFS pools, as pairs of a pool and a path. Also fails if the device is
+/// read-only, or if a program that formatting needs is missing.
 async fn inspect_block_device(
     paths: &TaskPaths,
     wanted: &Format,
@@ -108,13 +110,15 @@ async fn has_mountdata(root: &Root, path: &str) -> Result<bool> {
     }
 }
 
-/// Runs `mkfs.lustre`, unless that could destroy data.
+/// Runs `mkfs.lustre`, unless that could destroy data. Succeeds without a change if the target is already
+/// formatted and awaits its first mount.
 pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
     // The manager has examined the device already, but it may have changed since then.
     let path = &wanted.device.path;
     let (content, intent) = inspect(step.paths, wanted).await?;
     let mut arguments = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Blank => Vec::new(),
+        // This agent has formatted the device before, and it has never held data.
         Condition::Unused => vec!["--reformat".to_owned()],
         Condition::Formatted { .. } => {
             step.note(&format!("{path} is already formatted"));
@@ -146,7 +150,8 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
     Ok(())
 }
 
-/// Mounts a newly formatted target for the first time, which registers it with the MGS.
+/// Mounts a newly formatted target for the first time, which registers it with the MGS. The target stays
+/// mounted. The stage is stored before the mount, and again after it, even if it has failed.
 pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     let path = wanted.device.path.as_str();
     let (content, intent) = inspect(step.paths, wanted).await?;

@@ -107,6 +107,8 @@ pub(super) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     error.downcast_ref().and_then(StepError::exit_code).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
+/// Runs one query or job step. `arguments` are those after `task`, and the task itself is read from standard
+/// input. A query prints its result as JSON. A job step writes its output to a file in the state directory.
 fn run_action(arguments: &[OsString]) -> Result {
     let [root, state, plugins, order, action] = arguments else { return Err(USAGE.into()) };
     let paths = TaskPaths { root: Root(root.into()), state: state.into(), plugins: plugins.into() };

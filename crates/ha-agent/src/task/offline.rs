@@ -97,7 +97,9 @@ fn lock(paths: &TaskPaths, how: FlockOperation) -> io::Result<File> {
     Ok(directory)
 }
 
-/// Replaces the NIDs of `targets` on the MGS, following lctl-replace_nids(8).
+/// Replaces the NIDs of `targets` on the MGS, following lctl-replace_nids(8). `targets` has pairs of a
+/// target's name and its new NIDs. This mounts the MGT on a temporary mount point, and unmounts it
+/// afterwards. It stops at the first failure, and does not undo earlier replacements.
 async fn replace_nids(step: &Step<'_>, mgt: &DeviceName, targets: &[(String, String)]) -> Result {
     for (target, nids) in targets {
         if target.starts_with('-') || nids.starts_with('-') {

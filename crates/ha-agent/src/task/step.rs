@@ -72,7 +72,9 @@ impl<'a> Step<'a> {
         self.execute(&format!("{name} {}", arguments.join(" ")), command.args(arguments), b"").await
     }
 
-    /// Runs a [`program::command`]. `line` is the command line to show in the output.
+    /// Runs a [`program::command`]. `line` is the command line to show in the output. Secrets are redacted in
+    /// the program's output, but not in `line`. There is no timeout. After an unsuccessful exit, the error
+    /// has the last lines of standard error, or else of standard output.
     pub(crate) async fn execute(
         &self,
         line: &str,
@@ -171,7 +173,8 @@ impl Redactor {
         }
     }
 
-    /// Adds a chunk, and returns the redacted bytes that are safe to output now.
+    /// Adds a chunk, and returns the redacted bytes that are safe to output now. An end that may be the start
+    /// of a secret is kept for the next call, unless `is_last` is set.
     fn pass(&mut self, part: &[u8], is_last: bool) -> Vec<u8> {
         self.held.extend(part);
         let mut shown = Vec::new();

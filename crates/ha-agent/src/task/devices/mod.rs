@@ -342,7 +342,8 @@ impl<'a> Devices<'a> {
     }
 }
 
-/// Reads all block devices, sorted by name.
+/// Reads all block devices, sorted by name. This includes partitions, and leaves out devices that are hidden
+/// or have no size.
 fn blocks(root: &Root) -> Vec<Block> {
     let links = links_by_device(root);
     let sys_block = root.path(SYS_BLOCK);

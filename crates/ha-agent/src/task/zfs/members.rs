@@ -21,9 +21,11 @@ const MAX_CONCURRENT_READS: usize = 16;
 const ZFS_PARTITION_TYPES: [&str; 2] =
     ["6a898cc3-1dd2-11b2-99a6-080020736631", "6a945a3b-1dd2-11b2-99a6-080020736631"];
 
-/// Returns the content and the history of each disk of a pool.
+/// Returns the content and the history of each disk of a pool. The result has the order of `pool.disks`. A
+/// disk that is missing, in use or unreadable is reported as `Unusable`, and does not fail the call.
 pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>> {
     let root = &paths.root;
+    // This waits only while the server has just booted, so it ends even if a disk is missing.
     for disk in &pool.disks {
         root.await_device(&disk.path, Duration::MAX);
     }
