@@ -79,6 +79,9 @@ pub(super) async fn call_before(
     answer
 }
 
+/// Does the work of `call_before`, which enforces `timeout`. Here, `timeout` is only passed on, mainly as the
+/// limit that applies if the manager is killed. `deadline` is the end of the manager's etcd lease, after
+/// which no power is switched.
 async fn call_without_limit(
     deadline: Option<Instant>,
     path: &AgentPath,

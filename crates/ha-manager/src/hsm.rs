@@ -28,7 +28,9 @@ const OWN_HOLD: &str = "ha-manager";
 const STOP_HOLD: &str = "stop";
 
 /// Sends a request to all daemons of a file system, and returns the response of the active one. They are
-/// called concurrently, so that a silent host causes no delay. Standbys respond with 503.
+/// called concurrently, so that a silent host causes no delay. Standbys respond with 503. The first success
+/// is returned, and cancels the other calls. The call fails only if every daemon fails or exceeds
+/// `CALL_TIMEOUT`.
 pub(crate) async fn call(
     file_system: &str,
     daemons: Vec<HsmAddress>,
@@ -120,6 +122,8 @@ async fn post(
     })
 }
 
+/// Converts a daemon's HTTP response. Only the body of a successful drain is read; any other success gives an
+/// empty answer.
 fn parse(request: HsmRequest, status: StatusCode, body: &[u8]) -> Result<HsmAnswer, HsmError> {
     #[derive(Deserialize)]
     struct Envelope {

@@ -65,7 +65,8 @@ struct Connection {
 
 impl Link {
     /// Connects to an agent, and reports the connection's events on `events` until it closes. Without a TLS
-    /// `endpoint`, only loopback addresses are allowed and neither side is authenticated.
+    /// `endpoint`, only loopback addresses are allowed and neither side is authenticated. This returns at
+    /// once, and frames can be queued before the connection is established.
     pub(crate) fn open(
         request: ConnectRequest,
         endpoint: Option<Endpoint>,
@@ -170,6 +171,7 @@ async fn transfer_messages(
         }
     };
 
+    // An orderly close counts as `Refused`, because it shows that the host's kernel is running.
     Some(match result {
         Ok(()) => ConnectError::Refused("the agent closed the connection".to_owned()),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -180,7 +182,8 @@ async fn transfer_messages(
 }
 
 /// Tries all addresses of the host with staggered starts, so that an unresponsive address does not block the
-/// others.
+/// others. `request.timeout` covers the name lookup and all attempts. If all fail, returns the error that
+/// reveals the most about the host.
 async fn connect(request: &ConnectRequest, endpoint: Option<Endpoint>) -> Result<Connection, ConnectError> {
     let deadline = Instant::now() + request.timeout;
     let addresses = resolve(request, deadline).await?;

@@ -19,9 +19,12 @@ pub(crate) async fn run(manager: Manager) {
     let Err(Stopping) = notify_until_stopped(manager).await;
 }
 
+/// Passes the alerts and new events to each configured receiver, until the manager stops. Events from before
+/// this call are not sent. The receivers are updated after each reload.
 async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallible, Stopping> {
     let clock = Clock::new();
     let mut changes = manager.changes();
+    // `after` is the manager's count of recorded events, not a time.
     let (_, mut after) = manager.events(events_after(0)).await?;
     let mut receivers = receivers(&manager, Vec::new()).await?;
 

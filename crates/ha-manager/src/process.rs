@@ -83,6 +83,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         .on_thread_park(batching::pause)
         .build()
         .map_err(start_failure)?;
+    // This feeds systemd's watchdog, if the service has one.
     runtime.spawn(keep_alive());
     // A manager that uses etcd first restarts itself, and then finds the summary.
     let exit = match StandbySummary::inherited() {
@@ -95,6 +96,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         Exit::Signal(signal) => {
             tracing::info!("got {signal}, exiting; resources keep running on the servers")
         }
+        // `execute` replaces this process with a new manager, and returns only if that fails.
         Exit::Restart(summary) => return Err(start_failure(restart::execute(summary.as_ref()))),
     }
     supervisor::stopping();
@@ -175,7 +177,9 @@ impl Process<'_> {
         .await
     }
 
-    /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost.
+    /// Runs as a standby until elected, and then as the leader until the leadership in etcd is lost. A stop
+    /// signal or a detach from etcd also ends the run. The lease is then revoked. A former leader returns
+    /// `Exit::Restart`, and becomes a standby again only after that restart.
     async fn run_with_etcd(&self, summary: StandbySummary) -> Result<Exit, Failure> {
         let StandbySummary { cluster, etcd, etcd_user, copy: local_copy } = summary;
         let mut client = Client::new(&cluster, &etcd)
@@ -312,7 +316,9 @@ impl Process<'_> {
         Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
     }
 
-    /// Runs the engine and its API, and returns the reason why they had to stop.
+    /// Runs the engine and its API, and returns the reason why they had to stop. It also starts the
+    /// notifications and the reload on SIGHUP. A manager that was just detached from etcd submits a takeover
+    /// by itself.
     async fn lead(
         &self,
         mut start: Start,

@@ -29,6 +29,8 @@ pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
     Router::new().route("/api/v1/ha/etcd/{verb}", post(set)).with_state(switch)
 }
 
+/// Detaches this manager from etcd, or attaches it. Unless it is a dry run, this stores the setting and makes
+/// the manager process restart shortly afterwards.
 async fn set(
     (State(switch), ConnectInfo(caller)): Operator<Option<EtcdSwitch>>,
     Path(verb): Path<String>,

@@ -136,7 +136,8 @@ pub(super) struct HostCommand {
     comment: Option<String>,
 }
 
-/// `POST /hosts/{id}`
+/// `POST /hosts/{id}`. Responds to `fence` when the command has ended, without a time limit, and to any other
+/// command as soon as it is accepted.
 pub(super) async fn host(
     operator: Operator,
     Path(id): Path<String>,

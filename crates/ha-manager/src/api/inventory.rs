@@ -148,7 +148,9 @@ impl DraftQuery {
     }
 }
 
-/// `GET /api/v1/ha/file-systems/{name}/draft`
+/// `GET /api/v1/ha/file-systems/{name}/draft`. Surveys the hosts, and returns a configuration for the file
+/// system, made from free devices or from its mounted targets. Writes no file. `sent` has the configuration
+/// files of a standby that has forwarded the request.
 pub(super) async fn draft(
     State(context): State<Context>,
     Path(name): Path<String>,
@@ -165,6 +167,7 @@ pub(super) async fn draft(
     // Other drafts count too, so that two of them do not get the same devices.
     let config = with_drafts(&context, sent, &active).await.map_err(invalid)?;
     let is_import = query.from == Source::Mounted;
+    // Signatures are read only to choose free devices. An import uses the mounted targets instead.
     let surveys = surveys(manager, &active, !is_import, QUERY_TIME).await;
     let site = Site { config: &config, surveys: &surveys };
     let (registered, log_error) = match registered_targets(manager, site, &name).await {
@@ -204,11 +207,15 @@ async fn registered_targets(manager: &Manager, site: Site<'_>, name: &str) -> Re
     Ok(llog::targets(&printed.output))
 }
 
+/// Lists the file systems that are configured, drafted in the files, or only mounted on a host. A host that
+/// does not respond within `LISTING_TIMEOUT` becomes a warning. If a standby has forwarded the request,
+/// `sent` has its configuration files, which are used instead of the leader's.
 async fn listing(context: &Context, sent: StandbyFiles) -> Result<Listing, Problem> {
     let manager = &context.manager;
     let active = manager.config().await?;
 
-    // A listing is most needed during a failover, when `zpool` waits for imports. It shows no use of devices.
+    // Skip the pools: `zpool` blocks while a pool is being imported, as in a failover, and a listing is most
+    // needed then. The disks of pools then look unused, but a listing does not show which devices are in use.
     let query = AgentQuery::Listing(ListingQuery::Survey { signatures: false, skip_pools: true });
     let (with_drafts, surveys) = tokio::join!(
         with_drafts(context, sent, &active),
@@ -225,6 +232,7 @@ async fn listing(context: &Context, sent: StandbyFiles) -> Result<Listing, Probl
     let (configured, nid_changes) =
         manager.read(move |engine| (configured_file_systems(engine, &drafted), nid_changes(engine))).await?;
     let site = Site { config: &config, surveys: &surveys };
+    // Add what is mounted but not configured, and a warning for each host whose survey has failed.
     let mut file_systems = site.complete(configured);
     warnings.extend(site.silences());
 

@@ -156,9 +156,11 @@ impl<'a> PendingCommand<'a> {
 
     /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the
     /// first host of the MGS that is available, so other mounts on its remaining hosts are only a warning.
+    /// Hosts that do not respond are skipped.
     async fn check_mgs_is_alone(&mut self, name: &str) -> Result<(), Problem> {
         let Some(system) = self.config.file_systems.get(name).cloned() else { return Ok(()) };
         let mgs_host = self.location(&system.mgs).await;
+        // `lctl dl` lists the Lustre devices of a host.
         let query = Query::Lctl(vec!["dl".to_owned()]);
         let results = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
         let device_lists = results.into_iter().filter_map(|(host, result)| Some((host, result.ok()?)));
@@ -187,7 +189,9 @@ impl<'a> PendingCommand<'a> {
         Ok(())
     }
 
-    /// Determines the retirement stage for an OST, and adds notes on the data that remains on it.
+    /// Determines the retirement stage for an OST, and adds notes on the data that remains on it. Without
+    /// `remove`, the OST only gets no new objects. With it, the OST is deleted from the MGS if that Lustre
+    /// version supports it, and is otherwise only deactivated. This changes nothing on the servers.
     async fn retirement(&mut self, name: &str) -> Retirement {
         let Some((ost, mgs)) = self.target_and_mgs(name) else { return Retirement::NoNewObjects };
         self.notes.after.extend(self.usage(&ost).await);
@@ -297,7 +301,9 @@ fn change_request(
     ChangeRequest { by: caller.to_string(), reason, dry_run, force: false }
 }
 
-/// `POST /api/v1/ha/file-systems/{name}/{verb}`
+/// `POST /api/v1/ha/file-systems/{name}/{verb}`. The verbs `create`, `extend` and `nids` also load the
+/// configuration files. If a standby has forwarded the request, `sent` has its files, which are used instead
+/// of the leader's.
 pub(super) async fn file_system(
     operator: Operator,
     Path((name, verb)): Path<(String, String)>,

@@ -125,6 +125,8 @@ fn add_hosts(page: &mut Page, status: &DetailedStatus) {
     }
 }
 
+/// Adds the metrics of each group, and the failure count of each resource. The `host` label is empty unless
+/// the group is on exactly one host.
 fn add_groups(page: &mut Page, status: &DetailedStatus) {
     let help = "1 if all resources of the group are running. The host label gives the group's location.";
     page.family("lustre_ha_group_running", Kind::Gauge, help);

@@ -20,6 +20,8 @@ use crate::configuration::new_file_system::{self, DiskChoice};
 use crate::configuration::{ChangeRequest, NewFile, Proposal, blocking, invalid};
 use crate::handle::Manager;
 
+/// Generates the file for `disks`, and submits the command as a dry run first. Unless the request itself is a
+/// dry run, it then writes the file and submits the command. If that fails, the file remains as a draft.
 pub(super) async fn create(
     context: &Context,
     name: &str,
@@ -30,7 +32,8 @@ pub(super) async fn create(
     let Draft { text, warnings, .. } = draft(context, name.to_owned(), disks).await?;
     let file = NewFile { file_system: name.to_owned(), text };
 
-    // A request that the engine would refuse must leave no file behind.
+    // A request that the engine would refuse must leave no file behind. So `propose` gets `true` for a dry
+    // run here, and writes the file only in the second call.
     let proposal = propose(manager, file.clone(), true).await?;
     let preview =
         submit(manager, name, proposal, &warnings, ChangeRequest { dry_run: true, ..change.clone() }).await?;

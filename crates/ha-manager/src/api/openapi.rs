@@ -248,6 +248,7 @@ pub(super) async fn document() -> Json<Value> {
     document
 }
 
+/// Returns the JSON schema of an alert. Only the values of `kind` are derived from the types.
 fn alert_schema() -> Value {
     let kinds: Vec<&str> = AlertKind::ALL.iter().map(|kind| kind.as_str()).collect();
     json!({

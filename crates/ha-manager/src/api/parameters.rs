@@ -133,6 +133,8 @@ impl ParameterScope {
         manager.read(|engine| Self::from_engine(engine, system)).await?
     }
 
+    /// Collects the hosts, targets and parameter history of a file system, without querying any server.
+    /// `standbys` are failover hosts that run none of its MDTs and OSTs now, not standby managers.
     fn from_engine(engine: &Engine, system: String) -> Result<Self, Problem> {
         let all = &engine.config().file_systems;
         let Some(own) = all.get(&system) else {
@@ -260,6 +262,7 @@ impl ParameterScope {
             }
         }
 
+        // The `osc.active` setting of a retired OST is not a manual change, so it is hidden.
         let mut logs = Logs::read(&self.system, version, &texts);
         for target in &self.retired {
             logs.pass_over_retired(target);

@@ -61,6 +61,8 @@ pub(super) fn sending(router: Router, files: Arc<WorkingCopy>) -> Router {
     router.layer(from_fn_with_state(files, send))
 }
 
+/// The standby's middleware: puts its configuration files in front of the body of a request that reads files.
+/// If the leader has loaded them, records the version that they have become.
 async fn send(
     State(copy): State<Arc<WorkingCopy>>,
     request: Request,
@@ -94,6 +96,7 @@ async fn send(
                        which reads only its own files; run the command on the leader's host";
             return Err(Problem::new(ErrorKind::Conflict, why));
         }
+        // The leader has not loaded the files.
         None | Some(0) => {}
         Some(version) => {
             blocking(move || {

@@ -105,6 +105,8 @@ async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
     ([(header::LOCATION, location)], Problem::new(ErrorKind::NotLeader, text)).into_response()
 }
 
+/// Passes a request from the Unix socket on to the leader, under the caller's name, and returns the response.
+/// Only connecting has a timeout. After an error, a command may have been executed all the same.
 async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut request: Request) -> Response {
     let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
     let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
@@ -118,7 +120,8 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
         Err(error) => return context.unresponsive(address, &error),
     };
 
-    // Never forward a request twice: two standbys may each consider the other to be the leader.
+    // Never forward a request twice: two standbys may each consider the other to be the leader. A request
+    // that already has the user header counts as forwarded.
     let user = HeaderValue::try_from(caller.to_string()).unwrap_or(HeaderValue::from_static("unknown"));
     let was_forwarded = request.headers_mut().insert(grant::USER, user).is_some();
     if was_forwarded {

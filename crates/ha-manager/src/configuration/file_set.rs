@@ -105,6 +105,8 @@ impl FileSet {
     /// `backup_suffix`.
     ///
     /// All new texts are on disk before the first file is replaced, so that a full disk changes nothing.
+    /// Fails without replacing a file if any was edited since this set was read. Each file is replaced
+    /// atomically, but the set as a whole is not.
     pub(super) fn write(&self, writes: &Writes, backup_suffix: &str) -> io::Result<()> {
         let mut steps = Vec::new();
         for (id, text) in writes {
@@ -114,7 +116,7 @@ impl FileSet {
             steps.push(step);
         }
 
-        // Check as late as possible that no edit would be overwritten.
+        // Check as late as possible that no edit would be overwritten. The stamps are modification times.
         if stamps(&self.path) != self.stamps {
             return Err(io::Error::other("a file was edited during the update"));
         }

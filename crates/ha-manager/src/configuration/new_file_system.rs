@@ -72,7 +72,8 @@ impl NewTarget<'_> {
     }
 }
 
-/// The targets of each role are numbered in the order of `choices`. The surveys must include signatures.
+/// Checks a choice of disks, and returns the text of the new file system's file, without writing it. The
+/// targets of each role are numbered in the order of `choices`. The surveys must include signatures.
 pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Result<Draft, ChoiceError> {
     check_fsname(name).map_err(|rule| ChoiceError::InvalidName { rule })?;
     if site.config.file_systems.contains_key(name) || site.mounts().any(|mount| mount.system == Some(name)) {
@@ -90,8 +91,10 @@ pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Resul
             );
         }
     }
+    // The first target is the MGT, or else MDT0000. `check_choices` has made sure that there is one.
     let mgs_owner = shared_mgs(site, &targets[0])?;
 
+    // Start with a warning for each host whose survey has failed.
     let mut warnings = site.silences();
     for target in targets.iter().filter(|target| target.hosts.len() == 1) {
         warnings.push(format!("{} cannot fail over: no other host has {}", target.name, target.device.path));
@@ -160,6 +163,8 @@ fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a Fi
     Ok(Some(owner))
 }
 
+/// Returns the text of the file. `targets` must begin with the MGT, or else with the first MDT. `mgs_owner`
+/// is the file system whose MGS is shared, if any. Fails if no NIDs are known for a host.
 fn yaml(
     site: Site<'_>,
     name: &str,

@@ -59,7 +59,8 @@ pub(crate) struct ChangeRequest {
 }
 
 impl ConfigVersions {
-    /// Continues the history with the configuration that a new leader starts with, and adds it to `config`.
+    /// Continues the history with the configuration that a new leader starts with, and writes the history
+    /// file. With etcd, this also adds the history to `config.source`.
     pub(crate) fn start(
         files: Arc<WorkingCopy>,
         config: &mut Config,
@@ -176,6 +177,9 @@ impl ConfigVersions {
         task.await.map_err(|error| Problem::new(ErrorKind::Internal, error))?
     }
 
+    /// Submits a command together with a new configuration, one change at a time. Without `force`, rejects
+    /// files that would undo newer changes. If the engine accepts the command, records the new version. The
+    /// inner error is the engine's refusal. A dry run neither waits for its turn nor records anything.
     async fn check_and_submit(
         self: Arc<Self>,
         manager: &Manager,

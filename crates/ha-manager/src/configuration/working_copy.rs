@@ -177,6 +177,8 @@ impl WorkingCopy {
     }
 
     /// Compares the files with the configuration in the local copy of the state, if either has changed.
+    /// Rewrites the outdated files that were not edited, and logs a warning about the others. A failed update
+    /// is repeated after `RETRY_INTERVAL`, or after the next change.
     fn poll(&self) {
         let mut memory = self.memory.lock();
         if memory.failed_at.take_if(|at| at.elapsed() > RETRY_INTERVAL).is_some() {
@@ -187,6 +189,7 @@ impl WorkingCopy {
         let Some(stored) = self.take_configuration_to_compare(&mut memory) else { return };
         *self.rejected_key.lock() = first_rejected_key(&stored);
 
+        // `false` means that this is not a dry run.
         let warning = match self.update(&stored, UpdateMode::Automatic, false) {
             Ok(report) => {
                 report.changes.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
@@ -269,6 +272,9 @@ impl WorkingCopy {
         })
     }
 
+    /// Rewrites, creates and removes files so that they match `stored`, and keeps a backup of each old text.
+    /// In the mode `Automatic`, files that may have been edited are only reported as outdated. Also saves the
+    /// base, which is the content of each file when it last matched. A dry run writes nothing.
     fn try_update(
         &self,
         stored: &Stored,

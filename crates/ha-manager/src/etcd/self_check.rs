@@ -155,7 +155,7 @@ impl SelfCheck {
         let mut unreached = BTreeMap::new();
 
         loop {
-            // Keep the maximum number of probes running.
+            // Keep the maximum number of probes running. Here a probe is only a handshake with the agent.
             for (host, (address, port)) in waiting.by_ref().take(MAX_CONCURRENT_PROBES - probes.len()) {
                 let request = ConnectRequest {
                     link: LinkId(0),

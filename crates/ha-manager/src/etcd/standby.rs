@@ -11,7 +11,8 @@ use super::{Client, CopyFile};
 use crate::handle::Leadership;
 
 /// Runs as a standby until this manager is elected, and then returns the state stored in etcd. Fails if the
-/// local copy cannot be written.
+/// local copy cannot be written. Meanwhile, it keeps that copy up to date, and publishes the current leader
+/// through `leadership`. `is_outranked` is true while another standby would be a better leader.
 pub(crate) async fn wait(
     standby: &mut Standby,
     clock: Clock,

@@ -37,7 +37,8 @@ const IPMITOOL_OPTIONS: [(&str, &[&str]); 7] = [
 ];
 
 /// Queries a BMC for the UUID of its machine. Returns [`DeviceAnswer::Unsupported`] if the device has no
-/// UUID, or if the query would expose a secret.
+/// UUID, or if the query would expose a secret. This runs `ipmitool` instead of the fence agent, so only the
+/// variants of `fence_ipmilan` are supported, and only if `ipmitool` is installed.
 pub(super) async fn identify(
     path: &AgentPath,
     device: &FenceDevice,

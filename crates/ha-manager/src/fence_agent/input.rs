@@ -30,7 +30,7 @@ pub(crate) enum ParameterError {
 
 impl DeviceParameters {
     /// Collects the parameters of a device, and reads its secrets from their files. Error messages never
-    /// contain a secret.
+    /// contain a secret. Blocks on file access. Fails if a name or value could not be passed as one line.
     pub(crate) fn read(device: &FenceDevice) -> Result<Self, ParameterError> {
         let mut values = BTreeMap::new();
         for (name, parameter) in &device.parameters {

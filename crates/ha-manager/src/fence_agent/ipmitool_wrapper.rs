@@ -42,7 +42,8 @@ pub(crate) struct IpmitoolWrapper {
 }
 
 /// Sets up the wrapper. Returns `None` if the device does not need it, or if this program cannot act as the
-/// wrapper.
+/// wrapper. It is also `None` if the site has its own way to run ipmitool or to supply the password, or if
+/// ipmitool is not found. The fence agent then gets the configured parameters unchanged.
 pub(crate) fn prepare(
     path: &AgentPath,
     device: &FenceDevice,
@@ -63,6 +64,7 @@ pub(crate) fn prepare(
     let environment =
         vec![(IPMITOOL_VARIABLE, ipmitool.into_os_string()), (PASSWORD_FILE_VARIABLE, file_name.into())];
 
+    // `-` is the dummy password.
     let mut overrides: BTreeMap<String, String> =
         parameters.names(PASSWORD_PARAMETERS).map(|name| (name.to_owned(), "-".to_owned())).collect();
     overrides.insert("ipmitool_path".to_owned(), wrapper.to_owned());

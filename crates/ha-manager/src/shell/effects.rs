@@ -17,6 +17,8 @@ use crate::links::{ConnectRequest, Link};
 use crate::{fence_agent, hsm};
 
 impl Shell {
+    /// Executes an effect without blocking; results arrive later as events. This does not check whether the
+    /// effect's records are durable or the etcd lease is valid, so the caller must have done that.
     pub(super) fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Connect { link, host, address, port, timeout } => {
@@ -52,6 +54,9 @@ impl Shell {
         }
     }
 
+    /// Runs a fence agent in a task of its own, which reports `Event::Fenced`. `Monitor` and `Identify` calls
+    /// first wait until fewer than `MAX_CONCURRENT_CHECKS` of them are running, and `timeout` does not
+    /// include that wait.
     fn call_fence_device(
         &mut self,
         call: CallId,

@@ -120,6 +120,8 @@ pub(crate) fn start(parts: Parts) -> (impl Future<Output = StopReason>, Manager)
 }
 
 impl Shell {
+    /// Creates the engine and its shell. Also returns the engine's first effects, which the caller must
+    /// commit, and the store's reports for the event loop.
     fn new(parts: Parts, events: mpsc::Sender<Event>) -> (Self, Effects, mpsc::UnboundedReceiver<Report>) {
         let clock = parts.clock;
         let mut effects = Effects::default();
@@ -147,6 +149,9 @@ impl Shell {
         (shell, effects, parts.reports)
     }
 
+    /// The event loop. It serves, in this order of priority, the store's reports, events such as agent
+    /// messages, timers and API requests. Returns only if this manager must stop: it no longer leads, or too
+    /// many decisions are waiting for the store.
     async fn run(
         &mut self,
         mut events: mpsc::Receiver<Event>,
@@ -157,6 +162,7 @@ impl Shell {
         loop {
             // While new connections wait for the store, silence must not count against the hosts.
             let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
+            // `drive` sends the next request to etcd if one is due, and returns when to call it again.
             let wake = match &mut self.store {
                 Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
                 Store::File(_) => tick,
@@ -177,6 +183,7 @@ impl Shell {
                 // timer expired.
                 Some(event) = events.recv() => self.handle(event),
                 () = self.clock.sleep_until(wake) => {
+                    // Otherwise only etcd is due, which the next iteration handles.
                     if wake == tick {
                         self.handle(Event::Tick);
                     }
@@ -215,6 +222,8 @@ impl Shell {
     }
 
     /// Sends the records of one step of the engine to the store, and executes the effects that need not wait.
+    /// Also logs the new history events, and wakes the clients that wait for a change. It does not wait for
+    /// the store.
     fn commit_effects(&mut self, effects: Effects) {
         let now = self.clock.now();
         let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
@@ -228,6 +237,7 @@ impl Shell {
             }
         }
 
+        // In a large and idle cluster, the loop pauses briefly to collect events. A commit suspends that.
         self.batching.stepped(now.mono, self.links.len(), self.engine.config().settings.heartbeat_interval);
         if let Some(commit) = commit {
             self.batching.interrupt(now.mono);
@@ -245,7 +255,8 @@ impl Shell {
         }
     }
 
-    /// Handles a report from the store. Fails if this manager must stop.
+    /// Handles a report from the store. Fails if this manager must stop. Then executes the effects that were
+    /// waiting for the store.
     fn handle_report(&mut self, report: Report) -> Result<(), StopReason> {
         let now = self.clock.now();
         match (report, &mut self.store) {

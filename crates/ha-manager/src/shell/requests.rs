@@ -67,6 +67,8 @@ impl Shell {
         }
     }
 
+    /// Passes an operator's command to the engine. `reply` is sent once the decision is durable, not when the
+    /// command has completed. While the store fails or hangs, every command is refused, even a dry run.
     fn handle_command(
         &mut self,
         command: OperatorCommand,
@@ -138,7 +140,8 @@ impl Shell {
         alerts
     }
 
-    /// Returns the newest events that match, oldest first.
+    /// Returns the newest events that match, oldest first. Without `since` and `after`, the events from
+    /// before the last clearing of the list are left out.
     fn select_events(&self, filter: &EventFilter) -> Vec<DetailedEvent> {
         let state = self.engine.state();
         let since = match (filter.since, filter.after) {
