@@ -34,6 +34,9 @@ pub(crate) enum DeliveryError {
     Task(#[from] JoinError),
 }
 
+/// Makes one attempt to deliver a notification: a mail through `sendmail`, a webhook through `curl`, or a
+/// call of the site's program, which gets the webhook's JSON on standard input. Secret files are read on each
+/// call.
 pub(crate) async fn deliver(way: NotifyWay, message: Message, origin: Origin) -> Result<(), DeliveryError> {
     match way {
         NotifyWay::Mail { to, from, sendmail } => {
@@ -74,6 +77,8 @@ async fn resolve_secret(parameter: Parameter) -> Result<String, DeliveryError> {
     }
 }
 
+/// Runs a program with `input` on standard input, and kills it after `DELIVERY_TIMEOUT`. If it fails, the
+/// error has the last line of its standard error.
 async fn run(path: &str, arguments: &[&str], input: String) -> Result<(), DeliveryError> {
     let arguments: Vec<OsString> = arguments.iter().map(Into::into).collect();
     let program = Program {

@@ -51,7 +51,8 @@ pub struct Program<'a> {
 /// them immediately.
 ///
 /// `limit` matters only if the caller is killed: the program is then killed at most two seconds after the
-/// limit. Fails if the program cannot be run.
+/// limit. Fails if the program cannot be run. The caller must enforce its own timeout. An unsuccessful exit
+/// status is not an error.
 pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, ProcessError> {
     let call = next_call();
     let mut child = Running::start(&mut command(&program, limit, &call), &program.input)

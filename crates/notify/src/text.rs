@@ -50,6 +50,8 @@ fn local_time(at: i64) -> String {
     time.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
+/// Formats the text of a mail: the new alerts, the failovers and fencings, and then the alerts that have
+/// cleared. Times are in the local time zone.
 fn body(message: &Message, origin: &Origin) -> String {
     let mut lines = Vec::new();
     for alert in &message.alerts {
@@ -188,6 +190,8 @@ impl<'a> WebhookAlert<'a> {
         }
     }
 
+    /// Formats the alert for the payload. Its fingerprint depends on its name, severity, object and text, but
+    /// not on `status`, so the firing and the resolved form of an alert have the same one.
     fn to_json(&self, cluster: &str, status: &str, ends_at: &str) -> Value {
         let Self { name, object, text, .. } = self;
         let severity = severity_name(self.severity);
