@@ -41,7 +41,8 @@ pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<()
     Ok(())
 }
 
-/// Decodes the lines written by [`line()`].
+/// Decodes the lines written by [`line()`]. Invalid lines are skipped and reported in the result, and the
+/// lines after them are still read.
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
     let mut found = Read { records: Vec::new(), good: 0, torn: false, damaged: Vec::new() };
 

@@ -74,7 +74,7 @@ impl SuggestedCommand {
     }
 
     /// Reads the `command` of an alert from a manager that sends only the command line. The oldest managers
-    /// call the program `coordinatool-client`.
+    /// call the program `coordinatool-client`. Returns `None` for any other command line.
     pub(crate) fn from_command_line(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
         let arguments = match words[..] {
@@ -109,6 +109,7 @@ impl SuggestedCommand {
 }
 
 impl fmt::Display for SuggestedCommand {
+    /// Writes the command line that the operator should run.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Activate { host } => write!(f, "ctool ha activate {host}"),

@@ -66,6 +66,9 @@ fn check_fencing(reader: &mut Reader, config: &Config, locations: &Locations) {
     }
 }
 
+/// Warns about fence agents with known problems, and about a host that cannot be proven to be off.
+/// `movable_group` is one of the host's groups that has failover hosts, and serves only as an example in the
+/// message.
 fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &GroupId, at: &Location) {
     let id = &host.id;
     let agents: Vec<&str> =
@@ -98,6 +101,7 @@ fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &Group
 fn check_leases(reader: &mut Reader, config: &Config, locations: &Locations) {
     let Settings { heartbeat_interval, detection_time, .. } = config.settings;
     for (id, host) in &config.hosts {
+        // `lease` is the time without contact to the manager after which the watchdog resets the host.
         let (Some(lease), Some(at)) = (host.self_protection, locations.hosts.get(id)) else { continue };
         let at = at.key("self_protection");
 
@@ -122,13 +126,16 @@ fn check_leases(reader: &mut Reader, config: &Config, locations: &Locations) {
 }
 
 /// Reports resources that are the same device. The manager would treat them as independent, and could start
-/// them on two hosts at the same time.
+/// them on two hosts at the same time. Resources that only use the same device from different groups, or the
+/// same host-local name on different hosts, get a warning.
 fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &Locations) {
     // Iterate in file order, so that the error points to the second definition.
     let mut in_file_order: Vec<(&Location, &ResourceId)> =
         locations.resources.iter().map(|(id, at)| (at, id)).collect();
     in_file_order.sort();
 
+    // Two resources are duplicates if they have the same identity, or if they have the same storage name and
+    // both would activate the device.
     let mut by_identity: BTreeMap<&Identity, Vec<&Resource>> = BTreeMap::new();
     let mut by_storage: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
     let mut reused_names = Vec::new();

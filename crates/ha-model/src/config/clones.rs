@@ -61,7 +61,8 @@ pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawRe
 }
 
 /// Replaces the resources of each clone with one instance per host. Each clone comes with its members,
-/// parents first.
+/// parents first. Also adds one group per clone and host. Above `MAX_INSTANCES` in total, it reports an error
+/// and changes nothing.
 pub(super) fn instantiate(
     reader: &mut Reader,
     clones: &[(RawClone, Vec<ResourceId>)],

@@ -130,6 +130,7 @@ fn time_or_default(time: Option<Duration>) -> String {
     time.map_or("(default)".to_owned(), format_duration)
 }
 
+/// Returns one line for each cluster setting that differs. The values of the etcd settings are not shown.
 fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     // The pattern has no `..`, so that a new setting cannot be forgotten here.
     let Settings {
@@ -205,6 +206,8 @@ fn device_names(level: &FenceLevel) -> String {
     level.devices.iter().map(|device| device.name.as_str()).collect::<Vec<_>>().join(" and ")
 }
 
+/// Returns one line for each change of a host. If its fence levels or devices have changed, the settings of
+/// the individual devices are not compared.
 fn host(old: &Host, new: &Host) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("address", old.listens(), new.listens());
@@ -248,6 +251,8 @@ fn shown_text(name: &str, text: &str) -> String {
     if may_be_secret(name, text) { PLACEHOLDER.to_owned() } else { format!("{text:?}") }
 }
 
+/// Returns one line for each change of a resource. Its dependents are not compared; such a change shows as
+/// `depends on` of the dependent.
 fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("kind", &old.spec.kind, &new.spec.kind);

@@ -15,6 +15,8 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(5);
 /// The shortest lease that etcd grants with its default timing (`MinLeaseTTL` in `etcdserver/server.go`).
 const MIN_LEASE: Duration = Duration::from_secs(2);
 
+/// Parses `etcd`, `etcd_certificate` and `etcd_lease`. Returns `None` only if `etcd` is not set. Invalid
+/// members are reported and left out, and the lease is rounded down to whole seconds.
 pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
     let etcd = cluster.get("etcd");
     etcd.node?;
@@ -123,6 +125,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
     // leases when it elects a new leader (`Promote` in `lease/lessor.go`).
     let takeover_time = etcd.lease * 2 + Duration::from_secs(5);
     for host in config.hosts.values() {
+        // This `lease` is the timeout of the host's watchdog, not the lease in etcd.
         if host.self_protection.is_some_and(|lease| lease < takeover_time) {
             let message = format!("host {} may reset itself while a standby manager takes over", host.id);
             let hint = format!("set its `self_protection` to at least {}", format_duration(takeover_time));

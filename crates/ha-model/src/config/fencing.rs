@@ -163,7 +163,7 @@ pub(super) fn of_host(
 }
 
 /// Parses HALO's `fence_agent` and `fence_parameters`. In addition to HALO's values, any fence agent's name
-/// is accepted.
+/// is accepted. Also returns the `target` of `fence_test`, which overrides the host's name.
 fn halo_device(
     reader: &mut Reader,
     agent_field: &Field<'_>,
@@ -295,6 +295,8 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
     if devices.is_empty() { None } else { Some(FenceLevel { devices }) }
 }
 
+/// Parses one fence device. Returns `None` if the item is not a mapping or has no valid agent. Other invalid
+/// values are reported, and are left out or get their defaults.
 fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
     let fields = reader.fields(item, &keys::FENCE_DEVICE)?;
     let agent = fields.get("agent");

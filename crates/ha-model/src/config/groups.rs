@@ -148,7 +148,8 @@ impl Owners<'_> {
     }
 }
 
-/// Parses the groups, then adds the groups `derived` from targets and the instances of clones.
+/// Parses the groups, then adds the groups `derived` from targets and the instances of clones. Returns the
+/// groups and their resources. A resource that belongs to no group or clone is dropped.
 pub(super) fn read(
     reader: &mut Reader,
     field: &Field<'_>,
@@ -369,7 +370,8 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     Some((group, processes.resources))
 }
 
-/// Returns the home host and the failover hosts: from `home_host` and `failover_hosts`, or from `hosts`.
+/// Returns the home host and the failover hosts: from `home_host` and `failover_hosts`, or from `hosts`. With
+/// `hosts`, the first host in sorted order takes the place of the home host.
 fn group_hosts(reader: &mut Reader, fields: &Field<'_>, hosts: &Hosts) -> (Option<HostId>, Vec<HostId>) {
     let mut host_set = rules::hosts(reader, fields, hosts);
     let home = if fields.has("hosts") {

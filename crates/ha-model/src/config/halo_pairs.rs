@@ -75,7 +75,8 @@ struct Collected {
 }
 
 impl Collected {
-    /// Collects a host's resources, and returns the host without them.
+    /// Collects a host's resources, and returns the host without them. Also creates a group for each resource
+    /// that requires no other. `index` is the host's position in `hosts`, for error messages.
     fn take_from_host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
         let Value::Map(entries) = &host.value else { return host.clone() };
         let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();

@@ -75,7 +75,8 @@ struct Line<'a> {
 }
 
 /// Imports a state file, skipping damaged records. Times in the future are clamped to `now` (wall clock,
-/// nanoseconds).
+/// nanoseconds). Returns records for the history, and for the groups and hosts that are still unmanaged,
+/// deactivated or fenced.
 pub fn import(text: &[u8], now: i64) -> Imported {
     let text = String::from_utf8_lossy(text);
     let (lines, mut warnings) = parse_lines(&text, now);

@@ -95,7 +95,7 @@ impl Hosts {
     }
 }
 
-/// Parses all hosts.
+/// Parses all hosts. An invalid host, and a second host with the same id, are reported and left out.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     let items = reader.list(field).unwrap_or_default();
     if items.is_empty() && field.node.is_some() {

@@ -71,7 +71,8 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
     load_with(text, file, &[])
 }
 
-/// Like [`load`], but also loads the files of `ha.d`.
+/// Like [`load`], but also loads the files of `ha.d`. `file` is the name of the main file, whose content is
+/// `text`. Nothing is read from disk.
 ///
 /// # Errors
 /// Returns all errors, grouped by file.
@@ -137,7 +138,8 @@ fn resource_lines(config: &Config, locations: &Locations) -> BTreeMap<ResourceId
     lines
 }
 
-/// Reads the sections of the main file, and the files of `ha.d`, whose trees are `extra_roots`.
+/// Reads the sections of the main file, and the files of `ha.d`, whose trees are `extra_roots`. Problems go
+/// to `reader`, and the configuration is usable only if there is no error.
 fn read(
     reader: &mut Reader,
     fields: &Field<'_>,

@@ -182,6 +182,7 @@ pub struct Etcd {
 }
 
 impl Default for Settings {
+    /// Returns the values of the settings that `cluster` does not set.
     fn default() -> Self {
         Self {
             cluster: "lustre".to_owned(),

@@ -70,6 +70,7 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     })
 }
 
+/// Parses how a receiver is notified, which must be exactly one of `mail`, `webhook` and `program`.
 fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay> {
     // The URL of a webhook may be a secret, so it can be given under `secrets` instead.
     let mut secrets = secrets(reader, &fields.get("secrets"));
@@ -96,6 +97,7 @@ fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay>
             url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
             authorization: secrets.remove("authorization"),
         },
+        // Only `program` is left.
         _ => NotifyWay::Program { words: command_line(reader, fields)? },
     })
 }

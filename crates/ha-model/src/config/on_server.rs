@@ -120,7 +120,8 @@ fn problem_of_resource(loaded: &Loaded, id: &ResourceId, message: String) -> Pro
 }
 
 /// Reports resources that are duplicates according to their agent's metadata. `unique` maps each kind to the
-/// parameters that the metadata marks as unique.
+/// parameters that the metadata marks as unique. Resources with none of these parameters, network file
+/// systems and clone instances are not compared.
 pub fn check_unique(loaded: &Loaded, unique: &BTreeMap<String, Vec<String>>) -> Vec<Problem> {
     let mut by_kind_and_values: BTreeMap<(&str, Vec<&str>), Vec<&Resource>> = BTreeMap::new();
     let mut problems = Vec::new();
@@ -230,6 +231,8 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
     problems
 }
 
+/// Reports each line of `fstab` that mounts a managed device, or mounts on a managed mount point, without an
+/// operator's command.
 fn check_fstab(fstab: &str, managed: &Managed<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (number, line) in (1..).zip(fstab.lines()) {

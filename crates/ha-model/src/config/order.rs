@@ -24,7 +24,8 @@ pub(super) struct StartOrder {
     pub targets: Vec<Arc<[ResourceId]>>,
 }
 
-/// Computes the start order and reports cycles. `parent` and `after` have one element per resource.
+/// Computes the start order and reports cycles. `parent` and `after` have one element per resource. After a
+/// cycle, the result has no order at all.
 pub(super) fn start_order(
     reader: &mut Reader,
     raw: &[RawResource],
@@ -62,7 +63,8 @@ fn predecessors(index: usize, parent: &[Option<usize>], after: &[Vec<After>]) ->
     parent[index].into_iter().chain(after[index].iter().flat_map(|entry| &entry.resources).copied())
 }
 
-/// Sorts the resources so that each follows its predecessors. On failure, returns a cycle.
+/// Sorts the resources so that each follows its predecessors. On failure, returns a cycle. A predecessor is
+/// the parent or an `after` entry. The cycle ends with its first resource again.
 fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
     let count = parent.len();
     let mut unsorted_predecessors = vec![0_usize; count];
@@ -132,7 +134,9 @@ impl Member {
     }
 }
 
-/// Returns, for each resource, the targets that start before it. `sequence` is the topological order.
+/// Returns, for each resource, the targets that start before it. `sequence` is the topological order. The
+/// order follows the targets' roles: MGS, MDT0000, other MDTs, OSTs. A role that is not configured is guessed
+/// from names. A resource without a role gets an empty list.
 fn earlier_targets(
     raw: &[RawResource],
     parent: &[Option<usize>],

@@ -38,6 +38,9 @@ struct Process<'a> {
     timeout: Duration,
 }
 
+/// Parses a group's `processes`. The resources are a generated root and a chain of the processes in the
+/// configured level. The processes of the levels `plan` and `test` become checks, whose results count only in
+/// the mode `test`.
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes> {
     let group = GroupId::from(name(reader, fields)?);
     let items = reader.list(&fields.get("processes"))?;
@@ -109,6 +112,8 @@ fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
     Some(name)
 }
 
+/// Parses one process. The default mode is `respawn`, and the default level is `start`. Returns `None` if the
+/// item is not a mapping, or if its name or mode is invalid.
 fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     let fields = reader.fields(item, &keys::PROCESS)?;
     let name = name(reader, &fields);

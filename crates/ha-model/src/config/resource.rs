@@ -100,6 +100,8 @@ pub(super) fn read(
     (resources, index)
 }
 
+/// Parses one resource. Returns `None` only if the item is not a mapping or has no valid name; other errors
+/// are only reported.
 fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
     let fields = reader.fields(item, &keys::RESOURCE)?;
     let name = reader.name(&fields.get("name"));
@@ -177,6 +179,8 @@ fn hint_for_kind(kind: &str) -> String {
     }
 }
 
+/// Parses a resource's parameters. Invalid and reserved ones are reported and left out. `kind` is used only
+/// to warn about missing parameters.
 fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<String, String> {
     let at = fields.at.key("parameters");
     let given = reader.texts(&fields.get("parameters"));

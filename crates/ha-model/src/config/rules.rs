@@ -53,7 +53,10 @@ fn add_hosts(set: &NodeSet, all: &Hosts, hosts: &mut BTreeSet<HostId>) -> Result
     Ok(())
 }
 
+/// Parses the placement rules of a group. The checks of its `processes` come before those of `test`. The
+/// names of other groups are checked later, by `resolve`.
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Rules {
+    // `counts` means that the result of the command decides the test.
     let own = reader
         .one_or_more(&fields.get("test"))
         .into_iter()
@@ -110,6 +113,7 @@ pub(super) fn resolve(
             reader.error(&at.key("together_with"), reason);
         }
 
+        // A group floats if it has `hosts` in place of a `home_host`.
         if *floats {
             check_has_no_device(reader, group, resources, at);
         }

@@ -34,7 +34,8 @@ enum Unshareable {
 }
 
 /// Makes each resource with several parents the root of its own tree, or reports why it cannot be shared.
-/// `group_hosts` has the hosts of each group with a `home_host`, by the name of its root.
+/// `group_hosts` has the hosts of each group with a `home_host`, by the name of its root. Returns a clone for
+/// each such resource, which the caller must instantiate.
 pub(super) fn detach(
     reader: &mut Reader,
     raw: &[RawResource],
@@ -76,7 +77,8 @@ pub(super) fn detach(
     shared
 }
 
-/// Returns all hosts on which one of the parents may run.
+/// Returns all hosts on which one of the `parents` of `child` may run. Fails if `child` or a resource below
+/// it must never run on two hosts, or unless each parent is in a different group with a `home_host`.
 fn hosts_of_shared(
     raw: &[RawResource],
     forest: &Forest,
@@ -93,6 +95,7 @@ fn hosts_of_shared(
     for &parent in parents {
         let mut root = parent;
         while let Some(above) = forest.parent[root] {
+            // A resource that is shared itself belongs to no single group.
             if forest.extra_parents.contains_key(&root) {
                 return Err(Unshareable::ParentWithoutGroup(parent));
             }

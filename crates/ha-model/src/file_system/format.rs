@@ -199,6 +199,7 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     // An agent stores its intent before it writes. A signature without an intent, or with another label than
     // the intent has, is therefore the data of someone else.
     let Some(FormatIntent { format: made, stage }) = intent else { return foreign(path, signature) };
+    // Lustre writes `:` in place of the label's `-` before the first mount, and `=` after a writeconf.
     let is_fresh = signature.label == with_sign(&made.label, ':');
     if !is_fresh && signature.label != made.label && signature.label != with_sign(&made.label, '=') {
         return foreign(path, signature);
@@ -209,6 +210,7 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     }
 
     // An interrupted first mount may have left the target mounted. Any other use of the device is not ours.
+    // `MountFailed` sorts before `Mounting` and does not count, because it has written no data.
     let was_mounted = *stage >= Stage::Mounting;
     let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
     if is_as_wanted && was_mounted && content.is_mounted {

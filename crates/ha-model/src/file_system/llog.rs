@@ -73,6 +73,8 @@ impl<'a> Record<'a> {
         self.fields.split(", ").find_map(|field| field.strip_prefix(name)?.strip_prefix(": "))
     }
 
+    /// Returns the parameter that this record sets, with its value and the `lctl` method that has set it.
+    /// Returns `None` for any other record.
     fn assignment(&self) -> Option<Assignment<'a>> {
         // `security` records also have a parameter, but it is a rule and not a setting.
         if !matches!(self.field("event")?, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout") {

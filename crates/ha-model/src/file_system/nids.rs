@@ -43,9 +43,10 @@ pub struct Mismatch {
     pub warning: String,
 }
 
-/// Compares the configured NIDs with those of the servers and the mounted targets. `unfinished` is a `ctool
-/// fs nids` command that has not rewritten all targets yet; its new configuration applies from the moment the
-/// command starts.
+/// Compares the configured NIDs with those of the servers and the mounted targets. `unfinished` is a
+/// `ctool fs nids` command that has not rewritten all targets yet; its new configuration applies from the
+/// moment the command starts. Returns `None` if the configured NIDs are in effect or no mount source is
+/// configured, and otherwise only the first mismatch.
 pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
@@ -63,6 +64,7 @@ pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandI
     } else {
         // Only a mounted target shows which NIDs are written on the disks.
         source = if mounts.is_empty() { None } else { Some(configured_source) };
+        // No mismatch was found, so without an unfinished command the `?` returns `None`.
         cause = format!("command {} has not rewritten all targets", unfinished?);
     }
 

@@ -286,6 +286,8 @@ impl<'a> Site<'a> {
         all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
     }
 
+    /// Plans the creation of a file system's new targets, which have `format: true` and are not in service,
+    /// and of their new pools. Fails if there is no new target. `event` tells `fs create` from `fs extend`.
     fn create_targets(&self, event: EventKind, system: &FileSystem) -> Result<Planned, Denied> {
         let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
         if new.is_empty() {
@@ -394,7 +396,8 @@ impl<'a> Site<'a> {
     fn nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
         let targets = self.targets_for_nid_change(system, writeconf)?;
 
-        // Stop the file system, and wait until the administrator has configured the new NIDs.
+        // Stop the file system, and wait until the administrator has configured the new NIDs. The stops use
+        // the stages below `RANKS`, so the later steps count from there.
         let mut jobs: Vec<Job> = targets.iter().map(|target| stopped(target, stop_stage(target))).collect();
         for (host, nids) in &system.nids {
             jobs.push(Job::new(host, RANKS, JobGoal::HasNids(nids.clone())));
@@ -430,7 +433,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the targets that a NID change rewrites, if the change is possible. An MGT that other file
-    /// systems use is left out.
+    /// systems use is left out. New and retired targets are left out too.
     fn targets_for_nid_change(
         &self,
         system: &'a FileSystem,

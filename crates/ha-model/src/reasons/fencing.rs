@@ -121,6 +121,7 @@ impl FenceWait {
         }
     }
 
+    /// Writes why the group is waiting for `host`, with the command for the operator where one helps.
     pub(super) fn write(&self, f: &mut fmt::Formatter<'_>, host: &HostId) -> fmt::Result {
         let confirm = confirm_advice(host);
         match self {

@@ -130,6 +130,7 @@ pub fn describe_obstacles(obstacles: &[Obstacle]) -> String {
 }
 
 impl fmt::Display for Obstacle {
+    /// Writes the obstacle as a clause that other messages embed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnknownHost { host } => write!(f, "host {host} is unknown"),

@@ -154,6 +154,7 @@ impl WaitReason {
 }
 
 impl fmt::Display for WaitReason {
+    /// Writes the reason for the operator, with the command to run where one helps.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ActiveOnSeveralHosts { members } => write_active_hosts(f, members),

@@ -14,6 +14,8 @@ use crate::status::Failure;
 impl State {
     /// Applies one record.
     pub fn apply(&mut self, record: &Record) {
+        // This notes when an operator's decision has changed, so that diverged states can be merged. It
+        // compares with the old value, so it must come first.
         self.stamp_decisions(record);
 
         match record {
@@ -27,6 +29,9 @@ impl State {
             Record::Batch { position, detached } => {
                 self.lineage.add(*position);
                 self.detached = *detached;
+                // Records may be missing here and after `WentBack`. `forget_hosts` therefore drops the stored
+                // facts that substitute for checking a host, such as an operator's confirmation that it is
+                // off.
                 if *detached {
                     self.forget_hosts();
                 }
@@ -75,6 +80,7 @@ impl State {
                 self.end_fence_attempt(host, *id, (*success, result.clone()));
             }
             Record::Reset { host } => self.reset_host(host),
+            // A host that an operator had confirmed as off has responded again.
             Record::Alive { host } => self.withdraw_confirmation(host),
             Record::Distrusted { host, device: None, why } => {
                 self.distrusted.insert(host.clone(), why.clone());

@@ -53,6 +53,7 @@ pub enum JobRecord {
 }
 
 impl State {
+    /// Applies one record about jobs. It only updates the state, and runs no job.
     pub(super) fn apply_to_jobs(&mut self, record: &JobRecord) {
         match record {
             // The progress of commands. A command that was dropped from the history has no jobs any more.

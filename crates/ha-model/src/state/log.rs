@@ -92,7 +92,8 @@ pub struct UnsupportedFormat {
     pub format: u32,
 }
 
-/// Rebuilds the state from a file's content.
+/// Rebuilds the state from a file's content. Damaged lines are skipped and reported in `damage`, so the state
+/// may then be incomplete.
 ///
 /// # Errors
 /// Fails if the file has a newer format version.
@@ -109,6 +110,7 @@ pub fn read(bytes: &[u8]) -> Result<Recovered, UnsupportedFormat> {
                 state = snapshot.into_owned();
                 has_snapshot = true;
             }
+            // `newer` replaces `change`. It holds a record type that earlier versions would report as damage.
             Line::Record { change, newer } => state.apply(newer.as_deref().unwrap_or(&change)),
         }
     }

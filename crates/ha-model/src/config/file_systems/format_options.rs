@@ -83,6 +83,8 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> 
     options
 }
 
+/// Checks one argument, which must be a known flag or a known `--name=value`. Rejects arguments that
+/// overwrite a target or that set a value that is derived from the configuration.
 fn check(option: &str) -> Result<(), InvalidOption> {
     if option.contains(char::is_control) {
         return Err(InvalidOption::ControlCharacter);

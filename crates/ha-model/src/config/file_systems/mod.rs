@@ -47,7 +47,8 @@ struct RawSystem {
 pub(super) struct Systems(BTreeMap<String, RawSystem>);
 
 impl Systems {
-    /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml`.
+    /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml` in `ha.d`, which the
+    /// name must match, or `None` for an item of `file_systems`. An invalid target is reported and left out.
     pub(super) fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
         let Some(fields) = reader.fields(item, &keys::FILE_SYSTEM) else { return };
         let Some(name) = self.read_name(reader, &fields.get("name"), stem) else { return };
@@ -97,7 +98,8 @@ impl Systems {
     }
 
     /// Adds the resources generated from pools and targets, records each target's role in its resource, and
-    /// returns the generated groups.
+    /// returns the generated groups. `index` maps each name to its position in `resources`, and is extended
+    /// too.
     pub(super) fn join(
         &mut self,
         reader: &mut Reader,
@@ -105,6 +107,7 @@ impl Systems {
         index: &mut BTreeMap<ResourceId, usize>,
     ) -> Vec<RawGroup> {
         let mut groups = self.join_pools(reader, resources, index);
+        // A resource that names a pool but no device imports that pool.
         let mut importers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (number, resource) in resources.iter().enumerate() {
             if let (Some(pool), None) = (storage::pool(&resource.spec), storage::device(&resource.spec)) {
@@ -197,6 +200,7 @@ impl Systems {
             }
 
             for (at, DeviceName { serial, path }) in disks {
+                // `add` returns the line of an earlier use of the serial.
                 if let Some(line) = serials.add(reader, serial, at) {
                     reader.error(&at.key("serial"), format!("serial {serial} is already used in {line}"));
                 }
@@ -223,6 +227,7 @@ impl Systems {
             raw.complete(reader, config);
             let Target { serial, resource, .. } = &raw.target;
 
+            // `add` returns the line of an earlier use of the same value.
             if let Some(serial) = serial
                 && let Some(line) = serials.add(reader, serial, &raw.serial_at)
             {
@@ -275,6 +280,8 @@ impl Systems {
         }
     }
 
+    /// Builds a file system with its targets in start order, and reports a missing MDT0000 and missing NIDs.
+    /// Returns `None` only if its MGS cannot be determined.
     fn build(&self, reader: &mut Reader, name: &str, raw: &RawSystem) -> Option<FileSystem> {
         let mut targets: Vec<Target> = raw.targets.iter().map(|raw| raw.target.clone()).collect();
         targets.sort_by_key(|target| (target.rank(), target.index));
@@ -303,7 +310,8 @@ impl Systems {
         Some(FileSystem { name: name.to_owned(), targets, mgs, nids, hsm: raw.hsm.clone() })
     }
 
-    /// Returns the file system whose targets include the MGS of `raw`.
+    /// Returns the file system whose targets include the MGS of `raw`: `raw` itself, or the one that its
+    /// `mgs` names. Reports an error and returns `None` if there is no MGS or more than one.
     fn owner_of_mgs<'a>(
         &'a self,
         reader: &mut Reader,

@@ -43,7 +43,8 @@ pub(super) enum Placement {
     InPool(String),
 }
 
-/// Parses a target. Returns `None` if it has no valid name.
+/// Parses a target. Returns `None` if it has no valid name. Its hosts, device and mount point stay empty
+/// until `RawTarget::complete` copies them from its resource and group.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &Hosts) -> Option<RawTarget> {
     let fields = reader.fields(item, &keys::TARGET)?;
     let (role, index) = role(reader, &fields.get("name"), system)?;
@@ -147,6 +148,9 @@ pub(super) fn is_path(text: &str) -> bool {
         && relative.trim_end_matches('/').split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
+/// Generates the resource that mounts a target without a `resource` key, and returns where it belongs. A
+/// dataset without `hosts` joins the group of its pool, and any other target gets its own group. `all` are
+/// all configured hosts.
 fn derive(
     reader: &mut Reader,
     fields: &Field<'_>,
@@ -191,6 +195,8 @@ fn in_pool(reader: &mut Reader, fields: &Field<'_>, pool: &str) -> Placement {
     Placement::InPool(pool.to_owned())
 }
 
+/// Returns the placement of a target in a group of its own. Reports a missing `hosts` or `device`, and warns
+/// about a device that may not work after a failover. `all` are all configured hosts.
 fn own_group(
     reader: &mut Reader,
     fields: &Field<'_>,

@@ -59,6 +59,8 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> O
     Some(RawPool { at: fields.at, pool, disks, derived })
 }
 
+/// Parses one vdev, and appends its disks with their locations to `all_disks`. Returns `None` if its class or
+/// type cannot be parsed. A vdev with other errors is reported but still returned.
 fn vdev(reader: &mut Reader, item: Field<'_>, all_disks: &mut Vec<(Location, DeviceName)>) -> Option<Vdev> {
     let fields = reader.fields(item, &keys::VDEV)?;
     let class = class(reader, &fields.get("class"))?;

@@ -39,7 +39,8 @@ pub enum DocumentError {
 }
 
 impl Document {
-    /// Parses a main configuration file, or [`crate::config::Config::source`].
+    /// Parses a main configuration file, or [`crate::config::Config::source`]. The `x-` keys and the
+    /// `cluster` settings that are local to each manager are left out. The content is not validated.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
         let root = halo_pairs::to_current_format(&mut Reader::new(vec![String::new()]), parse(text)?);
         let Value::Map(entries) = without_extensions(&root).value else {

@@ -43,8 +43,9 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Edits the mapping or list that occupies `range`. `written` is its tree with positions, and `old` is the
-/// same tree without `x-` keys. Returns `None` unless each entry or item starts its own line.
+/// Edits the mapping or list that occupies `range`, so that it has the content `new`, and returns the lines
+/// that replace `range`. `written` is its tree with positions, and `old` is the same tree without `x-` keys.
+/// Returns `None` if `new` is empty or of another type, or unless each entry or item starts its own line.
 fn block(
     lines: &[String],
     range: Range<usize>,

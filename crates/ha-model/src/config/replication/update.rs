@@ -27,6 +27,8 @@ pub struct Update {
 }
 
 /// Compares a manager's files with version `version` of the configuration, whose content is `in_force`.
+/// Returns the files to write or remove, and writes nothing itself. `base` has the content of each file when
+/// it last matched the configuration in force, which shows whether an operator has edited it since.
 pub fn plan_update(
     files: &BTreeMap<FileId, LocalFile>,
     base: &Base,
@@ -43,6 +45,8 @@ pub fn plan_update(
         let base_file = base.files.get(id);
         let wanted = wanted_by_file.get(id);
         let base_content = base_file.map(|base_file| &base_file.content);
+        // If the manager has rewritten the file, the base keeps the earlier content, because an editor may
+        // write that text back.
         let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.rewritten_in(file));
 
         if file.map(|file| &file.content) == wanted {
@@ -60,6 +64,8 @@ pub fn plan_update(
             let text = wanted.map(|wanted| new_text(id, file, wanted, version)).transpose()?;
             update.writes.insert(id.clone(), text);
 
+            // The stamp (modification time) is `None` until the next plan finds that the written file
+            // matches.
             let before = rewritten.map(|earlier| &earlier.before).or(base_content);
             update.base.set(
                 id,
@@ -68,6 +74,7 @@ pub fn plan_update(
                 before.map(|before| Rewritten { version, before: before.clone() }),
             );
         } else if wanted != base_content {
+            // The file is kept because it may hold edits, although the configuration in force has changed.
             update.outdated.push(id.clone());
             update.base.version = update.base.version.max(base.version);
         }

@@ -60,6 +60,7 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
         if let Some(reason) = obstacle {
             skipped.add(&views, &reason);
         } else if let Some(found) = choose_path(serial, views) {
+            // A later device with the same path, on other hosts, is skipped.
             path_owners.insert(&found.device.path, format!("the device {serial}"));
             free.push(found);
         }

@@ -40,6 +40,10 @@ pub fn from_devices_on_zfs(
     draft(site, name, wanted, registered, Some(layout))
 }
 
+/// Drafts the file system `name` on the free devices of the `wanted` hosts, or of all hosts if `wanted` is
+/// empty. If it is already configured, the draft has only additional OSTs. `registered` are the targets that
+/// the MGS lists, whose indexes are not reused. `layout` selects ZFS pools in place of ldiskfs. An error has
+/// one reason per line.
 fn draft(
     site: Site<'_>,
     name: &str,
@@ -53,6 +57,7 @@ fn draft(
         return Err(vec![format!("{name} is already mounted; run `ctool fs import {name}` first")]);
     }
 
+    // The first warnings name the hosts that have not answered.
     let mut warnings = site.silences();
     let (mut free, mut skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
     if free.is_empty() {
@@ -111,6 +116,7 @@ fn draft(
     text.nids(&nids);
 
     let hosts = balanced_hosts(site, &free);
+    // Unless an existing MGS is used, MDT0000 is also the MGS.
     let with_mgs = mgs_owner.is_none();
     if layout.is_some() {
         pools::write(&mut text, name, &target_names, &pools, &hosts, with_mgs);

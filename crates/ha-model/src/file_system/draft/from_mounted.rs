@@ -15,7 +15,8 @@ use crate::ids::HostId;
 use crate::multi_mount::Disk;
 use crate::storage;
 
-/// Drafts a file system that is mounted but not configured.
+/// Drafts a file system that is mounted but not configured. `registered` are the targets that the MGS lists.
+/// Those that are not mounted get a warning and are left out.
 ///
 /// # Errors
 /// Returns the reasons why no draft is possible, one per line.
@@ -24,6 +25,7 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         return Err(vec![format!("{name} is already in the configuration")]);
     }
 
+    // The first warnings name the hosts that have not answered.
     let mut warnings = site.silences();
     let mut mounts = site.targets(name);
     let obstacles = obstacles(site, name, &mounts);
@@ -139,6 +141,7 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
 }
 
 /// Returns the reason why the pool of a target without a resource cannot be added to the configuration.
+/// Returns `None` if the target is not on ZFS, already has a resource, or has no such obstacle.
 fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String> {
     let device = &mount.target.device;
     if device.starts_with('/') || site.resource(mount).is_some() {

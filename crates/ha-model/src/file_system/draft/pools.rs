@@ -125,7 +125,8 @@ fn skipped_line(free: &Free<'_>, why: &str) -> String {
     format!("{} on {}: {why}", free.device.path, hosts.join(", "))
 }
 
-/// Writes one pool for each of the `targets`, and then the targets.
+/// Writes one pool for each of the `targets`, and then the targets. `hosts` has the hosts of each pool. With
+/// `with_mgs`, the first target is also the MGS.
 pub(super) fn write(
     text: &mut Text,
     system: &str,

@@ -137,6 +137,7 @@ impl Parameters {
                 format!("{}={} remains set; to remove it, unset that exact name", other.name, other.value)
             })
             .collect();
+        // There is nothing to unset. `knows` tells an unknown name from a parameter that is only not set.
         if removed.is_empty() && recorded.is_none() && (on_servers.is_empty() || !kept.is_empty()) {
             self.knows(name).map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
             return Err(conflict([vec![format!("{name} is not set")], notes].concat().join("; ")));
@@ -164,7 +165,8 @@ impl Parameters {
         Ok(self.plan(Setting { name: name.to_owned(), value: None, before }, on_mgs, on_servers, notes))
     }
 
-    /// Validates a name and value, and returns the value in the form to write.
+    /// Validates a name and value, and returns the value in the form to write. `force` accepts an unknown
+    /// name or an out-of-range value.
     fn value_to_write(&self, name: &str, typed: &str, force: bool) -> Result<String, InvalidSetting> {
         if name.len() > MAX_NAME_BYTES {
             return Err(InvalidSetting::NameTooLong(name.to_owned()));

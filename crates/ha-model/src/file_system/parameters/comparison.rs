@@ -53,6 +53,8 @@ impl Parameters {
         status
     }
 
+    /// Returns the differences of one parameter between the manager's history, the MGS logs and the servers.
+    /// `entry` is its catalog entry. Without one, live values to which no setting applies are not checked.
     fn differences(&self, status: &ParameterStatus, entry: Option<&Entry>) -> Vec<Difference> {
         let ParameterStatus { settings, values, changes, .. } = status;
         let mut differences = Vec::new();
@@ -127,6 +129,8 @@ fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Differenc
     }
 
     for live in values {
+        // `unset` describes the value of a parameter that is not set. With `Uniform`, the default is unknown
+        // but the same on similar targets, so the values are compared with each other.
         let expected = match entry.unset {
             Unset::Varies => continue,
             Unset::Fixed(default) => {

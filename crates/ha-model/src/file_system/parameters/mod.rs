@@ -100,8 +100,9 @@ impl Parameters {
         if readable.is_empty() { None } else { Some([vec!["get_param".to_owned()], readable].concat()) }
     }
 
-    /// Adds a server's output of that query. Only single-line values are kept; old Lustre versions print a
-    /// long value on the line after its name.
+    /// Adds the values that `host` has printed for the `lctl get_param` call that `question` builds from
+    /// `names`. Values with several lines or above `MAX_VALUE_BYTES` are dropped. A value on the line after
+    /// its name is kept, because old Lustre versions print a long value there.
     pub fn answered(&mut self, host: &HostId, names: &[String], printed: &str) {
         // A line that does not start with a requested name continues the previous value.
         let mut parameters: Vec<(&str, Vec<&str>)> = Vec::new();
