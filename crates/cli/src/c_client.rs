@@ -108,6 +108,8 @@ fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Wri
         .map_err(|error| format!("{error}{}", advice(&error, &targets, settings)))?;
     if matches!(options.mode, Mode::Recv | Mode::Drain) {
         let reports_success = options.mode == Mode::Drain;
+        // The fake mover of `mover.rs` asks for requests. With `--drain`, they are completed without being
+        // run.
         mover::run(&mut connection, settings, reports_success, options.iterations, output)?;
     } else {
         send_status_or_lock(&mut connection, options, settings, output)?;
@@ -141,7 +143,9 @@ fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> S
     format!("\n{check}{choice}.")
 }
 
-/// Returns the servers to try, in order: a local socket, or the configured hosts.
+/// Returns the servers to try, in order. A `host` that is a path is a socket, and the only server. If no
+/// server is configured, a local daemon's socket is used, and the hosts follow it only with `failover on`. In
+/// all other cases the servers are the configured hosts.
 fn targets(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
     let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
     if settings.host.starts_with('/') {
@@ -226,7 +230,8 @@ fn send_status_or_lock(
     Ok(())
 }
 
-/// Submits the requests on standard input, and prints the merged replies.
+/// Submits the requests on standard input, and prints the merged replies. `targets` and `settings` are used
+/// only for the advice in a connection error.
 fn queue(
     queuer: &mut Queuer,
     targets: &[Target],
@@ -240,7 +245,8 @@ fn queue(
         tracing::warn!("{note}");
     }
 
-    // After the first two errors, replies are missing, so a merged reply would be wrong.
+    // After a `Connection` or `Answer` error, replies are missing, so a merged reply would be wrong. After
+    // the other errors, the merged reply is printed first and the error is returned last.
     let stopped_early = match result {
         Err(QueueError::Connection(error)) => {
             let advice = advice(&error, targets, settings);

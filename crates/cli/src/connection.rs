@@ -138,6 +138,8 @@ enum AttemptError {
 pub(crate) fn connect_to_any(targets: &[Target], ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
     let started = Instant::now();
     let timeout = targets.first().and_then(|target| target.timeout);
+    // With several servers, a short timeout keeps a silent one from delaying the others. It grows in each
+    // round, so that a slow server is still reached.
     let mut host_timeout = if targets.len() > 1 { Some(FIRST_HOST_TIMEOUT) } else { None };
     let mut retry_delay = FIRST_RETRY_DELAY;
     let mut last_logged = String::new();
@@ -213,6 +215,10 @@ impl Target {
         connect_to_any(std::slice::from_ref(self), ehlo)
     }
 
+    /// Tries once to connect to this server and to complete the handshake. Only the first address that
+    /// accepts the TCP connection gets a handshake. `host_timeout` is set if there are other servers to try.
+    /// It then limits each step (TCP connection, TLS handshake, reply to `ehlo`) separately, so that a silent
+    /// host is skipped quickly. It does not apply to later replies.
     fn attempt(&self, ehlo: &Ehlo, host_timeout: Option<Duration>) -> Result<Connection, AttemptError> {
         // `--timeout 0` means a single attempt. It cannot be the timeout of a socket.
         let reply_timeout = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
@@ -266,6 +272,8 @@ impl Target {
         })
     }
 
+    /// Resolves the host and the port to at least one address. Only a temporary failure of the resolver is a
+    /// transient error.
     fn addresses(&self) -> Result<Vec<SocketAddr>, AttemptError> {
         let hints =
             dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
@@ -276,6 +284,7 @@ impl Target {
         };
 
         let look_up = |host| dns_lookup::getaddrinfo(Some(host), Some(&self.port), Some(hints));
+        // If the default host name `coordinatool` does not exist, `instead_of` returns 127.0.0.1.
         let found = look_up(&self.host).or_else(|error| match instead_of(&self.host, error.error_num()) {
             Some(host) => look_up(host),
             None => Err(error),
@@ -295,6 +304,8 @@ impl Target {
 }
 
 impl Connection {
+    /// Sends `ehlo` on a new stream, and returns the connection if the server accepts it. `handshake_timeout`
+    /// applies to the reply to `ehlo`, and `reply_timeout` to writes and to later replies.
     fn handshake(
         stream: Stream,
         peer: Peer,

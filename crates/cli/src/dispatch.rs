@@ -9,7 +9,8 @@ use crate::options::tree::{Command, CopyVerb};
 use crate::outcome::exit_code;
 use crate::{complete, doctor, external, files, hsm, psk, status};
 
-/// Runs the command, prints any error, and returns the exit code.
+/// Runs the command, prints any error, and returns the exit code. For the commands of the mover and the
+/// policy engine, `external::run` replaces this process with that program, and returns only if it cannot.
 pub(crate) fn run(command: Command) -> ExitCode {
     match command {
         Command::Status(options) => exit_code(status::run(&options)),

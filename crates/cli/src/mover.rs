@@ -56,6 +56,7 @@ pub fn run(
     let recv = recv_message(settings);
     connection.send(&recv)?;
 
+    // Replies of every kind count, not only those with requests.
     let mut remaining = max_replies;
     while remaining != Some(0) {
         remaining = remaining.map(|remaining| remaining - 1);

@@ -8,6 +8,7 @@ use coordinatool_tls::mover::{Psk, psk};
 
 use crate::options::tree::PskCommand;
 
+/// Creates a key file or reads one, and prints the id of the key. The key itself is never printed.
 pub(crate) fn run(command: &PskCommand) -> ExitCode {
     let result = match command {
         PskCommand::New { file } => psk::create(file).map(|id| {

@@ -254,7 +254,8 @@ impl<'a> Queuer<'a> {
     }
 
     /// Adds a record to the next message, or counts it as skipped. `listed` is the file system that the input
-    /// names for it.
+    /// names for it. Sends the message when it is full, and before a record for another file system, which
+    /// may connect and wait for replies.
     fn add(
         &mut self,
         record: Record,
@@ -326,7 +327,9 @@ impl<'a> Queuer<'a> {
         Ok(())
     }
 
-    /// Waits for one reply and adds it to the summary.
+    /// Waits for the reply to the oldest pending message, if there is one, and adds it to the summary. Fails
+    /// if the server reports an error, except for items that it cannot parse or that belong to another file
+    /// system.
     fn receive_reply(&mut self) -> Result<(), QueueError> {
         if self.pending.is_empty() {
             return Ok(());
@@ -348,6 +351,7 @@ impl<'a> Queuer<'a> {
         if is_bad_fsname && self.fsname.is_none() && listed.is_some() {
             self.summary.sent -= items;
             self.summary.elsewhere += items;
+            // Later records of this file system are not sent at all.
             self.others.extend(listed);
             return Ok(());
         }

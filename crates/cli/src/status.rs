@@ -81,6 +81,8 @@ async fn collect(options: &OverviewOptions) -> Result<Report, CommandError> {
     Ok(report)
 }
 
+/// Queries the HSM daemons and adds their status to `report`. Only a usage error is returned; the other
+/// errors are added to `report`.
 async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result<(), CommandError> {
     let mut daemons = match hsm_daemons(options, &mut report.errors) {
         Ok(daemons) => daemons,
@@ -103,6 +105,7 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
     for api in daemons {
         match with_timeout(query_status(&api, STATUS_TAKEOVER_TIMEOUT)).await {
             Ok(status) => report.hsm.push(status),
+            // A remote host that does not offer this API counts as having no daemon.
             Err(error) if is_remote && is_not_served(&error) => {}
             Err(error) => report.errors.push(CommandError::from(error).message().to_owned()),
         }

@@ -47,6 +47,7 @@ pub(crate) fn tree_of(program: Program) -> clap::Command {
     let mut old_verbs = aliases::Options::command();
     old_verbs.build();
 
+    // In `coordinatool-client`, `status` is completed as the older verb, which is `hsm status`.
     let nouns = tree.get_subcommands().map(|noun| match old_verbs.find_subcommand("status") {
         Some(hsm_status) if program == Program::Client && noun.get_name() == "status" => hsm_status.clone(),
         _ => noun.clone(),

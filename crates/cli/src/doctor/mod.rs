@@ -34,6 +34,8 @@ pub(crate) fn run(options: &DoctorOptions) -> ExitCode {
     })
 }
 
+/// Runs all checks and prints the report. With `--round-trip`, it then archives, restores and deletes a
+/// scratch file, even if other checks have failed.
 async fn examine(options: &DoctorOptions) -> Result<Exit> {
     if options.round_trip.is_some() && !options.includes(Part::Hsm) {
         return Err("cannot combine --round-trip with --only ha: the round trip is an HSM check".into());

@@ -67,6 +67,7 @@ pub(super) enum Check {
 }
 
 impl Check {
+    /// Returns the name of the check in the text report.
     fn label(self) -> &'static str {
         match self {
             Self::LustreVersion => "Lustre version",

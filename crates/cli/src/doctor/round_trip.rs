@@ -100,7 +100,8 @@ impl Supervisor {
         }
     }
 
-    /// Records the child's events in `outcome`, up to the next milestone.
+    /// Records the child's events in `outcome`, until the steps have finished, the child has cleaned up or
+    /// exited, the deadline has passed, or a signal has arrived. It does not stop the child.
     async fn follow(&mut self, mut deadline: Pin<&mut Sleep>, outcome: &mut Outcome) -> Milestone {
         loop {
             let Self { interrupt, terminate, worker, .. } = self;

@@ -162,10 +162,13 @@ impl<'a> RoundTrip<'a> {
         Ok(Self { scratch, fid: state.fid, mounts, mount, state, unfinished: None })
     }
 
-    /// Returns the id of the archive that stored the copy.
+    /// Archives, releases and restores the scratch file, compares it with `data`, and removes its archive
+    /// copy. Ends at the first error, without cleaning up. Returns the id of the archive that stored the
+    /// copy.
     fn run(&mut self, data: &[u8], archive_id: u32, stop: &StopRequest) -> Result<u32, StepError> {
         let start = |step| {
             send(&Event::Started(step));
+            // This does not wait. It fails if a stop has been requested.
             stop.sleep(Duration::ZERO)
         };
         start(Step::Archive)?;
@@ -226,8 +229,9 @@ impl<'a> RoundTrip<'a> {
     }
 
     /// Deletes the scratch file, cancels its request and has its archive copy removed, as far as each is
-    /// needed.
+    /// needed. Returns what may be left behind.
     fn clean_up(mut self) -> Vec<Leftover> {
+        // `unfinished` is the action of a request that the MDT has accepted and that was not seen to succeed.
         let is_pending = self.unfinished.is_some() && !self.completes_within(COMPLETION_GRACE);
         let is_removing = is_pending && self.unfinished == Some(HUA_REMOVE);
         if is_pending && !is_removing {

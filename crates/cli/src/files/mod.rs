@@ -49,6 +49,7 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
             Job::new(FileAction::Release, place).run(&options.which, options.plain.json)
         }
 
+        // `aim` is the action whose result is awaited, and `patience` has the times for waiting.
         FileCommand::Wait(options) => {
             let job = Job { submits: false, wait: Some(options.patience), ..Job::new(options.aim, place) };
             job.run(&options.which, options.plain.json)
@@ -68,7 +69,12 @@ fn submit(mut job: Job<'_>, options: &SubmitOptions) -> CommandResult {
 }
 
 impl Job<'_> {
+    /// Selects the files, submits their requests and waits for them, as far as the job asks for each, and
+    /// prints a summary. A file that fails does not stop the others, and takes precedence over a timeout in
+    /// the outcome.
     fn run(&self, selection: &FileSelection, json: bool) -> CommandResult {
+        // The files and `--data` share one request of limited size, so longer data leaves room for fewer
+        // files.
         let Some(batch_size) = most_files(self.data.len()) else {
             return Err(CommandError::Usage(
                 "--data is too long: Lustre accepts at most 1649 bytes".to_owned(),
@@ -128,6 +134,8 @@ impl Job<'_> {
         })
     }
 
+    /// Returns the summary line. `submitted` is shown only if the command did not wait and is not a release.
+    /// `unfinished` counts the files that were still pending at the timeout.
     fn summary(&self, report: &Report, submitted: u64, unfinished: u64, took: Duration) -> String {
         let (verb, done) = self.action.words();
         let mut parts = Vec::new();

@@ -42,7 +42,8 @@ impl FileAction {
     }
 
     /// Returns why Lustre would reject the action. See `mdt_hsm_is_action_compat` (mdt/mdt_coordinator.c) and
-    /// `mdt_hsm_release` (mdt/mdt_open.c).
+    /// `mdt_hsm_release` (mdt/mdt_open.c). `archive_id` is the archive that the user has asked for. The text
+    /// continues a sentence that starts with the file's name.
     pub fn obstacle(self, file: &HsmFile, archive_id: u32) -> Option<String> {
         let is = |flags: u32| file.flags & flags != 0;
         // The archive id 0 stands for the archive of the existing copy.

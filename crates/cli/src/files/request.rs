@@ -74,7 +74,8 @@ impl Job<'_> {
         });
     }
 
-    /// Returns the result for each file in `pending`, or `None` for a file that already had a request.
+    /// Submits the requests of the files in `pending` that have none, several batches in parallel. Returns
+    /// one element per file, in the order of `pending`: its result, or `None` if it already had a request.
     fn submit_all(
         &self,
         mounts: &Mounts,

@@ -129,6 +129,9 @@ impl Selection<'_> {
         directories
     }
 
+    /// Adds a file to `pending` if it needs the action. Otherwise counts it in the report as already done or
+    /// as failed. A file that was added before, even under another path, is ignored. `found` is the file's
+    /// current HSM state.
     fn add_file(&mut self, path: PathBuf, found: &HsmFile) {
         let Job { action, archive_id, force, submits, .. } = *self.job;
         let mount = self.mounts.of(&path, found);
@@ -149,7 +152,8 @@ impl Selection<'_> {
             return self.report.fail(&path, obstacle);
         }
 
-        // Also true of a lost copy: `hsm_action_is_needed` (mdt/mdt_hsm_cdt_client.c, 2.15.8) does not test
+        // Lustre ignores an archive request for a file that seems up to date, until the file is marked dirty.
+        // That includes a lost copy: `hsm_action_is_needed` (mdt/mdt_hsm_cdt_client.c, 2.15.8) does not test
         // HS_LOST.
         let seems_up_to_date = found.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
         match mount {
@@ -159,6 +163,7 @@ impl Selection<'_> {
                 size: found.size,
                 mount,
                 needs_dirty_flag: action == FileAction::Archive && seems_up_to_date,
+                // `ctool file wait` submits nothing, and assumes that someone else has.
                 submitted: !submits,
                 copied_bytes: 0,
                 last_checked: None,

@@ -42,7 +42,9 @@ enum WaitError {
 }
 
 impl Job<'_> {
-    /// Waits until `pending` is empty or the timeout, which counts from `started`, expires.
+    /// Waits until `pending` is empty or the timeout, which counts from `started`, expires. Files that
+    /// complete or fail move to `report`. Also prints the progress, and retries the requests that were
+    /// rejected because the coordinator of their MDT was stopped.
     pub(super) fn wait(
         &self,
         times: &WaitTimes,
@@ -139,7 +141,9 @@ impl Job<'_> {
         Some(Ok(()))
     }
 
-    /// Checks that the MDT still has a request for each file, starting with the least recently checked.
+    /// Checks that the MDT still has a request for each file, starting with the least recently checked. Stops
+    /// after `REQUEST_QUERY_BUDGET`, so one call may check only some files. Failed files move from `pending`
+    /// to `report`.
     ///
     /// A file that has no request and is not in the target state has failed, because the MDT updates the
     /// state before it drops the request.

@@ -85,7 +85,8 @@ async fn preview_cancel<T: DeserializeOwned>(
     api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await
 }
 
-/// Runs `ctool request cancel`.
+/// Runs `ctool request cancel`. The filters are applied again after the confirmation, so matching requests
+/// that have arrived since the preview are cancelled too. `--wait` has no timeout.
 pub async fn cancel(api: &Api, options: CancelOptions) -> CommandResult {
     let mut select = options.which.resolve()?;
     if options.waiting || options.running {
@@ -392,7 +393,8 @@ async fn list_failed_requests(
     api.get(&format!("/api/v1/hsm/dead-letters{}", query(select, parameters))).await
 }
 
-/// Waits until each of the requests in `before` has succeeded or failed again, and returns the latter.
+/// Waits until each of the requests in `before` has succeeded or failed again, and returns the latter. There
+/// is no timeout. A request that is no longer listed counts as successful.
 async fn wait_for_retries(
     api: &Api,
     select: &Select,

@@ -28,6 +28,9 @@ struct Capacity {
 }
 
 impl Capacity {
+    /// Computes `room`, the number of additional requests that may be submitted. `load` covers the archive
+    /// requests of this archive id. `room` is 0 while an alert blocks the archive or no mover is available
+    /// for it.
     fn new(options: &CapacityOptions, load: &Load, alerts: &[Alert], movers: &[Mover]) -> Self {
         let archive_id = options.archive;
         let outstanding = load.waiting + load.running;

@@ -18,7 +18,8 @@ const INDENT: usize = 21;
 /// Delay before reconnecting to a broken event stream.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// Prints events as they occur, and reconnects after a restart or a takeover.
+/// Prints events as they occur, and reconnects after a restart or a takeover. After `--count` events, it
+/// exits the process. It returns only with an error.
 pub async fn events(api: &Api, options: &EventsOptions) -> CommandResult {
     let path = stream_path(options)?;
     let mut remaining = options.count.map_or(u64::MAX, NonZeroU64::get);

@@ -139,6 +139,8 @@ impl RequestPrinter {
         Self { format, count: 0, is_complete: false }
     }
 
+    /// Handles one line of the daemon's response. Prints its request at once, or in a table when
+    /// `ROWS_PER_TABLE` rows have been collected.
     fn add_line(&mut self, line: &str) -> Result<(), ApiError> {
         // The daemon sends one request per line, between the envelope's opening and closing lines.
         if line.starts_with("{\"errors\"") || line.is_empty() {

@@ -43,6 +43,8 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> CommandResult {
 }
 
 /// If the command has no input, lets the daemon reconcile from its configured source and returns the report.
+/// Returns `None` if the caller must upload the input as a listing instead. Blocks until a piped input has
+/// data or ends.
 async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<Option<Value>, CommandError> {
     // These arguments apply only to an uploaded listing.
     if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {

@@ -208,12 +208,17 @@ fn is_in_time_range(record_file: &RecordFile, later_files: &[RecordFile], option
 }
 
 impl Found {
+    /// Processes one line of a record file. A matching request is counted, and is either printed at once or
+    /// kept among the newest matches.
     fn add_line(&mut self, line: &[u8], filter: &Filter<'_>, matches: Matches) {
+        // Such a line has the number of completed requests that the daemon could not record. It is counted
+        // regardless of the filter.
         if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
             self.lost = self.lost.saturating_add(leading_number(rest));
             return;
         }
 
+        // Searching for the FID as text avoids parsing the lines of other files.
         if line.is_empty() || filter.fid.as_ref().is_some_and(|(_, finder)| finder.find(line).is_none()) {
             return;
         }

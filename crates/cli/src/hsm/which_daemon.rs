@@ -56,8 +56,8 @@ pub(crate) fn listed_api(place: &LocalDaemon, certificate: Option<&Path>) -> Opt
     Some(Api::hsm(None, Some(listed_daemons(place, certificate, |_| true)?), None))
 }
 
-/// Returns the APIs of the hosts in `host`, if that is a list that `accepts` allows, and there is a client
-/// certificate.
+/// Returns the APIs of the hosts in the setting `host`, if it lists at least two, `accepts` allows that list,
+/// and there is a client certificate. Returns `None` with `--socket` or `--fs`, and after any error.
 fn listed_daemons(
     place: &LocalDaemon,
     certificate: Option<&Path>,

@@ -88,6 +88,7 @@ pub enum Command {
 }
 
 impl From<Options> for tree::Command {
+    /// Translates an older verb to the current command.
     fn from(Options { place, remote, command }: Options) -> Self {
         let daemon = DaemonOptions { place, remote };
         let file = |command| Self::File(WithDaemon { daemon: daemon.clone(), command });
@@ -101,6 +102,7 @@ impl From<Options> for tree::Command {
             Command::Remove(options) => file(FileCommand::Remove(options)),
             Command::Wait(options) => file(FileCommand::Wait(options)),
             Command::Explain(options) => file(FileCommand::Explain(options)),
+            // The older `release` has two meanings: it ends a mover's quarantine, or it releases files.
             Command::Release(options) => match options.mover() {
                 Some(options) => mover(MoverCommand::Unquarantine(options)),
                 None => file(FileCommand::Release(options)),

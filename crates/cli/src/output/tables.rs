@@ -137,6 +137,7 @@ fn usage(running: u64, limit: Option<u32>) -> String {
     }
 }
 
+/// Returns the notes for a mover's row. Of its errors, only the most frequent one is named.
 fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
     let mut notes: Vec<String> = disconnection_note(mover, now).into_iter().collect();
 
@@ -153,6 +154,7 @@ fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
 
     // What restricts the mover. The column STATE shows only one state, which can hide a drain.
     if let Some(until) = mover.quarantined {
+        // `ago` gives the time from its second argument to its first, here the time that is left.
         notes.push(format!("quarantine ends in {}", ago(until, now)));
     }
     if mover.drained && mover.state() != "drained" {

@@ -22,6 +22,8 @@ const STORE_ALERT_PREFIX: &str = "store_";
 /// The kinds of alerts that the check of the movers already covers.
 const MOVER_ALERTS: [AlertKind; 3] = [AlertKind::NoMover, AlertKind::Drained, AlertKind::Quarantined];
 
+/// Returns the findings about the daemon, its store and its movers. If only a standby has responded, returns
+/// the findings about that standby instead.
 pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
     if let Some(standby) = &facts.standby {
         return failover::standby_findings(standby);
@@ -113,7 +115,8 @@ fn store_fix(alert: &Alert) -> &'static str {
     }
 }
 
-/// Checks each archive id that a mover names, that has requests, or that is an MDT's default.
+/// Checks each archive id that a mover names, that has requests, or that is an MDT's default. `default_ids`
+/// are the MDTs' defaults. If there is no such id, checks all movers together.
 fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
     let movers: Vec<&Mover> = status.movers.iter().filter(|mover| mover.is_mover).collect();
     let with_requests = status.top.classes.iter().filter(|class| class.load.waiting + class.load.running > 0);
@@ -126,7 +129,8 @@ fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
     for id in used_ids.union(default_ids) {
         let serves = |mover: &&Mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(id);
         let mut finding = movers_of(&format!("archive id {id}"), movers.iter().copied().filter(serves));
-        // A site may name another archive id in every request.
+        // An unserved default is only a warning if other ids are in use, because a site may name another
+        // archive id in every request.
         if finding.status == Status::Failed && !used_ids.contains(id) && !used_ids.is_empty() {
             finding = Check::Movers.warning(
                 format!("archive id {id} is the MDT's default, but no mover serves it"),

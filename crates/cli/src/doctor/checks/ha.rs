@@ -28,6 +28,8 @@ const FENCE_ALERTS: [AlertKind; 5] = [
     AlertKind::UnfencingFailed,
 ];
 
+/// Returns the findings about HA. Unless the manager has responded, its agents and fence devices are not
+/// checked. `local` are the certificates that were found on this host.
 pub(super) fn findings(
     manager: &Service<ManagerStatus>,
     local: &[Certificate],
@@ -55,12 +57,15 @@ pub(super) fn findings(
     vec![manager, skipped(Check::Agents), skipped(Check::FenceDevices)]
 }
 
+/// Returns the findings for a manager that has responded. `local` are the certificates on this host; an agent
+/// whose certificate is not among them gets a finding that it was not checked.
 fn running(status: &ManagerStatus, local: &[Certificate], now: SystemTime) -> Vec<Finding> {
     let hosts = &status.hosts;
     let mut findings = vec![manager(status)];
     findings.extend(merged(hosts.iter().map(|host| agent(host).about(host.id.as_str()))));
     findings.extend(merged(hosts.iter().flat_map(|host| fence_devices(host, &status.alerts, now))));
 
+    // The findings above already cover the alerts about agents and fence devices.
     let (about_certificates, others): (Vec<&Alert>, Vec<&Alert>) = status
         .alerts
         .iter()
@@ -110,6 +115,7 @@ fn manager(status: &ManagerStatus) -> Finding {
     }
 }
 
+/// Judges the agent of one host by the state that the manager reports. The agent itself is not contacted.
 fn agent(host: &HostStatus) -> Finding {
     let check = Check::Agents;
     let start = "check that the host is up and reachable, and run `systemctl start coordinatool-agent` on it";

@@ -75,6 +75,9 @@ pub(super) fn is_hsm_configured(facts: &HsmFacts) -> bool {
         || facts.mgs_logs.as_ref().is_ok_and(is_persistent)
 }
 
+/// Checks the HSM parameters of the MDTs and their registered copytools. `current` checks the value in
+/// effect, and `persistent` the value that is stored on the MGS. `version` is the Lustre version of this
+/// host.
 pub(super) fn mdt_findings(facts: &HsmFacts, version: &Result<String, Unreadable>) -> Vec<Finding> {
     let version = version.as_deref().ok().and_then(parse_version).map(|(version, _)| version);
     let checks = MdtChecks {
@@ -156,7 +159,8 @@ impl MdtChecks<'_> {
         local.chain(remote).collect()
     }
 
-    /// Checks the value that a parameter will have after each MDT restarts. The fix sets it to `wanted`.
+    /// Checks the value that a parameter will have after each MDT restarts, according to the MGS logs.
+    /// `is_good` judges the value. `wanted` appears only in the suggested fix; nothing is changed.
     fn persistent(
         &self,
         check: Check,
@@ -237,9 +241,9 @@ impl MdtChecks<'_> {
         }
     }
 
-    /// The MDT sends each request to the least loaded copytool that serves its archive id
-    /// (`mdt_hsm_find_best_agent`, mdt/mdt_hsm_cdt_agent.c), so a second copytool takes requests away from
-    /// the daemon.
+    /// Judges the copytools that are registered with one MDT. The MDT sends each request to the least loaded
+    /// copytool that serves its archive id (`mdt_hsm_find_best_agent`, mdt/mdt_hsm_cdt_agent.c), so a second
+    /// copytool takes requests away from the daemon.
     fn copytools(&self, copytools: &[Copytool]) -> Finding {
         let check = Check::Copytools;
         if copytools.is_empty() {

@@ -23,6 +23,8 @@ pub(in crate::doctor) fn findings(outcome: &Outcome) -> Vec<Finding> {
     findings
 }
 
+/// Returns the finding about the steps of a round trip, without its cleanup. An error belongs to
+/// `outcome.step`, the last step that was started.
 fn steps(outcome: &Outcome) -> Finding {
     let check = Check::RoundTrip;
     let operation = outcome.step.operation();
@@ -50,6 +52,7 @@ fn steps(outcome: &Outcome) -> Finding {
     }
 }
 
+/// Returns the cause and the fix for a failed step.
 fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str) {
     match error {
         // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c).
@@ -62,6 +65,7 @@ fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str)
             "read the kernel log on this host and on the MDS",
         ),
 
+        // The caller has handled a stop by a signal, so only the timeout is left.
         StepError::Stopped => (
             format!("the round trip timed out after {}", span(outcome.elapsed)),
             "fix the other findings first; if the archive is slow or busy, raise --timeout",
@@ -77,6 +81,7 @@ fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str)
     }
 }
 
+/// Returns a warning about a scratch file or an archive copy that the cleanup may have left behind.
 fn of_leftover(leftover: &Leftover, outcome: &Outcome) -> Finding {
     let check = Check::Cleanup;
     match leftover {

@@ -103,7 +103,8 @@ pub(super) enum Expiry {
     Invalid(String),
 }
 
-/// Gathers all facts. An error means that an option or the configuration file is invalid.
+/// Gathers all facts. An error means that an option or the configuration file is invalid. With the HSM
+/// checks, it also tests the S3 destinations, which writes to them.
 pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
     let settings = services::settings(options)?;
     let lctl = Lctl { timeout: options.probe_timeout };
@@ -250,7 +251,8 @@ async fn probe_mount(path: &Path, options: &DoctorOptions) -> MountFacts {
 }
 
 /// Reads the certificates in the TLS directory, the one given with `--certificate`, and those in the
-/// configuration file.
+/// configuration file. Only `*.crt` files in the directory are read, and the configured certificates only if
+/// HSM is checked. A missing directory is reported only if `--tls-dir` names it.
 fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certificate> {
     let directory = options.tls_dir.as_deref().unwrap_or(Path::new(DEFAULT_TLS_DIRECTORY));
     let mut found = Vec::new();

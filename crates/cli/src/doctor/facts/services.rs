@@ -62,6 +62,8 @@ pub(super) async fn daemon(
     let DaemonOptions { place, remote } = &options.daemon;
     let certificate = remote.certificate.as_deref();
     if let Some(remote) = remote.open(HSM_PORT)? {
+        // With `--server` and without `--only`, a host that does not offer this API may be the HA manager's
+        // host, so that is no failure yet.
         return Ok(
             query_daemon(&Api::hsm(None, Some(remote), None), no_sign_if_optional(options), options).await
         );
@@ -103,7 +105,9 @@ async fn query_daemon(
     }
 }
 
-/// Returns the socket of the local daemon, or the state of a daemon that has no socket here.
+/// Returns the socket of the local daemon, or the state of a daemon that has no socket here. With several
+/// daemons on this host, `fsname` must select one. A socket that `api_socket` names is returned even if it
+/// does not exist, unless the daemon is configured to run on another host.
 fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Service<DaemonStatus>> {
     if let Some(socket) = &settings.api_socket {
         if socket.eq_ignore_ascii_case("none") {

@@ -75,7 +75,8 @@ pub(super) fn may_exist(path: &Path) -> bool {
         .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | InvalidFilename))
 }
 
-/// Returns all regular files below a directory. Calls `failed` for each directory that cannot be read.
+/// Returns all regular files below a directory. Calls `failed` for each directory that cannot be read. Skips
+/// symbolic links and the daemon's `.coordinatool` directory.
 pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<NamedPath> {
     let mut found = Vec::new();
     let mut unread = vec![directory.to_owned()];
