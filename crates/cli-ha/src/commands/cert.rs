@@ -48,6 +48,7 @@ fn init(dir: &Path, name: &str) -> Outcome {
     Outcome::Done
 }
 
+/// Runs `ctool cert issue`: writes a certificate and a key for each host, and prints where to copy them.
 fn issue(options: &Issue) -> Outcome {
     let names = match hosts(&options.hosts) {
         Ok(names) => names,
@@ -126,6 +127,8 @@ fn mentions_etcd(name: &str) -> bool {
     name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| word.eq_ignore_ascii_case("etcd"))
 }
 
+/// Describes the certificate `name` in `dir`. Fails if it cannot be loaded together with its key and the CA's
+/// certificate. Only `ca` may lack its key, and its certificate is then not read at all.
 fn inspect(dir: &Path, name: &str) -> Result<CertificateInfo> {
     let paths = Paths::in_directory(dir, name);
     let mut info = CertificateInfo { name: name.to_owned(), ..CertificateInfo::default() };
@@ -153,6 +156,8 @@ fn inspect(dir: &Path, name: &str) -> Result<CertificateInfo> {
     Ok(info)
 }
 
+/// Runs `ctool cert show`: lists the certificates in `dir`. Fails if there are none or one cannot be loaded,
+/// but not for an expired one.
 fn show(dir: &Path, json: bool) -> Outcome {
     let names = match certificate_names(dir) {
         Ok(names) if names.is_empty() => {

@@ -91,7 +91,8 @@ pub(crate) async fn reload(api: &Api, asking: ConfirmOptions) -> Outcome {
     load_files(api, CommandRequest::at("reload", "configuration"), asking).await
 }
 
-/// Shows the changes that `request` would load, prompts, and submits it.
+/// Shows the changes that `request` would load, prompts, and submits it. With `--yes`, it submits without a
+/// preview, and with `--dry-run` it only shows the preview.
 async fn load_files(
     api: &Api,
     request: CommandRequest,

@@ -53,7 +53,9 @@ fn nanoseconds(time: Duration) -> i64 {
     i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Prints the events after the time `last` as they occur, and reconnects if the manager restarts.
+/// Prints the events after the time `last` as they occur, and reconnects if the manager restarts. With
+/// `object`, prints only the events that concern it. Returns only after an error other than a lost
+/// connection.
 async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> Outcome {
     let mut has_warned = false;
     loop {

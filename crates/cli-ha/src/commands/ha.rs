@@ -29,6 +29,8 @@ pub fn run(Options { socket, remote, command }: Options, script: CompletionScrip
         .run(async |api, command| run_subcommand(api, command, script).await)
 }
 
+/// Runs one verb of `ctool ha`. `script` generates a shell's completion script, and is used only by
+/// `completion`.
 async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -> Outcome {
     match command {
         // Queries.

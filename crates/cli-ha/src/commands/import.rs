@@ -19,7 +19,8 @@ use crate::options::ImportOptions;
 use crate::outcome::Outcome;
 
 /// Reads the files and prints the configuration. Fails if the configuration lacks a resource or a restriction
-/// of the input.
+/// of the input. Writes the secret files if `--secrets` is given. The configuration is printed even if it is
+/// incomplete or invalid.
 pub fn run(options: &ImportOptions) -> Outcome {
     let hosts = match coordinatool_cli_common::text::hosts(&options.hosts) {
         Ok(hosts) => hosts,
@@ -98,7 +99,8 @@ fn read_files(paths: &[PathBuf]) -> Result<Vec<(String, String)>> {
     Ok(files)
 }
 
-/// Translates and merges all files. Fails if one of them cannot be translated at all.
+/// Translates and merges all files. Fails if one of them cannot be translated at all. Each element of `files`
+/// is a name and a content.
 fn translate_all(
     mut files: Vec<(String, String)>,
     mountpoints: &str,

@@ -109,8 +109,8 @@ pub(crate) async fn submit_dry_run(
     })
 }
 
-/// Like [`submit_and_wait`], but reports and waits for the command `other`, if given. Used to resume or retry
-/// that command.
+/// Like [`submit_and_wait`], but if `other` is given, reports and waits for that command in place of the
+/// commands that the requests create. Used to resume or retry that command.
 pub(crate) async fn submit_and_wait_for(
     api: &Api,
     requests: &[CommandRequest],
@@ -156,8 +156,9 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Submits the requests. One rejection does not stop the others. Returns [`Outcome::Done`] if the manager
-    /// has accepted all.
+    /// Submits the requests, and adds the accepted commands to `pending`, or `other` in their place if it is
+    /// given. One rejection does not stop the others, but an unreachable manager does. Returns
+    /// [`Outcome::Done`] if the manager has accepted all.
     async fn submit(&mut self, requests: &'a [CommandRequest], other: Option<CommandId>) -> Outcome {
         let ChangeOptions { reason, dry_run, .. } = self.acting;
         let mut outcome = Outcome::Done;

@@ -45,7 +45,8 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
     run_with(&Api::new(&manager_socket(None)), options).await
 }
 
-/// Like [`run`], but queries the manager `api` for service nodes.
+/// Like [`run`], but queries the manager `api` for service nodes. Warnings do not change the outcome.
+/// Problems that `--host-checks` finds are a failure.
 pub(crate) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
     let Some(path) = options.file.clone().or_else(usual_file) else {
         return report_missing_file(options.json);

@@ -74,6 +74,7 @@ pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -
     for (index, (target, name)) in targets.iter().zip(&names).enumerate() {
         let first_index = match target.pool() {
             Some(pool) => {
+                // The name alone does not identify a pool, because different hosts may use the same name.
                 *first_index_by_pool.entry((pool, pool_identity(&targets, pool, target))).or_insert(index)
             }
             None => index,

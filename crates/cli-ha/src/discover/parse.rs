@@ -93,6 +93,7 @@ pub fn output(text: &str) -> Result<Found, String> {
     let mut ldev_text = String::new();
     let mut section = "";
     for line in text.lines() {
+        // The script starts each section with `=====NAME`, and ends with the section `end`.
         if let Some(name) = line.strip_prefix("=====") {
             section = name;
             if let Some(program) = name.strip_prefix("failed ") {

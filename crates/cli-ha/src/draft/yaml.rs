@@ -141,6 +141,7 @@ impl YamlWriter {
         }
     }
 
+    /// Writes one item of the list `resources`.
     fn resource(&mut self, resource: &Resource) {
         self.line(&format!("  - name: {}", scalar(&resource.name)));
         self.line(&format!("    kind: {}", scalar(&resource.kind)));

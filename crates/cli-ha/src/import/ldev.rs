@@ -8,7 +8,8 @@ use crate::draft::{Draft, Group};
 /// Number of fields that the parser reads: `local foreign label device journal`.
 const KNOWN_FIELDS: usize = 5;
 
-/// Translates an `ldev.conf`. Returns `None` if the text has no valid `ldev.conf` line.
+/// Translates an `ldev.conf`. Returns `None` if the text has no valid `ldev.conf` line. `mountpoints` is the
+/// parent directory of the targets' mount points.
 pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Option<Draft> {
     let ldev = parse::parse_ldev_conf(text, "line ");
     if ldev.lines.is_empty() {
@@ -22,6 +23,7 @@ pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Opti
     }
     warn_about_unused_fields(text, report);
 
+    // No host was probed, so there are no inventories.
     let (groups, warnings) = layout::groups(&[], &ldev.lines, mountpoints.trim_end_matches('/'));
     warnings.into_iter().for_each(|warning| report.warn(warning));
 

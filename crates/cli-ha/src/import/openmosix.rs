@@ -39,7 +39,7 @@ pub fn hactl(text: &str) -> Option<Levels> {
 }
 
 /// Parses a `cltab` and sets each group to its level in `requested`. Returns the groups, and an error message
-/// for each entry that was not imported.
+/// for each entry that was not imported. A group that `requested` does not name gets the level `stop`.
 pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>) {
     let group_names: BTreeSet<&str> = lines(text).filter_map(|(_, line)| Some(fields(line)?[0])).collect();
     let mut groups: BTreeMap<&str, ProcessGroup> = BTreeMap::new();

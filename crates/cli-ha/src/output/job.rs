@@ -8,6 +8,7 @@ use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::jobs::status::{JobsStatus, Step};
 use coordinatool_ha_model::ocf::Outcome as StepOutcome;
 
+/// Renders a command and its progress, and then a table in which each job is followed by its steps.
 pub(crate) fn tree(status: &JobsStatus, now: i64) -> String {
     let command = &status.command;
     let reason = command.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();

@@ -35,6 +35,8 @@ fn start_section(out: &mut String) {
     }
 }
 
+/// Appends the lines about the whole cluster: its mode, its managers and a maintenance. With `--abnormal`,
+/// only a takeover by another manager and a maintenance are shown.
 fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
     let mode = if status.superseded {
         "another manager has taken over; this manager only monitors"
@@ -294,6 +296,7 @@ fn host_state(state: HostState) -> &'static str {
     }
 }
 
+/// Returns the table of hosts. With `--abnormal`, hosts in a normal state are left out.
 fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
     // Hosts with identical cells share a row, at the position of the first such host.
     let mut rows: Vec<(Vec<&str>, Vec<String>)> = Vec::new();

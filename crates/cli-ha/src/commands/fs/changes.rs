@@ -43,7 +43,7 @@ pub async fn run(api: &Api, change: FsChange) -> Outcome {
             confirmation::confirm(api, on_file_system(&name, "extend"), asking).await
         }
 
-        // These commands also hold or resume HSM work.
+        // These commands also stop the dispatching of HSM requests, or resume it.
         FsChange::Start { name, hsm, acting, .. } => {
             start(api, on_file_system(&name, "start"), Some(&name), &hsm, &acting).await
         }
@@ -103,7 +103,8 @@ async fn start(
 }
 
 /// Prompts for confirmation, drains HSM work and submits a command that stops the targets of the file system
-/// `name`, or of all file systems. HSM work resumes if the command fails or restarts the targets.
+/// `name`, or of all file systems. HSM work resumes if the command fails or restarts the targets. While the
+/// targets are stopped, the HSM daemons keep a hold, which means that they dispatch no requests.
 async fn stop(
     api: &Api,
     request: CommandRequest,

@@ -33,6 +33,9 @@ pub(crate) async fn discover(api: &Api, options: &FsDiscoverOptions, zfs: Option
     }
 }
 
+/// Fetches a draft of the file system `name` on the free devices, prints it, and writes it to `ha.d`. Nothing
+/// is written with `--print`, or for an existing file system without `--append`. The manager is not reloaded.
+/// `zfs` is the layout of the pools, or `None` for ldiskfs.
 async fn draft_on_free_devices(
     api: &Api,
     name: &str,
@@ -66,7 +69,8 @@ async fn draft_on_free_devices(
     Ok(Outcome::Done)
 }
 
-/// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager.
+/// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager. The file stays in place if
+/// the reload fails.
 pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcome, Outcome> {
     let FsImportOptions { name, config, asking: ConfirmOptions { acting, yes } } = options;
     let draft = fetch(api, &name, "mounted").await?;
@@ -137,6 +141,9 @@ struct PlannedFile {
 }
 
 impl PlannedFile {
+    /// Prepares the file of the file system `name` in `ha.d`, and verifies that the whole configuration loads
+    /// with it. Writes nothing. `main_path` is the main configuration file, or `None` for the default. An
+    /// error has already been printed.
     fn new(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
         let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::usual_file) else {
             return Err(report_invalid(

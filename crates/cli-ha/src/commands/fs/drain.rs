@@ -53,7 +53,8 @@ async fn status(coordinator: &Api) -> Result<Status> {
     coordinator.get(STATUS_PATH).await.map_err(|error| query_failed(&error))
 }
 
-/// Ends the hold of a stop on all coordinators, even if that fails for one of them.
+/// Ends the hold that a stop has put on each HSM daemon, so that it dispatches requests again. A failure for
+/// one daemon does not stop the others.
 async fn release(all: &[(Api, Status)], acting: &ChangeOptions) -> Outcome {
     let mut outcome = Outcome::Done;
     for (coordinator, status) in all {
@@ -74,6 +75,7 @@ async fn release(all: &[(Api, Status)], acting: &ChangeOptions) -> Outcome {
         // An operator's lock is independent of the hold, and only the operator ends it.
         let is_locked =
             status.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::Locked);
+        // `holds` is `None` for a daemon that predates holds, which a stop locks instead.
         if status.holds.is_some() && is_locked {
             print_error(&format!(
                 "the HSM coordinator of {name} stays locked by an operator; to unlock it, run \
@@ -84,8 +86,8 @@ async fn release(all: &[(Api, Status)], acting: &ChangeOptions) -> Outcome {
     outcome
 }
 
-/// Holds the HSM work of one coordinator, and waits up to `wait` for its running requests. Returns their
-/// number.
+/// Makes one HSM daemon stop dispatching requests, and waits up to `wait` for its running requests. Returns
+/// the number that are still running. `before` is the daemon's status before the hold.
 async fn hold(coordinator: &Api, before: &Status, wait: Duration) -> Result<u64> {
     let operation = format!("cannot drain the HSM coordinator of {}", before.fsname);
     let (path, mut body) = before.hold_for_stop();
@@ -143,8 +145,9 @@ impl Held {
 }
 
 impl HsmOptions {
-    /// Returns the coordinators of the file system `name`, or of all file systems in the manager's
-    /// configuration.
+    /// Returns the HSM daemons of the file system `name`, or of all file systems in the manager's
+    /// configuration, each with its status. Only daemons on this host and those in the options are found, and
+    /// none with `--no-hsm`.
     async fn coordinators(&self, manager: &Api, name: Option<&str>) -> Result<Vec<(Api, Status)>> {
         if self.no_hsm {
             return Ok(Vec::new());
@@ -232,7 +235,8 @@ impl HsmOptions {
     }
 
     /// Holds the work of all coordinators and waits for their running requests. Adds the coordinators that
-    /// were not already held to `held`.
+    /// were not already held to `held`. `held` is filled even if this function fails, so that the caller can
+    /// end those holds.
     async fn drain(
         &self,
         manager: &Api,

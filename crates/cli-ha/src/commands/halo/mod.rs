@@ -39,6 +39,7 @@ async fn show(api: &Api, text: impl Fn(&halo_status::Cluster) -> String) -> Outc
     Outcome::Done
 }
 
+/// Runs one command of `halo`. `config` is used only by `validate`.
 async fn run(Options { command, config, socket: path, verbose, .. }: Options) -> Outcome {
     let api = Api::new(&socket(path, &["HALO_SOCKET", "COORDINATOOL_HA_SOCKET"]));
     match command {

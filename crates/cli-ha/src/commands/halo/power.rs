@@ -25,6 +25,8 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: usize = 64 << 10;
 const MAX_PASSWORD_BYTES: u64 = 4096;
 
+/// Runs the power action on the hosts, one after another. A failure for one host does not stop the others,
+/// but an unreachable manager does.
 pub(crate) async fn run(api: &Api, power: &Power) -> Outcome {
     let names = match host_names(api, power).await {
         Ok(names) => names,

@@ -67,7 +67,7 @@ pub(crate) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome
 }
 
 /// Reads a line that starts as `present`, with support for Backspace and Ctrl-U. Returns `None` after Ctrl-C
-/// or Ctrl-D.
+/// or Ctrl-D. Only printable ASCII characters can be typed. The end of the input also returns `None`.
 fn edit_line(
     prompt: &str,
     present: &str,

@@ -22,6 +22,8 @@ pub async fn run(api: &Api, options: ParamOptions) -> Outcome {
     try_run(api, options).await.unwrap_or_else(|outcome| outcome)
 }
 
+/// Runs a verb of `ctool fs param` on the given file system, or else on the only one. Both variants of the
+/// result are final outcomes; `Err` only lets `?` return early.
 async fn try_run(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<Outcome, Outcome> {
     let system = match fs {
         Some(system) => system,

@@ -70,6 +70,9 @@ fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usi
     }
 }
 
+/// Translates each clone into resources that run on all hosts that its location constraints allow. A clone
+/// that cannot be imported is reported and left out. The health checks among the members are also listed in
+/// `checks`.
 pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones<'a> {
     let mut clones = Clones::default();
     for clone in &cluster.clones {
@@ -77,6 +80,7 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
             cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
         let Some(root) = members.first().copied() else { continue };
 
+        // The empty list is that of the health checks, which this loop is still collecting.
         let candidates = placement::candidates(cluster, &[], &members, report);
         if let Some(reason) = unsupported_reason(clone, &members, candidates.len()) {
             report.error(format!("clone {}: {reason}", clone.id));
@@ -88,6 +92,7 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
         let mut resources = Vec::new();
         for (index, member) in members.iter().enumerate() {
             options::check_state(member, &root.id, report);
+            // The 1 is the number of hosts over which failures are counted: an instance runs on only one.
             let mut resource = operations::resource(cluster, member, 1, report);
             resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
 

@@ -140,6 +140,7 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
 }
 
 /// Returns the devices of each fencing level of a node. `devices` are all that can power the node off.
+/// `topology` has the device ids of each level. If it is empty, each device becomes a level of its own.
 fn levels<'a>(
     node: &Node,
     topology: &[Vec<&str>],
@@ -233,8 +234,9 @@ fn check_parameters(primitive: &Primitive, report: &mut Report) {
     }
 }
 
-/// Returns the nodes that a device can fence, with their aliases. `users` are the nodes that have the device
-/// in a level.
+/// Returns the nodes that a device can fence, each with its alias from `pcmk_host_map`. `users` are the nodes
+/// that have the device in a level, and count only if the device lists no nodes itself. An empty result has
+/// been reported as an error.
 fn targets<'a>(
     cluster: &'a Cluster,
     primitive: &'a Primitive,
@@ -296,7 +298,8 @@ fn listed_nodes<'a>(
     Some(listed)
 }
 
-/// Translates a fence device for one node.
+/// Translates a fence device for one node. Secret parameters are added to `secrets`, and the device gets the
+/// paths of their files.
 fn translate(
     cluster: &Cluster,
     source: &NodeDevice<'_>,

@@ -32,7 +32,7 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, clones: &Clones<'a>, report: &
 }
 
 /// Builds the group `key`, whose resources have these `indices` in [`Relations::primitives`]. Returns `None`
-/// if no host may run it.
+/// if no host may run it. The best allowed host becomes the home host, and the others are the failover hosts.
 fn group(
     cluster: &Cluster,
     clones: &Clones<'_>,

@@ -52,7 +52,8 @@ pub(super) fn unsupported_reason(primitive: &Primitive) -> Option<&'static str> 
     }
 }
 
-/// Translates a primitive that can run on `host_count` hosts.
+/// Translates a primitive that can run on `host_count` hosts, which scales its failure threshold. The caller
+/// must have checked that `unsupported_reason` returns `None` for it, and fills in `dependents` and `after`.
 pub(super) fn resource(
     cluster: &Cluster,
     primitive: &Primitive,
@@ -85,6 +86,7 @@ pub(super) fn resource(
         name: id.clone(),
         kind: match primitive.class.as_str() {
             "ocf" => format!("{}/{}", primitive.provider, primitive.kind),
+            // Only `systemd` and `service` are left, because `unsupported_reason` rejects all other classes.
             _ => format!("systemd:{}", primitive.kind),
         },
         parameters: primitive.parameters.clone().into_iter().collect(),
@@ -120,7 +122,8 @@ fn translate_action(
 }
 
 /// Returns the settings of each enabled operation for an action, with the defaults applied. The operation
-/// with the shortest interval is first.
+/// with the shortest interval is first. The result is never empty: without such an operation, it has only the
+/// defaults.
 fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &mut Report) -> Vec<Pairs> {
     let mut all: Vec<Pairs> = Vec::new();
     for operation in primitive.operations.iter().filter(|operation| operation.name == action) {
@@ -245,7 +248,8 @@ fn check_on_fail_of_stop(setting: &str, value: &str, report: &mut Report) {
     }
 }
 
-/// Returns the keys of a resource's `failures`.
+/// Returns the keys of a resource's `failures`. `reaction` is the strictest `on-fail` of its operations, and
+/// `host_count` is the number of hosts that may run it.
 fn failures(
     primitive: &Primitive,
     reaction: Reaction,

@@ -92,7 +92,8 @@ fn sort_topologically(predecessors: &[BTreeSet<usize>], successors: &[Vec<usize>
 }
 
 /// Returns `(resource, parent)` pairs, or `None` if a tree cannot satisfy all orders. The parent is the last
-/// predecessor of the resource, and all other predecessors must be ancestors of that parent.
+/// predecessor of the resource, and all other predecessors must be ancestors of that parent. `sorted` has the
+/// resources in start order, and its first is the root. `predecessors` is indexed by resource.
 fn parents(sorted: &[usize], predecessors: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
     let (root, others) = sorted.split_first()?;
     if !predecessors[*root].is_empty() {

@@ -29,6 +29,9 @@ pub(super) struct Relations<'a> {
 }
 
 impl<'a> Relations<'a> {
+    /// Joins the primitives into resource groups, and translates the order and colocation constraints.
+    /// Primitives in clones are not included. Primitives and constraints that cannot be imported are
+    /// reported.
     pub(super) fn new(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Self {
         let mut relations = Self::unrelated(uncloned_primitives(cluster, report));
 
@@ -134,6 +137,8 @@ impl<'a> Relations<'a> {
         })
     }
 
+    /// Translates one order constraint: inside a group into a dependency, between groups into a start order,
+    /// and after a clone into `prefers`. Any other order is reported as lost. The groups must be complete.
     fn add_order(&mut self, order: &Order, clones: &Clones<'a>, report: &mut Report) {
         let Order { place, first, then, .. } = order;
         let ends = self.ends(first, then);
@@ -142,6 +147,7 @@ impl<'a> Relations<'a> {
         if let Some((earlier, later)) = ends
             && self.group_of(earlier) == self.group_of(later)
         {
+            // `add` refuses an order that would close a cycle.
             if !self.starts.add(earlier, later) {
                 let problem = format!(
                     "the order of {first} and {then} contradicts other constraints; set `dependents` by hand"
@@ -190,6 +196,9 @@ impl<'a> Relations<'a> {
         }
     }
 
+    /// Translates a positive colocation with a clone into `prefers`, and a mandatory negative colocation into
+    /// `apart`. Other optional colocations are left out with a warning. The caller has already joined the
+    /// groups of mandatory positive colocations.
     fn add_colocation(&mut self, colocation: &Colocation, clones: &Clones<'a>, report: &mut Report) {
         let Colocation { place, resource, with, score } = colocation;
         let is_mandatory = score.abs() >= INFINITY;

@@ -130,9 +130,12 @@ impl<'a> Reader<'a> {
         Ok(left.iter().flat_map(|left| right.iter().map(move |right| (*left, *right))).collect())
     }
 
+    /// Reads an order constraint, between two resources or with resource sets, and adds its pairs to the
+    /// cluster. Pairs that were added before a rejection stay.
     fn order(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         let kind = order_kind(constraint)?.unwrap_or(OrderKind::Mandatory);
-        // The value is only validated. See `Self::sets`.
+        // `require-all` is only validated. The imported order always requires all members, which is stricter
+        // than requiring one.
         flag(constraint, "require-all")?;
 
         let sets = self.sets(constraint)?;
@@ -166,7 +169,9 @@ impl<'a> Reader<'a> {
         flag(constraint, "symmetrical").map(drop)
     }
 
-    /// Orders an action of each resource in `first` before an action of each resource in `then`.
+    /// Orders an action of each resource in `first` before an action of each resource in `then`. `actions`
+    /// are those two actions, and must be both `start` or both `stop`. A `Serialize` order is left out with a
+    /// warning.
     fn add_orders(
         &mut self,
         constraint: &Element,
@@ -203,6 +208,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Reads a colocation constraint, between two resources or with resource sets, and adds its pairs to the
+    /// cluster. Rejects a colocation by a node attribute other than the name, and any role but `Started`.
     fn colocation(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         // `influence` only decides whether a failing dependent moves its primary.
         constraint.ignore("influence");

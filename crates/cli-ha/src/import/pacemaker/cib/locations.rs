@@ -12,6 +12,8 @@ use super::constraints::score;
 const MANUAL_MOVES: [&str; 3] = ["cli-ban-", "cli-prefer-", "cli-standby-"];
 
 impl<'a> Reader<'a> {
+    /// Reads a location constraint, and adds each of its rules to each resource that it applies to. The rules
+    /// are evaluated later.
     pub(super) fn location(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         let is_exclusive = match constraint.get("resource-discovery") {
             // These need no translation, because the manager probes a resource only on the hosts of its
@@ -117,11 +119,17 @@ fn condition(rule: &Element) -> Result<Condition, Rejection> {
     }
 }
 
+/// Translates an `<expression>` of a rule. An invalid expression is a `Rejection`. A valid one that cannot be
+/// evaluated here becomes `Condition::Unsupported`, which is reported when the rule is evaluated.
 fn expression(element: &Element) -> Result<Condition, Rejection> {
     let attribute = element.get("attribute").ok_or(Rejection::IncompleteExpression("attribute"))?.to_owned();
+    // `get` marks an attribute as read. These two are read before the early returns, so that they are not
+    // reported as unknown.
     let value = element.get("value");
     let value_type = element.get("type");
     if element.get("value-source").is_some_and(|source| source != "literal") {
+        // Mark the element and all its content as read, so that the rest of it is not also reported as
+        // unknown.
         element.skip();
         return Ok(Condition::Unsupported("a parameter of the resource".to_owned()));
     }

@@ -94,6 +94,9 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads a primitive, applies its template and what it inherits from its group or clone, and adds it to
+    /// the cluster. The class `stonith` goes to the fence devices. A primitive with an unknown template is
+    /// reported and left out.
     fn primitive(&mut self, element: &'a Element, inherited: &Inherited) {
         let mut template = None;
         if let Some(name) = element.get("template") {

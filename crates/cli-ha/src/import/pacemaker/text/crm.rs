@@ -226,6 +226,7 @@ fn clause_element(word: &Word) -> Option<&'static str> {
 }
 
 /// Adds the clauses of a node or resource to its element. Returns the plain words before the first clause.
+/// Returns `None` if a clause is not understood.
 fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
     let line = element.line;
     let (head, rest) = words.split_at(words.iter().take_while(|word| clause_element(word).is_none()).count());
@@ -341,7 +342,8 @@ fn node(words: &[Word], line: usize) -> Option<Element> {
     })
 }
 
-/// Parses `[NODE: | pattern:REGEX | attr:NAME=VALUE] DEVICE[,DEVICE]...`, repeated.
+/// Parses `[NODE: | pattern:REGEX | attr:NAME=VALUE] DEVICE[,DEVICE]...`, repeated. Returns one element per
+/// level, or `None` if an `attr:` has no `=`.
 fn levels(words: &[Word], line: usize) -> Option<Vec<Element>> {
     // Levels without a target are for all nodes.
     let mut target = vec![("target-pattern", ".*")];

@@ -64,6 +64,7 @@ fn rule(mut words: &[Word], line: usize) -> Option<Element> {
         (None, Some(attribute)) => rule.set("score-attribute", attribute),
         (None, None) => rule.set("score", "INFINITY"),
     }
+    // Skip the first word if it was the score or the attribute.
     let words = &words[usize::from(first.text.ends_with(':'))..];
 
     // Without parentheses, a rule can have only one kind of operator.

@@ -191,6 +191,8 @@ fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
     Ok(set)
 }
 
+/// Converts a resource, group or clone, with the lines below it, to its CIB element. The content of a bundle
+/// and of `Utilization` is not parsed.
 fn resource(line: &Line) -> Result<Element, Unparsed> {
     let name = match line.head() {
         "Resource" => "primitive",
@@ -212,6 +214,7 @@ fn resource(line: &Line) -> Result<Element, Unparsed> {
             "Meta Attrs" | "Meta Attributes" => attribute_set(part, "meta_attributes")?,
             "Utilization" => part.element("utilization"),
             "Operations" => operations(part)?,
+            // Any other line must be a member of this group or clone.
             _ => resource(part)?,
         });
     }
