@@ -145,6 +145,8 @@ impl Table {
             .collect()
     }
 
+    /// Decides which columns of the table fit side by side, and which are printed below their row. `columns`
+    /// is the width of the terminal in characters. Columns without any text are left out.
     fn layout(&self, columns: usize) -> Layout {
         let mut beside = self.widths();
 

@@ -124,7 +124,8 @@ impl Daemons {
     }
 
     /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent
-    /// again.
+    /// again. `round` collects the reasons. A daemon that serves the request is stored as the last active
+    /// one.
     async fn try_each(
         &self,
         request: &RepeatableRequest<'_>,
@@ -145,6 +146,7 @@ impl Daemons {
                 Ok(Some(attempt)) => attempt.map_err(|error| ApiError::Lost(error.to_string()))?,
             };
 
+            // The `?` ends the round. An inner error is only recorded, and the next daemon is tried.
             let response = match stream {
                 Ok(stream) => self.send_to(&daemon, stream, request).await?,
                 Err(error) => Err(error),

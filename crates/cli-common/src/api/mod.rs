@@ -250,6 +250,8 @@ impl Api {
     }
 }
 
+/// Calls `each` with every line of the body as it arrives, without the line ending. Stops at the first error
+/// of `each`. Fails if an incomplete line grows beyond `MAX_LINE_BYTES`. There is no timeout.
 async fn read_lines(
     mut body: Incoming,
     each: &mut dyn FnMut(&str) -> Result<(), ApiError>,

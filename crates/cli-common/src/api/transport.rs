@@ -54,7 +54,8 @@ impl Transport {
         }
     }
 
-    /// Sends a request, follows a standby manager's redirect, and waits for an election.
+    /// Sends a request, and follows one redirect of a standby manager per attempt. While there is no leader,
+    /// it prints a notice and retries for up to `LEADER_TIMEOUT`, and then returns the last result.
     pub(super) async fn send_to_leader(
         &self,
         request: &RepeatableRequest<'_>,
