@@ -27,7 +27,7 @@ impl From<String> for Failure {
 }
 
 /// Sets up logging, calls `run` with the parsed options, and returns the exit code. `verbose` returns the
-/// number of `-v` options.
+/// number of `-v` options. A panic exits the process.
 pub fn main<O>(
     name: &str,
     parsed: Result<O, clap::Error>,
