@@ -100,7 +100,8 @@ impl ClientSettings {
     }
 
     /// Returns the credentials to use, or `None` if TLS is off. A certificate takes precedence over
-    /// pre-shared keys.
+    /// pre-shared keys. `asking` only selects among the pre-shared keys: the movers' key, or the most
+    /// privileged one that is readable.
     ///
     /// # Errors
     /// The message lists the missing configuration keys.

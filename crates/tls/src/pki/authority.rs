@@ -153,6 +153,8 @@ fn is_usable_as_file_name(name: &str) -> bool {
         && name != "ca"
 }
 
+/// Returns the content of a certificate for `request`: its validity, names, role and permitted uses. The role
+/// is stored as a URI among the alternative names.
 fn certificate_parameters(request: &Request) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::default();
     params.not_before = request.from.into();

@@ -133,8 +133,10 @@ impl Endpoint {
         warnings
     }
 
-    /// Reloads the files if they have changed. Blocks on disk I/O.
+    /// Reloads the files if they have changed. Blocks on disk I/O. Files that cannot be loaded are tried
+    /// again only after their next change.
     pub fn refresh(&self) {
+        // `now` is not a time. It has the current modification time and inode of each file.
         let now = file_versions(&self.0.paths);
         if now == self.current().versions {
             return;
