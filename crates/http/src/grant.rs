@@ -63,6 +63,7 @@ impl Grant {
         path: &str,
         headers: &HeaderMap,
     ) -> Result<String, Refusal> {
+        // A grant for specific paths allows only those, regardless of the method and of `permission`.
         if let Some(allowed) = self.paths {
             if !allowed.contains(&path) {
                 return Err(Refusal::OtherPath { holder: peer.to_string(), allowed });
@@ -81,6 +82,8 @@ impl Grant {
         match peer.role {
             Some(Role::Manager) if !only_reads => Ok(format!("{} (through a standby)", user(headers)?)),
             Some(Role::Web) if !only_reads => {
+                // For an administrative action, the user must also have typed the name of its object, which
+                // the web UI sends in the `CONFIRM` header.
                 let user = user(headers)?;
                 let object = self.object_of_action(&segments)?;
                 if required == Permission::Administer && header(headers, CONFIRM) != Some(object) {

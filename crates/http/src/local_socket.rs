@@ -22,7 +22,8 @@ pub struct Groups {
 }
 
 /// Binds a socket that only its owner, and `group` if given, can use. A stale socket without a listener is
-/// replaced.
+/// replaced. Missing parent directories are created, and the umask of the whole process is changed for a
+/// moment.
 ///
 /// # Errors
 /// Returns `AddrInUse` if another process listens on the path, `AlreadyExists` if the path is not a socket,
