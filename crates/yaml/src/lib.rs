@@ -141,7 +141,8 @@ pub struct Fault {
     pub hint: Option<&'static str>,
 }
 
-/// Parses a single YAML document. `file` is the index stored in each [`Place`].
+/// Parses a single YAML document. `file` is the index stored in each [`Place`]. It stops after `MAX_FAULTS`
+/// errors.
 ///
 /// # Errors
 /// Returns all errors, including duplicate keys, up to the first one that makes the rest unreadable.
@@ -357,7 +358,9 @@ impl Builder {
         }
     }
 
-    /// Adds a complete value to the list or mapping that is open, or makes it the root.
+    /// Adds a complete value to the list or mapping that is open, or makes it the root. `anchor` is the id
+    /// under which aliases refer to the value, or `NO_ANCHOR`. The value is dropped if the document exceeds
+    /// `MAX_NODES`.
     fn add(&mut self, node: Node, anchor: usize) {
         // An anchored value is stored a second time, and that copy counts too.
         self.count(1, node.place);
@@ -381,7 +384,7 @@ impl Builder {
             return;
         }
 
-        // In a mapping, keys and values alternate.
+        // In a mapping, keys and values alternate. `frame.next` is the key that waits for its value.
         if frame.next.is_some() {
             self.add_entry(node);
         } else if let Value::Scalar { text, .. } = node.value {
