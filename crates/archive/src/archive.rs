@@ -113,6 +113,9 @@ impl Archive {
     /// `unchanged` must fail with [`Error::Changed`] if the file's data version differs from the one that was
     /// read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is right for
     /// a released file, whether or not Lustre learns of this archive.
+    ///
+    /// The destinations are written one after the other. If the second one fails, the first keeps its new
+    /// copy.
     pub fn store(
         &self,
         fid: Fid,

@@ -80,6 +80,10 @@ fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId)
     )))
 }
 
+/// Records `id` as the owner of a destination that has none.
+///
+/// With `Claim::Always`, any copies are accepted, and a failure to write the owner is an error. Otherwise
+/// this fails if the copies seem to come from another file system, and ignores a failure to write.
 fn take_possession(
     destination: &dyn Destination,
     files: &dyn FileSystem,
@@ -106,6 +110,10 @@ fn take_possession(
     }
 }
 
+/// Returns whether the destination has copies, and none of them matches a living file of this file system.
+///
+/// Only the first `MAX_SAMPLED_COPIES` are examined. The result is also true if all of these belong to
+/// deleted files, and it is false for an empty destination.
 fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSystem) -> Result<bool> {
     let mut after = None;
     for _ in 0..MAX_SAMPLED_COPIES / SAMPLE_PAGE_SIZE {

@@ -62,6 +62,9 @@ pub enum Replacement {
 }
 
 impl References {
+    /// Reads the file's references. The current one has the highest number among those that name `fid`.
+    /// Starts again if another mover replaces a reference meanwhile. Fails if it meets a value that it cannot
+    /// parse before it has found the current one.
     pub fn read(file: &(impl Xattrs + ?Sized), fid: Fid) -> Result<Self> {
         let failed = |error| Error::lustre("read the file's reference", error);
         let mut previous_numbers = None;
@@ -118,7 +121,8 @@ impl References {
         Ok(Replacement::Done)
     }
 
-    /// Like [`Self::replace`], but fails if the file would keep a reference to other content.
+    /// Like `replace`, but fails if the new reference is not permitted and the file would keep one with
+    /// another checksum. Any other `NotPermitted` is returned, and logged once per process.
     pub fn replace_or_fail(
         &self,
         file: &(impl Xattrs + ?Sized),

@@ -46,6 +46,9 @@ impl<'a> Located<'a> {
 
     /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,
     /// `target` can hold wrong data.
+    ///
+    /// If no copy is good, this tries the trash with `restore_spare`. A cancel or an error of Lustre ends it
+    /// at once.
     pub fn restore(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
         // If either copy could be current, only reading the one without a checksum shows that they agree.
         let undecided = self
@@ -73,11 +76,16 @@ impl<'a> Located<'a> {
         self.restore_spare(target, control)
     }
 
-    /// Tries the other copies with the referenced content, which a repeated archive or a repair has left in
-    /// the trash.
+    /// The last resort of a restore, after the chosen copy of every destination has failed. Tries the copies
+    /// in the trash that can have the length and checksum that the file's reference names. A repeated archive
+    /// or a repair leaves such copies there.
+    ///
+    /// Nothing is tried if the file has no valid reference, or if another tool may have archived a later
+    /// version. If no spare is good, the error is that of the chosen copies.
     fn restore_spare(self, target: &File, control: &Control) -> Result<Restored<'a>> {
         // A destination that has not answered may hold another tool's later version.
         let failure = overall_error(&self.candidates);
+        // `is_loss` means that each copy is known to be missing or damaged, and not merely unreachable.
         if !failure.is_loss() {
             return Err(failure);
         }
@@ -95,6 +103,7 @@ impl<'a> Located<'a> {
                             located: self,
                         });
                     }
+                    // This spare is bad too. Discard its data, and try the next one.
                     Err(error) if error.is_loss() => resize(target, 0)?,
                     Err(error) => return Err(error),
                 }
@@ -188,6 +197,9 @@ impl Restored<'_> {
     ///
     /// Call it before completing the restore, while the file cannot change. `still_running` must fail if
     /// Lustre has ended the request.
+    ///
+    /// Does nothing if no copy is known to be missing or damaged, for example if the other destination is
+    /// only unavailable.
     pub fn repair(
         &self,
         file: &File,

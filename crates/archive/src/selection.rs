@@ -82,7 +82,8 @@ pub(crate) struct Possible<'a> {
     pub is_identified: bool,
 }
 
-/// Applies if [`may_be_in_trash`].
+/// Returns the copies in the trash that may hold the file's current version, judged without reading their
+/// data. Call it only if `may_be_in_trash` is true.
 ///
 /// The times of the entries decide nothing. They come from different clocks, and a late request keeps an
 /// early time.
@@ -252,7 +253,9 @@ impl Rules<'_> {
             || reference.is_some_and(|own| self.expected.mtime == Some(own.mtime))
     }
 
-    /// Fails if `other` shows that `copy` is outdated. Returns the value of [`Candidate::must_equal`].
+    /// Judges `copy` against the copy of the other destination. Fails if `other` shows that `copy` is
+    /// outdated, or if nothing can show which of the two is current. Returns a checksum if `copy` may be used
+    /// only if its data has that checksum, and `None` if there is no such condition.
     fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Option<Checksum>> {
         let other_is_usable = self.check_alone(other).is_ok();
 

@@ -147,6 +147,9 @@ impl Source<'_> {
         }
     }
 
+    /// Writes the data to the empty file `target`, and leaves holes for blocks of zeros. The caller must
+    /// still set the final length and sync the file. The bytes count as progress and against the bandwidth
+    /// limit.
     fn write_to(
         &self,
         target: &File,
@@ -154,6 +157,8 @@ impl Source<'_> {
         write_error: ErrorMapper<'_>,
         control: &Control,
     ) -> Result<Pass> {
+        // Direct I/O is known to be fast only on local disks (ext4 and XFS). All other targets, including
+        // Lustre, are written through the page cache.
         let is_large = self.size >= MIN_DIRECT_WRITE_BYTES;
         let direct = is_large && sys::is_on_local_disk(target) && sys::set_direct_io(target, true).is_ok();
         if direct {
@@ -174,6 +179,8 @@ impl Source<'_> {
             }
             .map_err(write_error)?;
 
+            // Sync after every `FLUSH_INTERVAL_BYTES`. This overlaps write-back with copying, and shortens
+            // the caller's final sync, which cannot be cancelled.
             let unflushed = written.fetch_add(length, Ordering::Relaxed) % FLUSH_INTERVAL_BYTES + length;
             if !direct && unflushed >= FLUSH_INTERVAL_BYTES {
                 target.sync_data().map_err(write_error)?;
@@ -189,6 +196,9 @@ impl Source<'_> {
 
     /// Passes the data to `consume`, in any order and from several threads. Each thread reads, hashes and
     /// consumes a chunk while it is in the processor's cache.
+    ///
+    /// With `Holes::Skip`, `consume` may not get the holes, which count as zeros in the checksum. The call
+    /// can block until the memory budget has room for one buffer.
     fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
         // One chunk takes at most a quarter of the memory budget, and is aligned for direct I/O.
         let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;

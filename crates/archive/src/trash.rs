@@ -91,6 +91,9 @@ impl Trash<'_> {
         first_error.map_or(Ok(()), Err)
     }
 
+    /// Deletes the copies of one file whose grace period in the trash has ended, unless the file needs them.
+    /// A needed copy can be moved back out of the trash. While the file has an HSM request, only copies that
+    /// are older than its reference and have other content are deleted.
     pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
         // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after
         // them.
@@ -126,6 +129,9 @@ impl Trash<'_> {
     }
 
     /// Deletes the expired copies of an archived file, except for the one that a restore would use.
+    ///
+    /// If that copy is among `trashed`, it is moved back out of the trash, unless another copy is in its
+    /// place. Nothing is deleted if no copy is clearly the right one. This can read the whole needed copy.
     fn keep_needed_copy(
         &mut self,
         fid: Fid,

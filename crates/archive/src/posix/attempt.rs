@@ -36,6 +36,8 @@ pub(super) struct Attempt<'a> {
 }
 
 impl<'a> Attempt<'a> {
+    /// Stores a durable copy, and aborts all other attempts for the same FID. The copy becomes visible only
+    /// after `new.approve` has accepted its checksum. A failure to create the shadow link is only logged.
     pub(super) fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
@@ -158,6 +160,8 @@ impl<'a> Attempt<'a> {
         self.posix.warn_on_error(operation, self.fid, result);
     }
 
+    /// Moves the staged parts to `path`, after saving the earlier copy there with `set_aside`. Fails if
+    /// another attempt has aborted this one. The caller syncs the directories of `path` afterwards.
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
         // An aborted attempt must not publish the parts that it created after the abort either.
         if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
@@ -186,7 +190,12 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Puts the earlier copy at `path` into the right bin. Returns whether there was one.
+    /// Puts the earlier copy at `path` into the trash, and returns whether there was one. If the file was
+    /// never archived, that copy belongs to an earlier file with the same FID. It then goes to
+    /// `Bin::Displaced`, which is never emptied automatically, unless it has the checksum of `new`.
+    ///
+    /// `transfer` is `Posix::save_in`, which also leaves the copy at `path` if hard links work, or
+    /// `Posix::move_to`.
     fn set_aside(
         &self,
         path: &Path,

@@ -20,6 +20,9 @@ pub(super) enum DamagedRecord {
     Ignore,
 }
 
+/// Describes the copy at `path` from its attributes and its checksum record. Returns `None` if nothing is
+/// there. The result has no `version` if the record is missing, describes another data file, or is damaged
+/// and `damaged_record` is `Ignore`.
 pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
     let location = path.display();
     let failed = |error| Error::destination(format_args!("inspect {location}"), error);
@@ -28,6 +31,7 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
         return Err(Error::Damaged(format!("the copy {location} is not a regular file")));
     }
 
+    // If the read is denied, this tries to give the copy's owner the permission to read it.
     let bytes = tree::with_read_permission(path, || read_record(path)).map_err(failed)?;
     let record = match bytes.as_deref().map(Record::parse).transpose() {
         Ok(record) => record,
@@ -45,6 +49,9 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
     let version = record
         .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
         .map(|record| record.version);
+    // `retimed` means that another tool may have rewritten the data in place and left our record behind.
+    // `lhsmtool_posix` then sets the mtime to a whole second, whereas our copies get a fraction of a second
+    // (`record::marked_fraction`).
     let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
 
     // Our own copies never have a reference, and one that cannot be read is no evidence.

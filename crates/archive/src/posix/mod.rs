@@ -325,6 +325,9 @@ impl Posix {
     }
 
     /// Writes a copy again under another FID, for a file system without hard links.
+    ///
+    /// The new copy keeps the generation and the layout, but not the file's extended attributes. Fails if the
+    /// data does not have the recorded checksum.
     fn rewrite(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
         let file = File::open(self.path_of(copy)).map_err(self.failure("read the copy of", copy.fid))?;
         let mtime = copy.version.map_or(copy.attributes.mtime, |version| version.mtime);
@@ -428,6 +431,11 @@ impl Destination for Posix {
         &self.name
     }
 
+    /// Checks that the archive is mounted, and is not recorded under the name of another file system. A root
+    /// without the marker counts as mounted only if it has copies, or with `Adopt::EvenIfEmpty`.
+    ///
+    /// Unless `adopt` is `Never`, this also creates the marker and records the file system's name, if they
+    /// are missing. With a marker, it updates the cached format of new copies.
     fn probe(&self, adopt: Adopt) -> Result<()> {
         let unavailable = |cause: io::Error| {
             Error::Unavailable(format!("the archive {} is unavailable: {cause}", self.name))
@@ -537,6 +545,10 @@ impl Destination for Posix {
             .map_err(self.failure("read the layout of", copy.fid))
     }
 
+    /// Returns the checksum of the bytes read, which the caller must compare. A copy that is shorter than
+    /// `copy` states is `Error::Damaged`.
+    ///
+    /// If the copy's owner lacks the permission to read it, this tries to add that permission.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
         let location = &copy.location;
         let failed = |error: io::Error| match error.kind() {

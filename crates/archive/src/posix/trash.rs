@@ -51,6 +51,8 @@ impl Posix {
         self.add_entry(bin, fid, path, link_or_rename)
     }
 
+    /// Adds the copy at `path` to a bin with its record and layout, and returns its path there. Returns
+    /// `None` if there is no copy. `transfer` renames or links one file.
     fn add_entry(
         &self,
         bin: Bin,
@@ -61,6 +63,8 @@ impl Posix {
         let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
 
+        // Another mover deletes the file's directory in the bin when it finds it empty. The attempt then
+        // fails with `NotFound`, and is repeated.
         for _ in 0..MAX_DIRECTORY_ATTEMPTS {
             if if_exists(path.symlink_metadata())?.is_none() {
                 return Ok(None);

@@ -59,6 +59,10 @@ impl Archive {
     }
 
     /// Plans to bind the copies that the reference of the deleted file names.
+    ///
+    /// The reference is the extended attribute in which the file recorded its archived version, and
+    /// `last_state` contains it. Fails if a destination is unreachable, if a restore could also accept
+    /// another version, or if `new` has data.
     fn plan_by_reference(
         &self,
         old: Fid,
@@ -105,7 +109,8 @@ impl Archive {
         })
     }
 
-    /// Fails if it is unclear which copy of `old` is meant, or if `new` has data.
+    /// Chooses the copies of `old` that `new` is to get, and changes nothing. It can read whole copies to
+    /// compare them. Fails if it is unclear which copy is meant, or if `new` has data.
     pub fn plan_rebind(&self, old: Fid, new: Fid, mode: RebindMode, control: &Control) -> Result<Rebind<'_>> {
         let copies = self.copies_to_choose_from(old, mode)?;
         let mut copies = self.without_damaged_records(copies, control)?;
@@ -160,8 +165,11 @@ impl Archive {
         if copies.is_empty() { Err(overall_error(&current)) } else { Ok(copies) }
     }
 
-    /// Each archive has its own generation. If two records of one generation differ, a read shows which one
-    /// is damaged.
+    /// Drops the copies whose data does not match their checksum record. Fails if that would drop all copies
+    /// of one generation.
+    ///
+    /// Only copies that have the same generation and different recorded checksums are read. Each archive
+    /// request has its own generation, so one of these records must be damaged.
     fn without_damaged_records(&self, copies: Vec<FoundCopy>, control: &Control) -> Result<Vec<FoundCopy>> {
         let mut intact = Vec::new();
         let mut damage = None;

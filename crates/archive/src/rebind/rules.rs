@@ -76,13 +76,16 @@ impl Target {
     }
 }
 
-/// Returns the copies of the version that is meant. `copies` are those of the old FID, and `old_file` has it
-/// now.
+/// Returns the copies of the version that is meant, or fails if that is ambiguous. `copies` are those of the
+/// old FID. `old_file` is the living file that has this FID now, which need not be the file that was
+/// archived.
 pub(super) fn choose_version<'a>(
     copies: &'a [FoundCopy],
     old_file: Option<&LivingFile>,
     target: &Target,
 ) -> Result<Vec<&'a FoundCopy>> {
+    // A placeholder is a file that was created only to receive a copy. Its own copy holds only zeros, and is
+    // never the one that is meant.
     let (of_placeholder, candidates): (Vec<_>, Vec<_>) =
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
@@ -165,6 +168,9 @@ pub(super) fn check_length(
 }
 
 /// Fails if the rebind, or the new file's next archive, would discard data.
+///
+/// A version of the new file may be discarded (`is_harmless`) if it holds only zeros, or the same content as
+/// one of the `sources`.
 pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
     let is_harmless =
         |version: Version| version.is_only_zeros() || sources.iter().any(|source| source.holds(version));
