@@ -93,7 +93,8 @@ impl Client {
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
     }
 
-    /// Repeats `work` with exponential back-off. `verb` and `key` describe it in messages.
+    /// Runs `work`, and repeats it with exponential back-off after a transient failure, until the time limit
+    /// of `retry`. Blocks meanwhile. `verb` and `key` only describe the work in messages.
     pub(crate) fn call<T>(
         &self,
         retry: Retry<'_>,

@@ -116,7 +116,10 @@ impl S3 {
         Ok(found)
     }
 
-    /// Describes an object with one request. `size` is its expected length.
+    /// Describes an object, usually with one request. Returns `None` if it does not exist.
+    ///
+    /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
+    /// the content if `size`, the expected length, is at most `MAX_PREFETCHED_BYTES`.
     fn fetch(&self, key: Key, size: u64, purpose: Purpose) -> Result<Option<CopyInfo>> {
         let name = key.to_string();
         let object = if purpose == Purpose::Read && size <= MAX_PREFETCHED_BYTES {
@@ -175,6 +178,9 @@ impl S3 {
         prefetched.remove(index).map(|(_, object)| object)
     }
 
+    /// Returns up to `limit` FIDs that follow `after` in the order of the keys, each once. A file is omitted
+    /// if all its copies are in the trash or displaced, which means marked as those of an earlier file with
+    /// its FID.
     fn list_fids(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
         // `z` sorts after the name of every copy.
         let start = after.map(|fid| keys::directory(fid) + "z");

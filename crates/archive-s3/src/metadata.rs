@@ -29,6 +29,8 @@ pub(crate) struct Encoded {
     pub side_objects: Vec<(&'static str, Vec<u8>)>,
 }
 
+/// Returns the headers of a new object. A path or a layout that is too long for a header is returned in
+/// `side_objects`, which the caller must upload. The file's extended attributes are not included.
 pub(crate) fn encode(
     metadata: &Metadata,
     packing: &Packing,

@@ -95,6 +95,9 @@ impl<'a> Upload<'a> {
     }
 
     /// Streams a part. Each attempt calls `chunks` for the data.
+    ///
+    /// `index` starts at 0. `length` and `digests` must describe exactly that data. This also writes the
+    /// upload's record if it is missing or due for renewal.
     pub(crate) fn send_part<C: Iterator<Item = Result<Bytes>>>(
         &self,
         index: usize,
@@ -173,6 +176,7 @@ impl<'a> Upload<'a> {
         let request = S3Request::to_object(&client.settings, Method::POST, &name, &query)
             .with_body(body.len() as u64, &Digests::of([&body]));
 
+        // The wait still has a limit, which grows with the length of the object.
         let copy_time = Duration::from_secs(intended.length / COMPLETION_BYTES_PER_SECOND);
         let deadline = Instant::now() + client.settings.timeout * COMPLETION_TIMEOUTS + copy_time;
         let mut back_off = BackOff::default();

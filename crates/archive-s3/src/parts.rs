@@ -34,6 +34,9 @@ pub(crate) fn of_file(size: u64) -> Result<Vec<Range<u64>>> {
 }
 
 /// Calls `work` with the index and range of each part, and returns the results in order, or the first error.
+///
+/// Up to `MAX_STREAMS` threads work at once, as far as the memory budget allows. The call blocks until there
+/// is memory for the first one. After an error, no further part starts.
 pub(crate) fn in_parallel<T: Send + Sync>(
     parts: &[Range<u64>],
     control: &Control,

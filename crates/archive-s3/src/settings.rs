@@ -135,6 +135,9 @@ pub enum SettingsError {
 }
 
 impl Settings {
+    /// An option in the URL overrides its environment variables, and an empty variable counts as unset.
+    /// `fsname` ends the prefix of all keys, unless the URL has the option `fsname`. Without an endpoint, the
+    /// server is that of AWS in the given region.
     pub fn parse(url: &str, fsname: &str, environment: Environment<'_>) -> Result<Self, SettingsError> {
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let url = url.strip_prefix("s3://").ok_or(SettingsError::Scheme)?;

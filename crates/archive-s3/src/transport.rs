@@ -102,7 +102,9 @@ impl Transport {
         }
     }
 
-    /// Fails unless the response has a status of 2xx.
+    /// Sends one request, without retries, and returns the response before its body has been read. Fails
+    /// unless the status is 2xx. Only the path and the query of the request's URL are used: the server is
+    /// always `origin`.
     pub(crate) async fn send<B>(&self, mut request: Request<B>) -> AttemptResult<HttpResponse>
     where
         B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
@@ -124,7 +126,8 @@ impl Transport {
             return Err(Failure::response(status, &body.map_err(|error| failed(error.into()))?));
         }
 
-        // Keep the connection for the next request.
+        // Keep the connection for the next request, although the caller has yet to read the body from it.
+        // `Connection::stream` waits until the connection is ready before it sends that request.
         let server_closes = response.headers().get("connection").is_some_and(|value| value == "close");
         if !server_closes && let Some(idle) = &self.idle {
             *idle.lock() = Some((connection, Instant::now()));

@@ -69,7 +69,11 @@ fn store_in_parts(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, contr
     Ok(key)
 }
 
-/// Copies an object with its metadata. The data of a large one stays within the server.
+/// Copies the object `source` to `key` with its metadata and side objects, in the configured storage class if
+/// there is one. Fails if the data turns out not to have the checksum in `source`.
+///
+/// A large object is copied within the server. It is downloaded only to verify it, if the server's receipts
+/// do not prove that the parts are right.
 pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> Result<()> {
     let name = source.to_string();
     let object = client.call(Retry::Transfer(control), "look up", &name, async |session| {
