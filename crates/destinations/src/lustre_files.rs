@@ -83,6 +83,8 @@ impl FileSystem for LustreFiles {
         Ok(Some(*self.id.get_or_init(|| id)))
     }
 
+    /// Returns whether a file is archived, and the properties that its copy must have. Returns `None` if the
+    /// FID is deleted or is not a regular file. A released file always counts as `CopyState::Current`.
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
         let Some(file) = self.open_file(fid)? else { return Ok(None) };
         let state = match attributes::state(&file) {
@@ -99,6 +101,7 @@ impl FileSystem for LustreFiles {
             CopyState::None
         };
 
+        // The size 0 stands for an unknown one, which is filled in below.
         let expected = file_properties::expected_copy(&file, fid, 0)?;
         let has_reference = expected.reference.is_some() || expected.stamp.is_some();
 
@@ -108,6 +111,7 @@ impl FileSystem for LustreFiles {
             CopyState::Current => Some(file_properties::current_attributes(&file)?.size),
             CopyState::Outdated | CopyState::None => None,
         };
+        // An empty file can be a placeholder for `--rebind`, so its copy may have any size.
         let expected = Expected { size: size.filter(|size| *size > 0), ..expected };
         Ok(Some(LivingFile { copy_state, expected }))
     }
