@@ -65,6 +65,7 @@ impl EventFifo {
     }
 }
 
+/// Builds the event without `event_time`, which `EventFifo::write` adds.
 fn request_event(attempt: &Attempt, step: RequestStep) -> Value {
     let item = &attempt.item;
     let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });

@@ -164,7 +164,11 @@ fn separate_unreadable_copies(archive: &Archive, findings: &mut [Finding]) {
     }
 }
 
-/// Gives a file without a reference one, if its copies were just read and all have the same record.
+/// Stores a reference, the extended attribute that names the archived version, on a file that has none.
+/// `findings` must come from a check that has read the data of the copies.
+///
+/// Does nothing unless all copies are good and have the same recorded checksum, and the file is unchanged. It
+/// is no error if the reference is not permitted, or if a mover has just written one.
 fn add_missing_reference(
     path: &Path,
     fid: Fid,

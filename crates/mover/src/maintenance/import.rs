@@ -23,6 +23,9 @@ struct Importer<'a> {
 }
 
 /// Creates released files in `target` for the data at `source` in the archive. No data is copied.
+///
+/// Each source file becomes the copy of its new file through a hard link, and only in the first destination.
+/// Except in a dry run, that destination becomes the property of this file system if it has no owner.
 pub(crate) fn import(
     options: &Options,
     locations: &Locations,

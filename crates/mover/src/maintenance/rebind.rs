@@ -45,6 +45,9 @@ enum OrderError {
     RepeatedNew { new: Fid },
 }
 
+/// Rebinds the pairs of FIDs in the given order. The syntax and the order of the whole list are checked
+/// before anything changes. Except in a dry run, each destination without an owner becomes the property of
+/// this file system.
 pub(crate) fn rebind(
     options: &Options,
     locations: &Locations,

@@ -20,6 +20,9 @@ pub(super) fn create_directories(path: &Path) -> io::Result<OwnedFd> {
 
 /// Opens `path` one name at a time, starting at `directory`. The kernel follows no link, so each one can be
 /// checked.
+///
+/// Missing directories are created. A symbolic link is followed only if no other user can have placed it
+/// there, and is an error otherwise. `link_depth` is the number of links that are being resolved.
 fn descend(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result<OwnedFd> {
     if link_depth > MAX_LINK_DEPTH {
         return Err(Errno::LOOP.into());

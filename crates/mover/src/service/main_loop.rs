@@ -73,6 +73,8 @@ impl<'a> MainLoop<'a> {
         })
     }
 
+    /// Runs until a shutdown has ended, which a signal or `--abort-on-error` begins. Between iterations it
+    /// sleeps until the connection or the mailbox has an event, or at most until the next `TICK`.
     pub(super) fn run(mut self) -> Result<(), Failure> {
         let mut next_tick = Mono(0);
         loop {
@@ -83,6 +85,7 @@ impl<'a> MainLoop<'a> {
             }
             self.return_stuck_requests(now);
 
+            // Communicate with the coordinator: this receives new requests, revocations and the lease.
             self.exchange(now);
             self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {

@@ -38,6 +38,8 @@ use crate::{system_failure, user_failure};
 const DEFAULT_MAX_TRANSFERS: u32 = 64;
 const DEFAULT_MAX_REMOVES: u32 = 16;
 
+/// Serves requests until the mover stops. With `--dry-run`, it only probes the destinations. With `--daemon`,
+/// the foreground process only checks the settings and starts a background process, which serves.
 pub(crate) fn run(
     options: &Options,
     config: &Config,

@@ -27,6 +27,8 @@ pub(super) fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
     Ok(())
 }
 
+/// Deletes the copies that have been in the trash of destination `index` for `grace_period`, in repeated
+/// passes. Each pass first waits until the destination is available.
 fn empty_forever(served: &ServedArchive, index: usize, grace_period: Duration) {
     let archive = &served.archive;
     let name = archive.destinations()[index].name();

@@ -73,6 +73,9 @@ impl<'a> Worker<'a> {
         }
     }
 
+    /// Repeats the request after temporary errors, as `retry::next_step` decides, and sleeps in between. `Ok`
+    /// means that the work is done and its success was sent to the MDT, which may still have rejected it. An
+    /// error has not been reported to the MDT yet.
     fn run_with_retries(&self) -> Result<MdtReply> {
         let ActionItem { action, fid, .. } = *self.item;
         let mut first_failure = None;
@@ -106,6 +109,8 @@ impl<'a> Worker<'a> {
                     self.attempt.control.sleep(delay)?;
                 }
                 NextStep::Return => {
+                    // With this reason, `fail` gives the request back to the coordinator and does not fail
+                    // it.
                     self.attempt.stop(StopReason::Returned);
                     return Err(error);
                 }

@@ -12,6 +12,9 @@ use super::{MdtReply, Worker};
 use crate::event_fifo::RequestStep;
 
 impl Worker<'_> {
+    /// Moves the file's copies to the trash, in all archives if the request has archive id 0, and reports the
+    /// success to the MDT. Fails if the file is released, or if no copy exists. A file that still exists and
+    /// is archived first gets the flag `lost`, so that it cannot be released any more.
     pub(super) fn remove(&self) -> Result<MdtReply> {
         // Lustre cannot release the file while it is open.
         let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {

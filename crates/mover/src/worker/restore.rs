@@ -30,6 +30,11 @@ impl Worker<'_> {
         Ok(transfer::end_restore(self.mount, self.item, &volatile))
     }
 
+    /// Copies and verifies the data into a volatile file, a nameless Lustre file whose data the MDT later
+    /// moves to the released one. The caller syncs it and reports the success.
+    ///
+    /// This also updates the released file's reference, and repairs a missing or damaged copy in the other
+    /// destination. A failure of either is only logged.
     fn fill_volatile(&self) -> Result<Volatile> {
         let fid = self.item.fid;
         self.check_active()?;

@@ -30,6 +30,9 @@ pub(super) enum NextStep {
     Fail,
 }
 
+/// An unavailable destination is a temporary error for every action. Some errors of Lustre and a denied
+/// permission are temporary only for a restore. All other errors fail the request at once.
+///
 /// `failing_for` is the time since the first failure of this attempt.
 pub(super) fn next_step(
     action: Action,
