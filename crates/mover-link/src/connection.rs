@@ -43,7 +43,9 @@ impl Connection {
         self.channel.as_ref().is_none_or(|channel| !channel.out.is_empty())
     }
 
-    /// Completes the connection attempt, or reads until `feed` breaks. Returns whether it made progress.
+    /// Completes the connection attempt, or passes the received data to `feed`. Stops when the socket is
+    /// empty, when `feed` breaks on data, or after `MAX_READS` reads, so data can remain. Returns whether it
+    /// made progress. A connection that the peer has closed is an error.
     pub fn receive(
         &mut self,
         buffer: &mut [u8],

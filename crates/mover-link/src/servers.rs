@@ -44,7 +44,8 @@ impl Servers {
         self.unresolvable
     }
 
-    /// Looks up all names, which can block. Returns the number of addresses found.
+    /// Looks up all names, which can block, and logs each failure. Returns the number of addresses that this
+    /// call has found. They replace the stored ones, unless the number is 0. Also updates `unresolvable`.
     pub fn resolve(&mut self) -> usize {
         let configured_name = self.security.as_ref().and_then(|security| security.server_name.as_ref());
         let mut found = Vec::new();
