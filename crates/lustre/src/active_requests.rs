@@ -279,6 +279,7 @@ fn parse_text(line: &str) -> Result<Line, LineError> {
     let words = Words::split(line)?;
     // Check the first and last fields to detect truncation. In every Lustre version the last one is `done=`
     // in `active_requests` and `data=` in `actions`.
+    // `logged` means that the line is from `actions`, because only that listing has these keys.
     let logged = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
     for key in ["fid", if logged { "data" } else { "done" }] {
         words.get(key).ok_or(LineError::Torn(key))?;

@@ -335,6 +335,9 @@ impl PipeReader {
     }
 
     /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
+    ///
+    /// On the way, it replaces the registration and its pipe when a renewal is requested, and registers again
+    /// if the pipe closes unexpectedly.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
             // The next process cannot get the start of a frame that this one has read, so finish the frame

@@ -85,6 +85,8 @@ impl Prober {
     }
 
     /// Updates the state of the MDTs, and renews the registration if one of them may have dropped it.
+    ///
+    /// The renewal is only requested here. The thread that reads the pipe performs it.
     fn probe(&mut self) {
         let current = self.mount.get();
         let mdts = match active_mdts(&current) {
@@ -173,6 +175,9 @@ struct RenewalPolicy {
 }
 
 impl RenewalPolicy {
+    /// Returns why the registration must be renewed now, and assumes that the caller then renews it. Returns
+    /// `None` while any MDT's coordinator is stopped. A doubt is remembered until the next renewal. `now` is
+    /// the time since the prober started.
     fn decide(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
         self.doubt |= probe.doubt;
         let known = self.mdts.get_or_insert_with(|| probe.mdts.clone());
@@ -225,6 +230,9 @@ impl Directories {
 
     /// Looks for one directory on each MDT. Searches breadth-first, since directories are usually spread over
     /// the MDTs near the root.
+    ///
+    /// Adds them to `by_mdt`. The search gives up after `MAX_DIRECTORIES`, so it can succeed without a
+    /// directory for every MDT.
     fn search(&mut self, mount: &Mount, mdt_count: usize) -> io::Result<()> {
         let mut remaining_budget = MAX_DIRECTORIES;
         let mut queue: VecDeque<PathBuf> = [PathBuf::from(".")].into();

@@ -97,6 +97,8 @@ impl Volatile {
         }
     }
 
+    /// Creates the volatile file on the MDT of the released file, and with its owner and group. Unlike
+    /// `create`, this does not check that the MDT will accept `layout` at the end of the restore.
     fn with_layout(
         mount: &Mount,
         released_fid: Fid,

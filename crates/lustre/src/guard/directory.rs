@@ -119,7 +119,9 @@ impl Claims {
         unlink(&open_directory(&self.mount.get())?, &rival.file_name)
     }
 
-    /// Lists the claims, and deletes conflicting ones whose daemon is dead.
+    /// Lists the claims that conflict with this daemon's, except those of its failover peers. Also renews
+    /// this daemon's lock, deletes the claims of dead daemons for the same archive ids, and passes them to
+    /// `note_predecessor`.
     pub(super) fn snapshot(&mut self) -> io::Result<Snapshot> {
         let directory = open_directory(&self.mount.get())?;
         let own_name = self.own.file_name();

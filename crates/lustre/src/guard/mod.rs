@@ -173,6 +173,9 @@ impl ClaimHolder {
     }
 
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
+    ///
+    /// This publishes the daemon's claim, and blocks without a time limit while a rival holds its lock and
+    /// does not respond. `report` gets only `Verdict::Waiting`; the final verdict is returned.
     fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
         // The claim comes before the listing, so that two daemons that start together cannot both miss each
         // other.
@@ -186,6 +189,7 @@ impl ClaimHolder {
                 (None, true) => return Ok(Some(Verdict::Granted)),
                 // The serving daemon rejects a new one by deleting its claim.
                 (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
+                // The claim has vanished, but no rival exists.
                 (None, false) => self.claims.publish()?,
                 // Give the other daemon time to reject our claim.
                 (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
@@ -198,6 +202,7 @@ impl ClaimHolder {
                         }
                         published_at = Instant::now();
                     }
+                    // No rival has a visible lock, and none has responded in time.
                     None => {
                         self.take_over_from(&snapshot.rivals)?;
                         pause = Duration::ZERO;
