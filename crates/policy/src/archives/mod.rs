@@ -78,6 +78,9 @@ impl Destinations {
         result
     }
 
+    /// Returns the newest copy that fits `expected` in the archive `id`, or in all archives if `id` is
+    /// unspecified. The checksums of the data are not verified. A damaged copy is an error only if there is
+    /// no good one, whereas an unreadable destination always is.
     fn newest_copy_matching(
         &self,
         fid: Fid,
@@ -111,6 +114,10 @@ impl Destinations {
     }
 
     /// Checks that every destination of the file's archive has a good copy, before the file is released.
+    ///
+    /// If the file's archive id is unspecified, one archive with good copies is enough. The checksums are
+    /// verified only with `verifies_checksums`, and only if the file has not been restored since its last
+    /// change.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
         // Without a destination, another copytool serves the archive, unless its `destination` line is
         // mistyped.

@@ -32,6 +32,8 @@ impl Settings {
         }
     }
 
+    /// Reads only `destination` and `archive_format`. An unknown key or a line that is not text is no error,
+    /// but the first one is kept in `unknown_line`. `path` is only for messages.
     fn parse(path: &Path, text: &[u8]) -> Result<Self> {
         let mut destinations = Vec::new();
         let mut posix = posix::Options::default();

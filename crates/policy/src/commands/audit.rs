@@ -115,7 +115,8 @@ impl Auditor<'_> {
         report.add(parallel_map(&files, |entry| (entry.fid, self.missing_copy(entry))));
     }
 
-    /// Checks a file that is archived according to the index.
+    /// Checks a file that is archived according to the index. Returns a finding if any destination lacks a
+    /// good copy, and Lustre confirms that the file still needs one.
     fn missing_copy(&self, entry: &Entry) -> ports::Result<Option<Finding>> {
         // Nearly all files pass this check, which needs no call to Lustre.
         if self.has_copies_of_indexed_size(entry) {

@@ -168,6 +168,9 @@ impl<'a> AwaitedRun<'a> {
     }
 
     /// Returns the report once the run has ended.
+    ///
+    /// Also prints why the rule is blocked whenever it has a new reason, and updates the progress bar. Fails
+    /// if the rule no longer exists, or was paused before the run started.
     fn poll<'s>(&mut self, status: &'s Status, waiter: &Waiter<'_>) -> Result<Option<&'s RunReport>> {
         let name = self.name;
         let rule = find_rule(status, name)?;

@@ -50,6 +50,8 @@ struct Row {
     usage: Usage,
 }
 
+/// Sums up the matching regular files by the key of `--by`. Directories and other types are not counted. If
+/// the search is incomplete, the sums are still printed, but the exit code is a failure.
 pub(super) fn run(options: &DuOptions) -> Result<Exit> {
     let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let query = Query::new(&site, &options.search)?;

@@ -17,7 +17,8 @@ use crate::setup;
 const MAX_DELAY: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Warns if the index is stale or incomplete. Returns whether it is complete.
+/// Warns if the index is stale or incomplete, and returns whether it is complete. A stale index still counts
+/// as complete, unless it is more than an hour behind the changelogs.
 pub(super) fn check(site: &Site) -> Result<bool> {
     let indexer = site.indexer()?;
     let Some(scan) = &indexer.completed_scan else {
@@ -66,6 +67,9 @@ fn staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
 }
 
 /// Waits until the index has all deletions from before this call, with their final paths.
+///
+/// Returns at once without changelogs. Fails if the engine is stopped or behind, and at the latest after
+/// `MAX_DELAY`.
 pub(super) fn wait_until_settled(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());
@@ -78,6 +82,7 @@ pub(super) fn wait_until_settled(site: &Site) -> Result<()> {
     let uptime = indexer.uptime;
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));
+    // `located` is the uptime up to which all deleted files have their final paths.
     while indexer.located <= uptime {
         let mut problem = staleness(site, &indexer);
         if problem.is_none() && started.elapsed() > MAX_DELAY {

@@ -45,6 +45,8 @@ struct ListedFile<'a> {
     size: u64,
 }
 
+/// Shows what the rules would take according to the index, and changes nothing. The exit code is a failure if
+/// the index is incomplete, or if a rule cannot be previewed.
 pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
     let common = &options.source.common;
     let site = Site::open(options.source.file.as_deref().or(common.policy.as_deref()))?;
@@ -115,6 +117,8 @@ fn list(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> 
 }
 
 impl<'a> Preview<'a> {
+    /// Returns the preview of a rule, and the candidates of its next run. If a watermark is not reached, the
+    /// candidates are those of the run that would start at the watermark.
     fn new(site: &Site, rule: &'a Rule) -> Result<(Self, Selected)> {
         let watermark = WatermarkLevel::measure(site, rule)?;
 
@@ -135,6 +139,7 @@ impl<'a> Preview<'a> {
             waiting,
             deferred,
             next_run: if would_act_now { selected.amount } else { Amount::default() },
+            // A watermark run that needs fewer than all its candidates is not held back by the limits.
             capped: selected.end == RunEnd::Capped
                 && selected.amount.files == selected.candidates.len() as u64,
             watermark,

@@ -128,6 +128,9 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Passes the matching rows to `sink`. The index decides where it can. A file is read from Lustre if the
+    /// result depends on a recent read, on an attribute or a path that the index lacks, or on another hard
+    /// link.
     fn test(&mut self, rows: &[Row]) -> Result<()> {
         let Query { top, condition, .. } = self.query;
         let mut uncertain = Vec::new();
@@ -148,6 +151,7 @@ impl Search<'_> {
                     (self.sink)(Match { fid: entry.fid, path, attributes: &entry.attributes, deleted: None });
                 }
                 Truth::False if !entry.attributes.has_several_names() => {}
+                // The result or the path is unknown, or another name of the file may match.
                 _ => uncertain.push(entry),
             }
         }

@@ -58,6 +58,9 @@ fn system_failure(error: impl Display) -> Failure {
     Failure::System(error.to_string())
 }
 
+/// Starts the API and the supervisor, and runs until a stop signal. SIGHUP requests a reload. systemd is told
+/// that the service is ready without waiting for this engine to become the active one. At the end, the
+/// workers get at most `STOP_TIMEOUT`.
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;
@@ -77,6 +80,7 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
 
     tracing::info!("received {signal}; stopping");
     systemd::stopping();
+    // Closing the channel makes the supervisor stop.
     drop(reloads);
     if tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_err() {
         tracing::info!("exiting with unfinished work, which the next start repeats");

@@ -24,6 +24,9 @@ pub(super) fn check(config: &Config, is_draft: bool, findings: &mut Findings<'_>
     }
 }
 
+/// Reports protections that match nothing, and checks the changelog user and the parameters of each MDT. For
+/// an MDT on another host, the parameters are reported as unchecked, and the changelog is tested by creating
+/// and deleting a few files.
 fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
     for protection in protections::find_empty(&config.policy, lustre)? {
         findings.error(protection.rule.as_deref().unwrap_or("exclude"), protection.to_string());

@@ -38,6 +38,9 @@ impl MdtParameters {
         })
     }
 
+    /// Adds an error to `findings` for each parameter that conflicts with the policy. The changelog is
+    /// checked only if the policy has a user for this MDT, and its mask is skipped if that user is not
+    /// registered. `name` is the MDT's full name, such as `lustre-MDT0000`.
     pub(super) fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
         let has_grace_period =
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));

@@ -86,6 +86,10 @@ impl<'a> Directories<'a> {
     }
 
     /// Ensures that `path` is a directory that can take the place of the directory `former`.
+    ///
+    /// A missing directory is created. An existing one is accepted if it is `former` itself or has the same
+    /// owner, or if it is the path of `--to` and belongs to root. If `former` is unknown, it must belong to
+    /// root or to `child_owner`, the owner of the entry that is to be recreated in it.
     fn provide(&mut self, path: &[u8], former: Fid, child_owner: u32, report: &mut Report<'_>) -> Result<()> {
         let original = self.original(former)?;
         let former_owner = original.as_ref().map(|original| original.attributes.uid);

@@ -26,7 +26,10 @@ enum VersionOutcome {
 }
 
 impl Files<'_> {
-    /// Brings back the newest version of a path that has a copy.
+    /// Brings back the newest deleted file of a path. Only if that one is refused for lack of a copy, the
+    /// earlier files of the path are tried, newest first. They count only if they were regular files in the
+    /// same directory (by FID) and had the same owner, as far as that is known. A refusal is returned as
+    /// `Outcome::Failed`.
     pub(super) fn recreate(&self, item: &Item) -> Result<Outcome> {
         let mut attempt = self.attempt(&item.file, &item.target)?;
 
@@ -64,6 +67,8 @@ impl Files<'_> {
         }
     }
 
+    /// Undeletes one record at `target`, or predicts the result in a dry run. The record of a hard link
+    /// becomes a new link if its file still exists, and otherwise brings that file back.
     fn attempt(&self, listed: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
         // The file may have come back under another of its names since it was listed.
         let Some(record) = self.site.index.deleted_file(listed.fid)? else {
@@ -93,7 +98,8 @@ impl Files<'_> {
         }
     }
 
-    /// `name` is the record of `file` itself, or that of one of its hard links.
+    /// Recreates the deleted `file` at `target`, or predicts the result in a dry run. It need not have a
+    /// copy. `name` is the record of `file` itself, or that of one of its hard links.
     fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
         let attributes = &file.attributes;
         let copy = match attributes.file_type {
@@ -114,6 +120,8 @@ impl Files<'_> {
         }
 
         let copy = copy.map(|(archive, copy)| stored_copy(archive, &copy));
+        // An interrupted undelete can have left an empty file at `target`. `complete_creation` then finishes
+        // that file and returns true.
         let is_empty = copy.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
         let result = if self.options.dry_run {
             self.predict(file, target, copy)?

@@ -47,6 +47,9 @@ impl Item {
     }
 }
 
+/// Lists or recreates the selected deleted files. Unless `--no-wait` is given, it first waits for the engine
+/// to record recent deletions. An incomplete index makes the exit code a failure, even if all known files
+/// came back.
 pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
     let parsed_fid = options.fid.as_deref().map(str::parse::<Fid>).transpose();
     let fid = parsed_fid.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))?;
@@ -182,6 +185,9 @@ fn moved_path(path: &[u8], source: &[u8], target: &[u8]) -> Vec<u8> {
     moved
 }
 
+/// Recreates `items`, which must be sorted by path, with their missing directories, and reports each result.
+/// A file that fails does not stop the others. `top` is the path at or below which they come back. With
+/// `--to`, its parent must exist.
 fn recreate(
     site: &Site,
     mut items: impl Iterator<Item = ports::Result<Item>>,
