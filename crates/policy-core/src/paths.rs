@@ -32,12 +32,14 @@ impl Paths {
         Ok(Some(&self.result))
     }
 
-    /// Caches the paths of `directory` and of its ancestors.
+    /// Caches the paths of `directory` and of its ancestors. A path is cached as `None` if an ancestor is
+    /// unknown to the index, or if the ancestors form a cycle or exceed `MAX_DEPTH`.
     fn load(&mut self, directory: Fid, index: &dyn Index) -> Result<()> {
         // Walk up to the first ancestor whose path is known, or cannot be found.
         let mut uncached: Vec<(Fid, Vec<u8>)> = Vec::new();
         let mut ancestor = directory;
         let mut path = loop {
+            // The parent of the root is the zero FID.
             if ancestor.is_zero() {
                 break Some(Vec::new());
             }

@@ -47,6 +47,9 @@ impl Reader {
         })
     }
 
+    /// Reads the next records, and commits their changes together with the cursor. Every `CLEAR_INTERVAL`, it
+    /// also clears the committed records on the MDT, except the last one. Returns `Step::Idle` at the end of
+    /// the log.
     pub fn step(
         &mut self,
         changelog: &mut dyn Changelog,
@@ -75,6 +78,9 @@ impl Reader {
     }
 
     /// Reads the next records of the current pass over the log, and starts a pass if there is none.
+    ///
+    /// A pass lasts from opening the log until its end. This moves the cursor in memory and adds the changes
+    /// to `transaction`, which the caller commits.
     fn read(
         &mut self,
         changelog: &mut dyn Changelog,
@@ -148,9 +154,13 @@ impl Reader {
         self.first_end.get_or_insert(self.last_index());
     }
 
+    /// Moves the cursor past `records`, and adds their changes and lost names to `transaction`. A record
+    /// whose index does not follow that of the previous one counts as a gap, which leads to a scan.
     fn accept(&mut self, records: &[Record], now: Timestamp, transaction: &mut Transaction) {
         for record in records {
             match self.cursor.position.replace(record.position) {
+                // The first record counts as a gap too, because the changelog user may have been registered
+                // only just before it.
                 None => {
                     self.cursor.gaps += 1;
                     self.cursor.user_lost = false;

@@ -89,6 +89,9 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
 
 /// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than
 /// more.
+///
+/// With a `copy`, the size, the mtime and the archive id are those of the copy. A file whose owner had
+/// changed unread belongs to root. So does one that was never read, unless a copy shows its owner.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     let mut attributes = file.attributes.clone();
     match file.accuracy {
@@ -202,6 +205,8 @@ impl Undeleter<'_> {
     }
 
     /// Recreates `name`, which was a hard link of the file `fid`.
+    ///
+    /// If that file exists, it gets a new link at `path`. If it is deleted too, it is undeleted at `path`.
     fn restore_link(&self, name: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
         let (linked_fid, result) = match self.linked_file(fid)? {
             LinkedFile::Lost => return Ok(Undeleted::Refused(Refusal::NoCopy)),
@@ -228,6 +233,9 @@ impl Undeleter<'_> {
         Ok(result)
     }
 
+    /// Begins the undelete of a file. A directory, a symbolic link or an empty file without a copy is created
+    /// directly. For a file with a copy, this creates an empty placeholder under a hidden name, moves the
+    /// copy to the placeholder's FID, turns it into a released file, and then gives it the name `path`.
     fn start(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
         if self.file_system.entry_at(path)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::NameInUse));
@@ -252,6 +260,8 @@ impl Undeleter<'_> {
             Some(copy) => copy,
             None => return self.create(file, path),
         };
+        // Without proof of the deletion, the file may only have moved to another MDT, and still need its
+        // copy.
         if self.migrate_hsm_allowed && matches!(file.evidence, Evidence::Pending | Evidence::Missing) {
             return Ok(Undeleted::Refused(Refusal::PossiblyMigrated));
         }
@@ -300,6 +310,7 @@ impl Undeleter<'_> {
                 }
                 return self.start(file, path);
             }
+            // The placeholder is deleted but still open, or lies in an internal directory.
             _ => None,
         };
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };

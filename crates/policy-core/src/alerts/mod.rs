@@ -337,7 +337,8 @@ fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
     Some(AlertKind::RunFailed.critical(name, text, Some(SuggestedAction::RunRule { rule: name.clone() })))
 }
 
-/// Returns an alert if OSTs are too full, and the rule will not free their space by itself.
+/// Returns an alert if OSTs are too full, and the rule will not free their space by itself. `all_paused`
+/// means that the whole engine is paused, and only changes the advice.
 fn watermark_alert(rule: &RuleStatus, all_paused: bool) -> Option<PolicyAlert> {
     if rule.state.full_osts.is_empty() {
         return None;

@@ -243,6 +243,9 @@ impl PathGlob {
 }
 
 /// Returns one element for each name of a path, relative to the root of the file system.
+///
+/// An absolute path must be at or below `mount`. The name `**` becomes `Element::Star`, which matches any
+/// number of names.
 fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, ParseError> {
     if text.is_empty() {
         return Err(invalid(text, PatternError::EmptyPath));

@@ -126,8 +126,10 @@ pub(super) const FLAGS: Keywords<u32> = Keywords {
 };
 
 impl Predicate {
-    /// Returns `None` if the attribute is unknown.
+    /// Returns whether the comparison is true for the file, or `None` if the attribute is unknown. A test of
+    /// the pool or the OST is true if any pool or OST of any mirror matches.
     pub(super) fn holds(&self, view: &FileView<'_>, now: Timestamp) -> Option<bool> {
+        // The record of a deleted file can have attributes that were outdated at the deletion.
         if !self.is_known_at(view.accuracy) {
             return None;
         }

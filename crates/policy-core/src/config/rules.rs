@@ -149,6 +149,9 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
     }
 }
 
+/// Reads the keys that belong to the rule's kind of action. Each invalid value is recorded as an error of the
+/// file. The result is `None` only if `grace` or `pool` is missing or invalid, so `Some` does not mean that
+/// the rule is valid.
 fn action(rule: Field<'_>, kind: Kind) -> Option<Action> {
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
     let quiet = rule.optional("quiet", parse_duration).unwrap_or(default_quiet);

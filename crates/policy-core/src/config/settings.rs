@@ -57,6 +57,9 @@ pub(super) enum Rules<'a> {
 }
 
 /// Reads all settings, and applies their defaults. Each invalid value adds to `errors`.
+///
+/// An invalid value is replaced by a default, so that further errors are found. The result must therefore not
+/// be used if there are errors. With `Rules::Skip`, `rules` and `exclude` are not read.
 pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Config> {
     let file = Field::root(root, errors).mapping(KEYS)?;
     let mount = file.required("mount", "the mount point of the Lustre client");

@@ -94,7 +94,8 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
     messages
 }
 
-/// A remove rule acts only on certain knowledge, and less is known about a deleted file than about a living
+/// Returns warnings about a very short grace period, and about cases in which a remove rule can never act.
+/// Such a rule acts only on certain knowledge, and less is known about a deleted file than about a living
 /// one.
 fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
     let policy = &config.policy;

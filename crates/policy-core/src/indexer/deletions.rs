@@ -30,6 +30,10 @@ pub(super) struct Recorder<'a> {
 impl Recorder<'_> {
     /// Replaces the rows of vanished files with records. Returns the changes of the files that could not be
     /// recorded, with the errors.
+    ///
+    /// A file that has no row and already has a record gets that record corrected. One that has neither is
+    /// ignored, unless the changelog shows its unlink and its name. Most changes only go into `transaction`,
+    /// but the copy state of an existing record is changed in the index at once.
     pub(super) fn record<'c>(
         &self,
         files: Vec<Vanished<'c>>,
@@ -96,6 +100,9 @@ impl Recorder<'_> {
     }
 
     /// Applies changes that arrive after the file's disappearance was noticed.
+    ///
+    /// A new state of the copy is written to the index at once, and all other changes go into `transaction`.
+    /// A later unlink starts the grace period again.
     fn correct(
         &self,
         stored: &Deleted,

@@ -51,6 +51,10 @@ impl FormerNames {
 
 impl Indexer {
     /// Deletes the former names that no deletion can need any more.
+    ///
+    /// This takes at least two calls. The first only chooses a cutoff. A later one deletes the names that
+    /// were lost before it, once the deletions of a further `RETENTION` have their final paths. Unreadable
+    /// files or directories extend that wait to `RETENTION_DURING_ERRORS`.
     pub(super) fn forget_old_names(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         let Some((cutoff, reached_at)) = self.state.next_names_cutoff else {
             // A cutoff in the future would leave later deletions without paths, so two clocks must agree on
@@ -63,6 +67,7 @@ impl Indexer {
             }
             return Ok(());
         };
+        // `located` is the uptime up to which all deleted files have their final paths.
         let age = self.state.located.since(reached_at);
         if age < RETENTION {
             return Ok(());

@@ -80,6 +80,9 @@ pub(super) struct Resolver<'a> {
 impl Resolver<'_> {
     /// Walks from the unlinked name up to the root, with the name that each directory had at the time of
     /// `unlink`.
+    ///
+    /// This makes no call to Lustre. It returns `Needs` for the first directory that the caller has to look
+    /// up, or to look up again, and `Unknown` after `MAX_DEPTH` steps.
     pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
         // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore
         // leads through a directory of that MDT.

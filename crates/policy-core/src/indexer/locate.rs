@@ -84,7 +84,8 @@ impl Indexer {
         Ok(Some(Group { batches, fids, directories, names, looked_up: self.uptime(ports), completes }))
     }
 
-    /// Looks up all directories above the unlinked names of `fids`, one level at a time.
+    /// The first pass: looks up all directories above the unlinked names of `fids`, one level at a time. Also
+    /// loads the former names of the files and of these directories into `names`.
     fn look_up_directories(
         &mut self,
         fids: &[Fid],
@@ -123,6 +124,9 @@ impl Indexer {
         Ok(directories)
     }
 
+    /// The second pass for a group: gives its records their final paths, removes its batches from the queue,
+    /// and commits. Files that need both passes again are queued anew. The changelogs must have been read
+    /// beyond the lookups of the first pass.
     fn finish_group(&mut self, group: &Group, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         let mut names = FormerNames::default();
         let all_fids: Vec<Fid> = group.fids.iter().chain(group.directories.keys()).copied().collect();
@@ -137,11 +141,14 @@ impl Indexer {
 
         let mut transaction = Transaction { pop: group.batches.clone(), ..Transaction::default() };
         let mut again = Vec::new();
+        // `completes` and `located` are points in the engine's uptime: all files that were deleted before
+        // `located` have their final paths. `completes` is the value that `located` gets below.
         let mut completes = group.completes;
         for (fid, record) in group.fids.iter().zip(ports.index.deleted(&group.fids)?) {
             let Some(retry) = self.finish_file(*fid, record, &pass, &mut transaction)? else { continue };
             again.push(Change::Touched(*fid));
             match retry {
+                // This file has no final path yet, so `located` stays where it is.
                 Retry::NewRecord => completes = self.state.located,
                 // An unreadable directory must not keep every undelete waiting.
                 Retry::UnreadableDirectory => self.state.last_unreadable_directory = Some(self.uptime(ports)),
@@ -155,6 +162,8 @@ impl Indexer {
 
     /// The second pass for one file: records its deleted hard links, and completes its own record. `record`
     /// is `None` if the file still has other names.
+    ///
+    /// Returns `None` if the file is finished, or else why it must take both passes again.
     fn finish_file(
         &self,
         fid: Fid,
@@ -192,6 +201,7 @@ impl Indexer {
         let Some(mut record) = record.filter(|record| record.evidence == Evidence::Pending) else {
             return Ok(None);
         };
+        // This stays unless `complete_record` finds better evidence.
         record.evidence = Evidence::Missing;
         if let Some(unlink) = last.filter(|last| last.lost.cause.may_be_deletion()) {
             match pass.resolver.resolve(unlink)? {
@@ -208,6 +218,9 @@ impl Indexer {
         Ok(None)
     }
 
+    /// Sets the time of the deletion from `unlink`, and the path if it was found. Also sets `evidence`: the
+    /// deletion and the path each count as proven only if the changelogs on which they depend have no gap
+    /// since the unlink, and the former names from that time are still stored.
     fn complete_record(
         &self,
         record: &mut Deleted,

@@ -8,6 +8,9 @@ use crate::ports::{Change, Lookup, Queue, Result, Transaction};
 
 impl Indexer {
     /// Looks up the changed files in Lustre, and returns the transaction that brings the index up to date.
+    ///
+    /// Files that no longer have a name become records of deleted files. A file that cannot be read is no
+    /// error: the transaction queues it for a retry. The caller commits the transaction.
     pub(super) fn refresh(&mut self, changes: &[Change], ports: Ports<'_>) -> Result<Transaction> {
         let changes = sorted_by_file(changes);
         let files: Vec<_> = changes.chunk_by(|one, other| one.fid() == other.fid()).collect();

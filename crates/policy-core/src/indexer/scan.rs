@@ -12,12 +12,16 @@ use crate::ports::{Change, Queue, Result, Transaction};
 const SWEEP_PAGES: usize = 64;
 
 impl Indexer {
+    /// Starts a scan in any of four cases: none has ever completed; a changelog has had a gap since the last
+    /// one started; `ctool policy scan` has requested one; or `scan_interval` of uptime has passed since the
+    /// last one ended. Does nothing while a scan runs, or until every changelog reader has started.
     pub(super) fn start_scan_if_due(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         // Changes during a scan are only noticed if the changelogs are already being read.
         if self.state.running_scan.is_some() || cursors.0.values().any(|cursor| cursor.user.is_empty()) {
             return Ok(());
         }
 
+        // This is a counter, which each request increments. A scan stores the value at its start.
         let requests = documents::load::<Controls>(ports.index, Controls::KEY)?.scan_requests;
         let is_due = self.state.completed_scan.as_ref().is_none_or(|last| {
             let age = self.state.uptime.since(last.ended_uptime);
@@ -35,6 +39,7 @@ impl Indexer {
         let started = ports.clock.now().into();
         self.state.running_scan = Some(Scan { number, started, gaps, requests, ..Scan::default() });
 
+        // Reading the root under the new scan number queues it for listing.
         let transaction = self.refresh(&[Change::Touched(ports.file_system.root())], ports)?;
         self.commit(ports, transaction)
     }
@@ -82,6 +87,9 @@ impl Indexer {
     }
 
     /// Looks up the next rows that the scan has not seen, and completes the scan at the end of the index.
+    ///
+    /// The sweep begins only when `all_listed` shows that no directory waits to be listed. Once begun, it
+    /// continues in every call.
     pub(super) fn sweep(&mut self, all_listed: bool, ports: Ports<'_>) -> Result<()> {
         let Some(mut scan) = self.state.running_scan.clone() else { return Ok(()) };
         let mut swept = match scan.swept {

@@ -59,6 +59,9 @@ impl Lexer<'_> {
     }
 
     /// Consumes white space, a comment, an include or a token, and returns the text after it.
+    ///
+    /// A token is appended to `tokens`, and so are all tokens of an included file. `depth` is the nesting of
+    /// includes.
     fn consume<'t>(&mut self, text: &'t str, place: &Place, depth: usize) -> Result<&'t str> {
         if text.starts_with(char::is_whitespace) {
             return Ok(text.trim_start());

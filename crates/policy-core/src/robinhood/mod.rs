@@ -92,7 +92,9 @@ impl std::error::Error for Error {}
 type Result<T> = std::result::Result<T, Error>;
 type Notes = BTreeSet<String>;
 
-/// Fails as a whole if the syntax is wrong, or if a setting that concerns all policies cannot be converted.
+/// Converts the configuration at `path`, and writes no file. A policy that cannot be converted is listed in
+/// `failed`, and one without rules is omitted. Fails as a whole if the syntax is wrong, if there are more
+/// than `MAX_RULES` policies, or if a setting that concerns all policies cannot be converted.
 pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Result<Import> {
     let file = parser::parse(path, sources)?;
     let site = Site::read(&file, accounts)?;

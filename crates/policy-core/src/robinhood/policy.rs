@@ -120,6 +120,9 @@ impl Policy<'_> {
     }
 
     /// Adds the YAML lines of the rules for one trigger: one rule for each group and watermark.
+    ///
+    /// A group is the robinhood rules that have the same action settings. A periodic trigger has no
+    /// watermark, and gets one rule per group.
     fn add_rules(&self, trigger: &Block, rules: &mut Vec<Vec<String>>, notes: &mut Notes) -> Result<()> {
         let watermarks = triggers::watermarks(trigger, self.kind)?;
         self.check_order(!watermarks.is_empty(), notes)?;
@@ -223,6 +226,7 @@ impl Policy<'_> {
         for alike in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
             let Case { condition, settings, .. } = &alike[0];
             let class = Formula::any(alike.iter().map(|case| case.class.clone()));
+            // Each condition repeats all earlier classes. This fails before the result grows too large.
             self.site.classes.count_terms(in_no_earlier_class.leaves().len(), &self.rules.place)?;
             let selected = Formula::all([class.clone(), condition.clone(), in_no_earlier_class.clone()]);
             in_no_earlier_class = Formula::all([in_no_earlier_class, !class]);
@@ -254,6 +258,7 @@ impl Policy<'_> {
             let mut levels = vec![self.parameters, trigger, block];
             levels.extend(target.map(Item::block).transpose()?);
             let parameters = action_parameters(&levels, &own_parameters)?;
+            // This fails if the converted rules would grow too large.
             self.site.classes.count_terms(condition.leaves().len() + parameters.len(), &rule.place)?;
             let class_name = target.map(Item::id).transpose()?;
             let invocation = Invocation {

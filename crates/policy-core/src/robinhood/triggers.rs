@@ -68,6 +68,8 @@ pub(super) struct Watermark {
 }
 
 /// Returns the watermark of each rule that the trigger needs. A periodic trigger has none.
+///
+/// A trigger on the usage is accepted only in a release policy.
 pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> {
     let event = trigger.required("trigger_on")?;
     let (name, pools) = event.call()?;

@@ -98,6 +98,9 @@ pub struct Runner {
 }
 
 impl Runner {
+    /// Continues from the rule's stored state, and commits the updated state. A run that was in progress ends
+    /// as `Interrupted`. If the rule's definition has changed, its next run is due at once, and the retry
+    /// delays of its files are cleared.
     pub fn new(policy: &Policy, rule: &Rule, mdts: Vec<MdtIndex>, ports: Ports<'_>) -> Result<Self> {
         let key = RuleState::key(&rule.name);
         let state: RuleState = documents::load(ports.index, &key)?;
@@ -148,7 +151,10 @@ impl Runner {
         self.state.current.is_some() && self.state.blocked.is_none()
     }
 
-    /// `policy` and `rule` must be those that were given to [`Self::new`].
+    /// Does one piece of the rule's work, and commits the changes of its state. Only an error of the index or
+    /// `Error::Superseded` is returned. Any other error is stored as the reason why the rule is blocked.
+    ///
+    /// `policy` and `rule` must be those that were given to `new`.
     pub fn step(&mut self, policy: &Policy, rule: &Rule, ports: Ports<'_>) -> Result<Step> {
         let now = ports.clock.now();
         let context = Context { ports, decider: Decider { policy, rule, now: now.into() } };
@@ -188,6 +194,8 @@ impl Runner {
     }
 
     /// Checks whether the rule may act at all, and then does the next piece of work of the current phase.
+    ///
+    /// A jump of the clock, or pausing the rule, also ends the current run.
     fn advance(
         &mut self,
         context: &Context<'_>,
@@ -237,7 +245,8 @@ impl Runner {
         }
     }
 
-    /// A run goes through the phases `Selecting`, `Acting` and, if it has a watermark, `Settling`.
+    /// Does one step of the current run. A run goes through the phases `Selecting`, which reads the index,
+    /// `Acting` and, if it has a watermark, `Settling`, which waits for the OSTs to report the freed space.
     fn continue_run(
         &mut self,
         context: &Context<'_>,
@@ -353,6 +362,9 @@ impl Runner {
         Ok(progress)
     }
 
+    /// Starts a run, and schedules the next one for `every` after this start. A watermark run ends at once if
+    /// it has no space to free. A release rule first checks the files that it has released earlier, which can
+    /// restore some of them.
     fn start_run(
         &mut self,
         context: &Context<'_>,

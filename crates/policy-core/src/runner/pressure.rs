@@ -64,8 +64,9 @@ impl Group {
 }
 
 impl Pressure {
-    /// A group is too full from the high watermark down to the low one. `full_before` is the previous result
-    /// of [`Self::full_osts`].
+    /// Finds the groups that are too full, and the bytes that each must free to reach the low watermark. A
+    /// group becomes too full at the high watermark, and stays so down to the low one. `full_before` is the
+    /// previous result of `full_osts`. Fails if the watermark covers no OST.
     pub fn measure(watermark: &Watermark, osts: &[Ost], full_before: &BTreeSet<OstIndex>) -> Result<Self> {
         let mut pressure = Self::default();
         for members in groups(watermark, osts)? {

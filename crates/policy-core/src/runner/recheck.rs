@@ -16,6 +16,8 @@ use crate::ports::{Lookup, Result};
 const ATIME_PRECISION: Duration = Duration::from_secs(60);
 
 /// Reads the candidates from Lustre, and returns those to which the rule still applies.
+///
+/// Each other candidate is recorded in `results` as skipped or failed, which delays its next attempt.
 pub(super) fn living_files(
     context: &Context<'_>,
     batch: &[Candidate],
@@ -65,6 +67,9 @@ fn is_ranked_too_early(rule: &Rule, candidate: &Candidate, file: &Details) -> bo
 }
 
 /// Returns the deleted files whose copies may be removed, after marking them as [`CopyState::Removing`].
+///
+/// The mark is written to the index at once, and prevents an undelete. Each other candidate is recorded in
+/// `results` as skipped or failed. If its file turns out to exist, its record is deleted.
 pub(super) fn deleted_files(
     context: &Context<'_>,
     batch: &[Candidate],

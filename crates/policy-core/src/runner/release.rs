@@ -17,7 +17,9 @@ const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
 type Inspected = (Candidate, Details);
 
-/// Returns the released files, as they were before.
+/// Releases the files whose copies are safe, and returns them as they were before. A file whose copy is bad
+/// or outdated is marked as dirty instead, so that it is archived again. Afterwards, `second_check` restores
+/// any file that a user has moved or protected meanwhile.
 pub(super) fn release(
     context: &Context<'_>,
     files: Vec<Inspected>,
@@ -55,6 +57,9 @@ pub(super) fn release(
 
 /// Returns the files that may be released: their copies exist, and no request is about to replace or remove
 /// them.
+///
+/// A file is postponed if its archive is paused, or if it has such a request. A file whose copy is bad or in
+/// doubt is marked as dirty, and counts as failed.
 fn with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,

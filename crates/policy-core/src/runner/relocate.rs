@@ -38,6 +38,7 @@ pub(super) fn relocate(
                 results.done(&candidate);
                 changed.push(before);
             }
+            // `lfs` has succeeded but the layout is the same, or the operation was not permitted.
             _ => results.fail(&candidate, "`lfs` did not change the file's layout"),
         }
     }
@@ -47,6 +48,9 @@ pub(super) fn relocate(
 /// The files that need an operation, and their operations in the same order.
 type Plan = (Vec<(Candidate, Details)>, Vec<(Fid, Operation)>);
 
+/// Chooses the next operation for each file. A file that needs none, or whose layout is unknown, is left out
+/// without an entry in `results`. Dropping a mirror is postponed unless another mirror is fresh and on
+/// healthy OSTs.
 fn plan(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,

@@ -50,7 +50,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Returns how many requests may be submitted now.
+    /// Returns how many requests may be submitted now, at most `BATCH_FILES`. Zero is a normal wait for
+    /// unfinished requests. An error is a reason that the status shows for the blocked rule.
     pub(super) fn capacity(&self, context: &Context<'_>, load: &Load) -> std::result::Result<usize, Blocked> {
         let rule = context.decider.rule;
         if !load.dispatching {
@@ -90,6 +91,9 @@ impl Requests {
 
     /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none
     /// yet.
+    ///
+    /// For a file that already has such a request, the run waits for that one. The copies of a remove rule
+    /// are marked as `Removing` in the index before their requests are sent.
     pub(super) fn submit(
         &mut self,
         context: &Context<'_>,
@@ -108,6 +112,7 @@ impl Requests {
             Action::Archive { archive, hints, .. } => {
                 archive_requests(context, batch, *archive, hints, load, results)?
             }
+            // Only archive and remove rules submit requests.
             _ => remove_requests(context, batch, results)?,
         };
         // The checks can take long, and another engine may have taken over meanwhile.
@@ -139,6 +144,9 @@ impl Requests {
 }
 
 /// Checks the candidates of an archive rule, and builds a request for each one that passes.
+///
+/// A file that may already have a copy stays in its archive, so `rule_archive` applies only to the others. A
+/// file whose copy is lost is marked as dirty here, because the MDT would otherwise ignore the request.
 fn archive_requests(
     context: &Context<'_>,
     batch: &[Candidate],

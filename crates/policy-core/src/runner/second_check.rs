@@ -61,6 +61,8 @@ pub(super) fn run(context: &Context<'_>, transaction: &mut Transaction) -> Resul
     documents::put(transaction, &key, &remaining)
 }
 
+/// Requests the restore of a released file if its paths, tested extended attributes, owner, group or project
+/// have changed since the check before the release, and the rule would no longer clearly release it.
 fn restore_if_protected(
     context: &Context<'_>,
     release: UncheckedRelease,

@@ -82,7 +82,10 @@ impl Selection {
         Self { pressure, ..Self::default() }
     }
 
-    /// Reads one page of the index. Returns [`Step::Idle`] at the end.
+    /// Reads one page of the index, and collects its candidates. Returns `Step::Idle` at the end.
+    ///
+    /// A deferral delays the next attempt for a file that was skipped or has failed. Such a file is no
+    /// candidate until its deferral ends. Long expired deferrals are collected for `take_expired_deferrals`.
     pub fn advance(&mut self, decider: &Decider<'_>, index: &dyn Index) -> Result<Step> {
         let mut found = Vec::new();
         let last_fid = match self.table {
@@ -125,6 +128,9 @@ impl Selection {
     }
 
     /// Adds the candidates in the next page of living files to `found`. Returns the page's last FID.
+    ///
+    /// Returns `None` at the end of the index. With a watermark, only files with data on a full OST are
+    /// candidates. This also counts the regular files, for `max_share`, and the files that are not due yet.
     fn read_living(
         &mut self,
         decider: &Decider<'_>,
@@ -221,6 +227,9 @@ impl Selection {
     }
 
     /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
+    ///
+    /// The limit on files is the lower of `max_files` and `max_share`, but the share allows at least
+    /// `MIN_SHARE_FILES`. Doubtful candidates come after all others.
     pub fn finish(self, limits: &Limits, index: &dyn Index) -> Result<Selected> {
         let max_files = self.max_files(limits);
         let mut candidates = self.oldest.into_sorted(limits.max_files);
