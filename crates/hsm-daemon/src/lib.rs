@@ -85,6 +85,7 @@ pub fn run(options: &Options) -> ExitCode {
         Ok(child) => child,
         Err(error) => {
             tracing::error!("cannot start the HA manager: {error}");
+            daemon::end_registrations(inherited.give_up());
             return ExitCode::FAILURE;
         }
     };
