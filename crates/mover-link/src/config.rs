@@ -271,6 +271,13 @@ mod tests {
     }
 
     #[test]
+    fn a_trash_period_that_may_mean_months_is_rejected() {
+        assert!(parse_trash_period("6M").is_err());
+        assert!(parse_trash_period("6m").is_err());
+        assert_eq!(parse_trash_period("6min").unwrap(), Duration::from_secs(360));
+    }
+
+    #[test]
     fn variables_override_the_file_and_server_keys_are_skipped() {
         let file = "host  one, two\n port 1\nMAX_RESTORE 2k\narchive_id 3\nbatch_archives_slices_sec 3 \
              4\nclient_id m1\n";
