@@ -72,6 +72,8 @@ fn path_ranges(path: &[u8]) -> Vec<Range<Vec<u8>>> {
     ranges
 }
 
+/// Returns the next page of the records at or below `path`, ordered by path and FID. `after` is the last
+/// record of the previous page. Only an empty page marks the end: a short one does not.
 pub(crate) fn deleted_below(
     connection: &mut dyn Connection,
     path: &[u8],
@@ -114,6 +116,8 @@ pub(crate) fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Res
     Ok(names)
 }
 
+/// Returns the oldest batches of a queue without removing them. It takes whole batches until they hold at
+/// least `min_changes` changes, or until none is left.
 pub(crate) fn peek(
     connection: &mut dyn Connection,
     queue: QueueNumber,

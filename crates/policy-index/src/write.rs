@@ -79,6 +79,8 @@ fn change_rows(connection: &mut dyn Connection, transaction: &Transaction) -> Re
     execute_all(connection, sql, transaction.drop_rows.iter().map(|fid| [fid.encode()]))
 }
 
+/// Adds, updates and expires the records of deleted files, in this order, and queues them for the journal. An
+/// addition is ignored if the FID already has a record.
 fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     add_deleted(connection, transaction.add_deleted.iter())?;
 

@@ -202,11 +202,13 @@ impl Writer {
         }
     }
 
-    /// Appends the queued records. Returns the new extent, or `None` if the file no longer has the `expected`
-    /// one.
+    /// Appends the next queued records, syncs the file, and removes them from the queue. Returns the new
+    /// extent, which is the journal's generation and length. Returns `None` if the file is missing or no
+    /// longer has the `expected` extent, and must be rewritten.
     fn append(&mut self, expected: Extent) -> Result<Option<(Extent, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
+        // With nothing to append, the file is checked only in one of many steps.
         if batches.is_empty() && self.idle_steps < IDLE_STEPS_PER_CHECK {
             self.idle_steps += 1;
             return Ok(Some((expected, Step::Idle)));

@@ -32,6 +32,9 @@ pub enum InvalidUrl {
 }
 
 impl Url {
+    /// Accepts one URL with at least one host. Without `sslmode`, TLS is required if the URL has
+    /// `sslrootcert` or a host that is not local. `sslrootcert=system` selects the system's certificate
+    /// authorities.
     pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let has_scheme = text.starts_with("postgresql://") || text.starts_with("postgres://");
