@@ -154,6 +154,9 @@ impl Lustre {
     }
 
     /// Reads everything that a rule can test: all paths, the exact attributes, and the named xattrs.
+    ///
+    /// A file with any path in a directory of Lustre or coordinatool is `Lookup::Internal`. An xattr that the
+    /// file lacks is omitted, but one that the mount does not support is an error.
     fn details(&self, info: FileInfo, xattr_names: &[String]) -> io::Result<Lookup<Details>> {
         let fid = info.fid;
         let paths = self.paths(&info)?;

@@ -41,7 +41,9 @@ impl<'a> Names<'a> {
         Self { lustre, parents: Mutex::new(HashMap::from([(lustre.root, Some(lustre.root))])) }
     }
 
-    /// Returns a current name, whose parent is not a stripe. Returns `None` for an internal file.
+    /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
+    /// it. The root has an empty name. Returns `None` for a stripe, and for a file that belongs to Lustre or
+    /// coordinatool.
     pub(crate) fn of(&self, file: &FileInfo) -> io::Result<Option<Link>> {
         if file.fid == self.lustre.root {
             return Ok(Some(Link::default()));

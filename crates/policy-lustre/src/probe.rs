@@ -88,6 +88,9 @@ impl Lustre {
         })
     }
 
+    /// Creates the directory `name` on `mdt`, and creates, changes, links and renames files in it. Returns
+    /// the FIDs whose records the probe must look for. `parent` is the engine's state directory. The caller
+    /// deletes the files, which causes the remaining types of records.
     fn change_files(&self, mdt: MdtIndex, parent: &OwnedFd, name: &str) -> io::Result<Vec<Fid>> {
         // An MDT logs the changes of its own directories. The subdirectory has the same MDT as its parent, so
         // it is certain that this MDT logs its creation and its removal.
@@ -117,8 +120,9 @@ impl Lustre {
         Ok(files)
     }
 
-    /// Adds the types of the records of `files` to `found`, and returns the index of the last record in the
-    /// log.
+    /// Reads the changelog from the index `from`, and adds the types of the records of `files` to `found`.
+    /// Stops at the end of the log, or as soon as `found` has all probed types. Returns the index of the last
+    /// record read, or `None` if there was none. Fails after `MAX_READ_TIME`.
     fn find_records(
         &self,
         mdt: MdtIndex,

@@ -204,6 +204,11 @@ fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     }
 }
 
+/// Turns the placeholder at `place` into a released file with `attributes`. The placeholder is the empty,
+/// private file that `create_placeholder` has made. No data is copied, and the archive is not touched.
+///
+/// The call can be repeated. A file that is no placeholder but has an HSM state counts as already imported,
+/// and stays unchanged. Any other file is an error.
 fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
     let current = place.info()?;
     if !is_placeholder(&current.attributes) {
@@ -215,10 +220,14 @@ fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
     let file = File::from(place.open(OFlags::WRONLY | DELAY_LAYOUT)?);
     set_project(&file, attributes)?;
     saved_xattrs::restore(&file, attributes)?;
+    // The reference names the length and checksum of the archived version, so that a restore can reject a
+    // wrong copy.
     if let Some(reference) = attributes.reference {
         reference::restore(&file, current.fid, reference)?;
     }
 
+    // The import comes last. It sets the size, owner and mode together, after which the file is no
+    // placeholder any more.
     let request = hsm_user_import {
         hui_size: attributes.size,
         hui_atime: attributes.atime.0.cast_unsigned(),

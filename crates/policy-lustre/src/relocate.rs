@@ -29,6 +29,10 @@ struct Pool<'a> {
 
 impl Lustre {
     /// Changes the mirrors or the pool of one file.
+    ///
+    /// Blocks until `lfs` has ended. Returns `Outcome::InUse` if the file is busy, and also if its layout no
+    /// longer suits the operation. A file with a copy is marked as dirty if the operation removes its
+    /// Data-on-MDT component, because the MDT would reject a restore of that copy.
     pub(crate) fn relocate(&self, fid: Fid, operation: &Operation) -> io::Result<Outcome> {
         let pool = match operation {
             Operation::AddMirror { pool: Some(name) } | Operation::Migrate { pool: name } => {

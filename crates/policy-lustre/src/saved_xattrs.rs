@@ -50,7 +50,9 @@ fn is_saved(name: &str) -> bool {
     }
 }
 
-/// `xattr_names` is the file's list of names, separated by NULs.
+/// Reads the ACLs and the attributes that `is_saved` selects. An attribute is left out, and the result marked
+/// as incomplete, if its name is not UTF-8 or if it does not fit in `MAX_SAVED_BYTES`. ACLs do not count
+/// against that limit. `xattr_names` is the file's list of names, separated by NULs.
 pub(crate) fn read(place: &Place<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
     let mut saved = SavedXattrs::default();
     let mut names = Vec::new();

@@ -32,7 +32,9 @@ pub trait Tree: Sync {
     fn read_entry(&self, directory: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Entry>>;
 }
 
-/// Implements [`coordinatool_policy_core::ports::FileSystem::list`]. `sink` runs on the calling thread.
+/// Passes the entries of `directories` to `sink` in batches, without descending into subdirectories. Returns
+/// one result per directory, with its first error. A deleted directory counts as empty. The call itself fails
+/// only if `sink` does, which runs on the calling thread.
 pub fn list(
     tree: &impl Tree,
     threads: usize,

@@ -103,8 +103,11 @@ struct RawRecord<'a> {
 }
 
 impl<'a> RawRecord<'a> {
+    /// Parses the first record, and returns it with the bytes that follow it. Returns `None` if the record is
+    /// truncated or has an unknown extension.
     fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let flags = u16_at(bytes, 2)?;
+        // The flags show which extensions lie between the header and the names.
         let mut names_offset = HEADER_BYTES;
         if flags & CLF_RENAME != 0 {
             names_offset += RENAME_BYTES;
@@ -148,6 +151,9 @@ impl<'a> RawRecord<'a> {
         Some((raw, rest))
     }
 
+    /// Returns the change of the record's own file and, for a rename, that of the file that it has replaced.
+    /// Both are `None` for a record that changes nothing. The whole result is `None` if the record is
+    /// invalid: a rename or a migration without its source.
     fn changes(&self) -> Option<[Option<Change>; 2]> {
         let Self { flags, target, .. } = *self;
         let source = self.source.as_ref().map(|(fid, _)| *fid);

@@ -35,7 +35,8 @@ pub struct FileInfo {
 }
 
 impl FileInfo {
-    /// Returns `None` if `bytes` is too short.
+    /// Returns `None` if `bytes` is too short. A layout that cannot be parsed is no error:
+    /// `attributes.layout` is then `None`, and `components` is empty.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let statx = bytes.get(LMD_STX)?;
         let valid = u64_at(bytes, LMD_FLAGS)?;

@@ -77,6 +77,9 @@ fn parse_component(entry: &[u8], layout: &[u8]) -> Option<Component> {
 
 /// Parses a `lov_user_md`: a header, in version 3 a pool name, and one entry per object. `flags` are those of
 /// its component.
+///
+/// The result covers the whole file and has id 0, which `parse_component` replaces. A component with a
+/// missing object counts as stale.
 fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
     let pool_bytes = match u32_at(bytes, 0)? {
         LOV_MAGIC_V1 => 0,
