@@ -29,7 +29,7 @@ enum Socket {
 struct Tls {
     session: Box<ServerConnection>,
     /// The session may have buffered plaintext that has not been read.
-    has_buffered_input: bool,
+    needs_another_read: bool,
     /// The peer has sent `close_notify`. EOF follows the buffered data, even if the socket does not become
     /// readable again.
     peer_closed: bool,
@@ -94,7 +94,7 @@ impl Transport {
         let peer_closed = session.process_new_packets().is_ok_and(|state| state.peer_has_closed());
         Self {
             socket: Socket::Tcp(stream),
-            tls: Some(RefCell::new(Tls { session, has_buffered_input: true, peer_closed })),
+            tls: Some(RefCell::new(Tls { session, needs_another_read: true, peer_closed })),
         }
     }
 
@@ -117,7 +117,7 @@ impl Transport {
     /// Returns whether TLS may have buffered input. If so, the caller must read instead of waiting for the
     /// socket.
     pub fn holds_input(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| tls.borrow().has_buffered_input)
+        self.tls.as_ref().is_some_and(|tls| tls.borrow().needs_another_read)
     }
 
     /// Returns whether TLS has buffered output that is not sent yet.
@@ -137,10 +137,10 @@ impl Transport {
             // Return the plaintext that is already decrypted, if there is any.
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
-                    tls.has_buffered_input = tls.peer_closed || length == buffer.len();
+                    tls.needs_another_read = tls.peer_closed || length == buffer.len();
                     return Ok(length);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tls.has_buffered_input = false,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tls.needs_another_read = false,
                 // The peer closed without `close_notify`, as every killed process does. Messages are
                 // self-delimiting, so truncation is still detected.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(0),

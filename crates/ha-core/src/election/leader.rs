@@ -236,17 +236,18 @@ impl Leader {
         if self.pending.is_some() { Mono::MAX } else { self.lease.due().min(self.transaction_due()) }
     }
 
-    fn has_records(&self) -> bool {
+    fn has_unstored_records(&self) -> bool {
         self.write.is_some() || self.unwritten.as_ref().is_none_or(|lines| !lines.is_empty())
     }
 
     fn transaction_due(&self) -> Mono {
         // Heartbeats and commits without records wait for a confirmation of the leadership.
-        let is_awaited = !self.unconfirmed.is_empty() || (self.commit > self.stored && !self.has_records());
+        let is_awaited =
+            !self.unconfirmed.is_empty() || (self.commit > self.stored && !self.has_unstored_records());
         let interval = if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
 
         let confirmation_due = self.last_response + interval;
-        if self.has_records() { confirmation_due.min(self.write_due) } else { confirmation_due }
+        if self.has_unstored_records() { confirmation_due.min(self.write_due) } else { confirmation_due }
     }
 
     /// Returns the next etcd request, if one is due. `state` must include all appended records. Only one
@@ -265,7 +266,7 @@ impl Leader {
             return Some(self.lease.renew(now));
         }
 
-        if self.write.is_none() && self.has_records() {
+        if self.write.is_none() && self.has_unstored_records() {
             self.write = self.begin_write(state);
         }
 
@@ -384,7 +385,7 @@ impl Leader {
             self.head = head.cloned();
             outputs.extend(self.complete_write(write));
         } else if let PendingRequest::Confirmation(commit) = pending
-            && !self.has_records()
+            && !self.has_unstored_records()
         {
             self.stored = commit;
             outputs.push(Output::Stored(commit));

@@ -111,7 +111,7 @@ impl Engine {
         for (host, run) in self.fencing.runs() {
             let Some(id) = run.attempt().intent else {
                 assert!(
-                    matches!(run.kind(), PowerKind::Query | PowerKind::WaitOut),
+                    matches!(run.kind(), PowerKind::Query | PowerKind::AwaitEarlierAttempt),
                     "power run {:?} has no intent",
                     run.kind()
                 );

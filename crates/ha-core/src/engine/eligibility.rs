@@ -51,8 +51,9 @@ impl Engine {
             return;
         }
         if let Some(host) = location {
-            // The group is on this host, so the next start there needs a new test.
-            self.eligibility.use_result(&group.id, host, now.mono);
+            // The group is on this host, so the next start there needs a new test. If the host has no result yet,
+            // this records a pass, from which the interval counts.
+            self.eligibility.note_running_on(&group.id, host, now.mono);
         }
 
         let interval = if test.interval.is_zero() { TEST_VALIDITY } else { test.interval };

@@ -107,7 +107,7 @@ impl Engine {
         let has_succeeded = match kind {
             PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
             PowerKind::On => *outcome == PowerOutcome::On,
-            PowerKind::Query | PowerKind::WaitOut | PowerKind::Unfence => {
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt | PowerKind::Unfence => {
                 matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }
         };

@@ -167,7 +167,8 @@ impl PowerChange {
     }
 
     /// Returns an upper bound on the time from the first step to the end of the last call, for use in a
-    /// fencing intent. The bound holds even if the caller stalls, and a responsive caller never reaches it.
+    /// fencing intent. `begin_call` enforces it: if the caller stalls, a call that could end later is not made. A
+    /// responsive caller never reaches the bound.
     pub fn budget(&self) -> Duration {
         let mut sum = Duration::ZERO;
         for level in &self.levels {
@@ -192,6 +193,8 @@ impl PowerChange {
                 sum = sum.saturating_add(longest_delay(level.devices.iter().map(|device| &**device)));
             }
         }
+
+        // The margin is for a slow caller.
         sum.saturating_add(sum / 8).saturating_add(Self::SLACK)
     }
 

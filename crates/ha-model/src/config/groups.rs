@@ -205,8 +205,8 @@ pub(super) fn read(
     (groups, resources)
 }
 
-/// Parses the groups and appends the `derived` ones. Returns the valid groups with their positions, and the
-/// location of each position. The processes of the groups are added to `raw` and `index`.
+/// Parses the groups and appends those that are `derived` from targets and pools. Returns the valid groups with
+/// their positions, and where each position is written in the configuration. The processes of the groups are added to `raw` and `index`.
 fn read_raw_groups(
     reader: &mut Reader,
     field: &Field<'_>,

@@ -197,7 +197,7 @@ impl Dispatch {
     }
 
     /// Returns whether batches for this archive may use the mover's slots.
-    pub(super) fn batches_for(&self, mover: MoverId, archive_id: u32) -> bool {
+    pub(super) fn accepts_batches(&self, mover: MoverId, archive_id: u32) -> bool {
         self.movers.at(mover).serves(archive_id) && !self.movers.should_yield_batches(mover, archive_id)
     }
 
@@ -234,7 +234,7 @@ impl Dispatch {
                 let is_suitable = mover.is_some()
                     && !slots.contains_key(&mover)
                     && self.has_free_slot(mover)
-                    && (!self.movers.at(mover).is_connected() || self.batches_for(mover, key.archive_id));
+                    && (!self.movers.at(mover).is_connected() || self.accepts_batches(mover, key.archive_id));
                 is_suitable.then_some(mover)
             }
 
@@ -243,7 +243,7 @@ impl Dispatch {
                 let suitable = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
                     !slots.contains_key(&mover)
                         && self.has_free_slot(mover)
-                        && self.batches_for(mover, key.archive_id)
+                        && self.accepts_batches(mover, key.archive_id)
                 });
                 suitable.min_by_key(|&mover| self.free_key(mover))
             }
@@ -422,7 +422,7 @@ impl Dispatch {
         } else if self.movers.is_out_of_service(mover) {
             is_only_mover
         } else {
-            self.batches_for(mover, key.archive_id)
+            self.accepts_batches(mover, key.archive_id)
         }
     }
 

@@ -216,7 +216,7 @@ impl Dispatch {
             || self.hosts_at(&tag.key.place).contains(&self.movers.at(mover).host);
         tag.waiting.is_some()
             && is_eligible
-            && self.batches_for(mover, tag.key.archive_id)
+            && self.accepts_batches(mover, tag.key.archive_id)
             && !tag.slots.contains_key(&mover)
     }
 

@@ -1,4 +1,5 @@
-//! Reconciles from the configured source: at startup, at intervals, on request, and quickly after a takeover.
+//! Compares the daemon's requests with the MDTs' listings from the configured source: at startup, at intervals, on
+//! request, and quickly after a takeover. A predecessor is an earlier daemon that did not stop cleanly.
 
 use std::rc::Rc;
 use std::sync::Arc;

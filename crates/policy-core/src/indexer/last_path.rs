@@ -72,7 +72,7 @@ impl Changelogs {
 pub(super) struct Resolver<'a> {
     pub names: &'a FormerNames,
     /// The names as the first pass saw them. Only for these have all earlier records of all MDTs arrived.
-    pub confirmed_names: &'a FormerNames,
+    pub first_pass_names: &'a FormerNames,
     pub directories: &'a Directories,
     pub index: &'a dyn Index,
 }
@@ -103,7 +103,7 @@ impl Resolver<'_> {
             // A rename that the first pass did not have can be later than its lookups, so they must be
             // repeated.
             let former = self.names.at(link.parent, unlink.until);
-            if former != self.confirmed_names.at(link.parent, unlink.until) {
+            if former != self.first_pass_names.at(link.parent, unlink.until) {
                 return Ok(Resolution::Needs(link.parent));
             }
 

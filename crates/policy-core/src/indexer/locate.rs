@@ -102,7 +102,7 @@ impl Indexer {
             // Follow each path as far as the known directories allow, and collect the first unknown one of
             // each.
             let resolver =
-                Resolver { names, confirmed_names: names, directories: &directories, index: ports.index };
+                Resolver { names, first_pass_names: names, directories: &directories, index: ports.index };
             let mut needed = BTreeSet::new();
             for unlink in std::mem::take(&mut unresolved) {
                 if let Resolution::Needs(directory) = resolver.resolve(&unlink)? {
@@ -133,7 +133,7 @@ impl Indexer {
         names.load(&all_fids, ports.index)?;
         let resolver = Resolver {
             names: &names,
-            confirmed_names: &group.names,
+            first_pass_names: &group.names,
             directories: &group.directories,
             index: ports.index,
         };
@@ -180,7 +180,7 @@ impl Indexer {
 
         // An unlink that the first pass did not have can be later than its lookups. For a hard link, that
         // unlink has queued the file again.
-        let confirmed = pass.resolver.confirmed_names.of(fid);
+        let confirmed = pass.resolver.first_pass_names.of(fid);
         if last.is_some() && last != confirmed.last() {
             return Ok(Some(Retry::NewRecord));
         }

@@ -104,7 +104,7 @@ impl<'a> AlertSubject<'a> {
     }
 
     /// Creates an alert. `rule` tells apart the alerts of one subject. It is part of the stored keys, so it
-    /// must not change between releases.
+    /// must not change between releases. The start time is 0 until the tracker of alerts sets it.
     pub(crate) fn alert(
         &self,
         kind: Fault,

@@ -123,7 +123,7 @@ impl Element {
 
     /// Marks the element and all its content as read. Use this for an element that is irrelevant or was
     /// reported as a whole.
-    pub(super) fn skip(&self) {
+    pub(super) fn mark_all_read(&self) {
         self.is_read.set(true);
         self.attributes.iter().for_each(|attribute| attribute.is_read.set(true));
         self.children.iter().for_each(Self::skip);

@@ -121,7 +121,7 @@ impl View<'_> {
                 "the running attempt to fence {host} will be cancelled; its fence device may still execute a \
                  command that it has already received"
             )),
-            Some(PowerKind::WaitOut) => consequences.push(format!(
+            Some(PowerKind::AwaitEarlierAttempt) => consequences.push(format!(
                 "a fence call from a previous manager may still power off {host}; power it on only with \
                  `ctool ha power on {host}`, which is refused until that call has expired"
             )),

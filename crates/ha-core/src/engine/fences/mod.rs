@@ -46,7 +46,9 @@ impl Engine {
         let (procedure, action) = match request.kind {
             PowerKind::Fence { .. } => (self.plan_change(host, Goal::Off, now.mono), Some(FenceAction::Off)),
             PowerKind::On => (self.plan_change(host, Goal::On, now.mono), Some(FenceAction::On)),
-            PowerKind::Query | PowerKind::WaitOut => (self.plan_change(host, Goal::Status, now.mono), None),
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt => {
+                (self.plan_change(host, Goal::Status, now.mono), None)
+            }
             PowerKind::Unfence => {
                 (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
             }
@@ -198,11 +200,11 @@ impl Engine {
                 self.fence_failed(now, host, &run, "the fence devices report that the host is still on");
             }
             (PowerKind::Query, _) => self.power_query_finished(now, host, &outcome),
-            (PowerKind::WaitOut, _) => self.earlier_attempts_expired(now, host, &outcome),
+            (PowerKind::AwaitEarlierAttempt, _) => self.earlier_attempts_expired(now, host, &outcome),
             (PowerKind::On, _) => self.power_on_finished(now, host, &run, &outcome),
             // An unfencing normally ends in `unfencing_finished`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
-                self.fencing.release_agents();
+                self.fencing.clear_unfencing_queries();
                 self.end_attempt(now, host, &run, false, &outcome.to_string());
             }
         }
@@ -286,7 +288,7 @@ impl Engine {
     pub(in crate::engine) fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
         // A fence call of a dead manager cannot be cancelled and could still hit the host after it is powered
         // on, so keep waiting for it to expire.
-        if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::WaitOut) {
+        if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::AwaitEarlierAttempt) {
             return;
         }
         let Some(run) = self.fencing.end_run(host) else { return };

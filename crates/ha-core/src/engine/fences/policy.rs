@@ -73,7 +73,7 @@ impl Engine {
                 FenceWait::AwaitingRetry { error: run.last_failure().to_owned() }
             }
             PowerKind::Fence { .. } => FenceWait::PoweringOff,
-            PowerKind::WaitOut => FenceWait::AwaitingEarlierAttempt,
+            PowerKind::AwaitEarlierAttempt => FenceWait::AwaitingEarlierAttempt,
             PowerKind::On => FenceWait::PoweringOn,
             PowerKind::Unfence => FenceWait::Unfencing,
             // The power query repeats continually, so show the operator the more useful reason why the host

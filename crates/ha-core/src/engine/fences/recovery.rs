@@ -55,7 +55,7 @@ impl Engine {
         let remaining = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0));
         let expires_at = now.mono + remaining.min(longest);
 
-        let request = PowerRequest::by_manager(PowerKind::WaitOut, PowerReason::EarlierAttempt);
+        let request = PowerRequest::by_manager(PowerKind::AwaitEarlierAttempt, PowerReason::EarlierAttempt);
         let procedure = AttemptProcedure::Change(PowerChange::new(levels, Goal::Status));
         let attempt = PowerAttempt { procedure, intent: None, bystanders: BTreeSet::new() };
         self.timers.set(Timer::Power(host.clone()), expires_at);

@@ -36,12 +36,12 @@ impl Engine {
                 None => self.put_into_service(context, system),
             },
             JobGoal::Running(resource) => {
-                self.set_stopped_flag(context, resource, false)?;
+                self.set_kept_stopped(context, resource, false)?;
                 self.await_running(resource)
             }
             JobGoal::Stopped { resource, with_site } => {
                 // A group that was already stopped must stay stopped when the site starts again.
-                let has_stopped_it = self.set_stopped_flag(context, resource, true)?;
+                let has_stopped_it = self.set_kept_stopped(context, resource, true)?;
                 if has_stopped_it && *with_site {
                     let group = self.group_for_job(resource)?;
                     self.record_job(JobRecord::StoppedWithSite { group });
@@ -79,7 +79,7 @@ impl Engine {
     /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
     /// if the flag changed. Before a change, the job waits until its command is not paused and the group is
     /// managed. Before a stop, it also waits for the drain of HSM work.
-    fn set_stopped_flag(
+    fn set_kept_stopped(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,

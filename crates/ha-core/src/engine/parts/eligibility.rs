@@ -63,7 +63,7 @@ impl Eligibility {
     }
 
     /// Marks the test result on a host as used, because the group is running there.
-    pub(crate) fn use_result(&mut self, group: &GroupId, host: &HostId, now: Mono) {
+    pub(crate) fn note_running_on(&mut self, group: &GroupId, host: &HostId, now: Mono) {
         let results = self.results.entry(group.clone()).or_default();
         results.entry(host.clone()).or_insert(TestResult { at: now, failure: None, used: true }).used = true;
     }

@@ -105,7 +105,7 @@ fn condition(rule: &Element) -> Result<Condition, Rejection> {
                 condition(part)?
             }
             _ => {
-                part.skip();
+                part.mark_all_read();
                 Condition::Unsupported("the date or time".to_owned())
             }
         });
@@ -130,7 +130,7 @@ fn expression(element: &Element) -> Result<Condition, Rejection> {
     if element.get("value-source").is_some_and(|source| source != "literal") {
         // Mark the element and all its content as read, so that the rest of it is not also reported as
         // unknown.
-        element.skip();
+        element.mark_all_read();
         return Ok(Condition::Unsupported("a parameter of the resource".to_owned()));
     }
 

@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
     /// Alerts and ACLs do not affect where resources run, so leaving them out is only a warning.
     fn skip_alerts_and_acls(&mut self, configuration: &Element) {
         for alert in entries(configuration, "alerts", &["alert"]) {
-            alert.skip();
+            alert.mark_all_read();
             self.report
                 .warn(format!("alert {}: Pacemaker's alert agents are not called; use `notify`", alert.id()));
         }
@@ -129,13 +129,13 @@ impl<'a> Reader<'a> {
                 self.report
                     .warn("ACLs are not imported; access depends on the roles of certificates".to_owned());
             }
-            acls.skip();
+            acls.mark_all_read();
         }
     }
 
     /// Reports an element as a whole.
     fn reject(&mut self, element: &Element, cause: impl Display, fix: &str) {
-        element.skip();
+        element.mark_all_read();
         self.report.error(format!("{}: {cause}; {fix}", element.place()));
     }
 
@@ -262,7 +262,7 @@ impl<'a> Reader<'a> {
             options::check_node(node.get("uname").unwrap_or(node.id()), &attributes, self.report);
             self.cluster.transient_attributes.extend(attributes.into_keys());
         }
-        status.skip();
+        status.mark_all_read();
     }
 }
 

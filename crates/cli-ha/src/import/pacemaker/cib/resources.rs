@@ -27,7 +27,7 @@ impl<'a> Reader<'a> {
         }
         for template in templates {
             if self.references.get(template.id()).is_some_and(Vec::is_empty) {
-                template.skip();
+                template.mark_all_read();
             }
         }
     }

@@ -27,7 +27,7 @@ pub(crate) enum PowerKind {
     /// Only query the power state.
     Query,
     /// Wait until the calls of an earlier manager have expired, then query the power state.
-    WaitOut,
+    AwaitEarlierAttempt,
     /// Undo the fencing of a host that joins again.
     Unfence,
 }
@@ -197,7 +197,7 @@ impl PowerRun {
     }
 
     pub(crate) fn is_fence(&self) -> bool {
-        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::WaitOut)
+        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt)
     }
 
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.

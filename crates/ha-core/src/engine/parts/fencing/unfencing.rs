@@ -92,7 +92,7 @@ impl Fencing {
     }
 
     /// Releases the reservations of an aborted unfencing, whose calls will not be answered.
-    pub(crate) fn release_agents(&mut self) {
+    pub(crate) fn clear_unfencing_queries(&mut self) {
         self.unfencing_needs.retain(|_, need| *need != UnfencingNeed::Querying);
     }
 
