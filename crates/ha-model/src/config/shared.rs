@@ -12,6 +12,7 @@ use super::groups::{Forest, Resources};
 use super::read::{Location, Reader};
 use super::resource::RawResource;
 use crate::ids::{HostId, ResourceId};
+use crate::protocol::ResourceSpec;
 
 /// An entry of `dependents` that names a resource which already has a parent.
 pub(super) struct ExtraParent {
@@ -77,6 +78,12 @@ pub(super) fn detach(
     shared
 }
 
+/// A file does not say that such a resource runs on several hosts, as it does for a clone. Any parameter that names a
+/// device therefore prevents it, also in a resource agent that is not known here.
+fn is_unshareable(spec: &ResourceSpec) -> bool {
+    clones::is_exclusive(spec) || spec.parameters.values().any(|value| value.starts_with("/dev/"))
+}
+
 /// Returns all hosts on which one of the `parents` of `child` may run. Fails if `child` or a resource below
 /// it must never run on two hosts, or unless each parent is in a different group with a `home_host`.
 fn hosts_of_shared(
@@ -86,7 +93,7 @@ fn hosts_of_shared(
     child: usize,
     parents: &[usize],
 ) -> Result<BTreeSet<HostId>, Unshareable> {
-    if let Some(member) = forest.subtree(child).into_iter().find(|at| clones::is_exclusive(&raw[*at].spec)) {
+    if let Some(member) = forest.subtree(child).into_iter().find(|at| is_unshareable(&raw[*at].spec)) {
         return Err(Unshareable::Exclusive(member));
     }
 
@@ -181,6 +188,7 @@ resource_groups:
                 "data must never",
             ),
             (&[("{path: /d}", "{pool: tank}")], "share must never"),
+            (&[("{path: /d}", "{md_dev: /dev/md0}")], "share must never"),
             (&[(west_group, "")], "and west does not"),
             (&[(west_group, "- {root: west, hosts: any}")], "and west does not"),
             (&[(west_group, "clones: [{root: west}]")], "and west does not"),
