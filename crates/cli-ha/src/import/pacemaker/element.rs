@@ -126,7 +126,7 @@ impl Element {
     pub(super) fn mark_all_read(&self) {
         self.is_read.set(true);
         self.attributes.iter().for_each(|attribute| attribute.is_read.set(true));
-        self.children.iter().for_each(Self::skip);
+        self.children.iter().for_each(Self::mark_all_read);
     }
 
     /// Adds this element and its descendants to an index by name and id, which is used to resolve `id-ref`.

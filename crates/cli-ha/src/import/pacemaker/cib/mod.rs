@@ -269,5 +269,5 @@ impl<'a> Reader<'a> {
 /// Ignores the utilization of an element. It has an effect only with a `placement-strategy`, which the import
 /// reports.
 fn skip_utilization(element: &Element) {
-    element.children(&["utilization"]).into_iter().for_each(Element::skip);
+    element.children(&["utilization"]).into_iter().for_each(Element::mark_all_read);
 }
