@@ -373,7 +373,7 @@ fn contradictory_settings_are_errors() {
         ("fresh_time: 1", "cluster.fresh_time", "more than heartbeat_interval"),
         ("proof_age: 9s", "cluster.proof_age", "not be more than"),
         ("blast_radius: 0", "cluster.blast_radius", "1 to 100"),
-        ("agent_grace: 5 weeks", "cluster.agent_grace", "500ms, 30s, 2m"),
+        ("agent_grace: 5 fortnights", "cluster.agent_grace", "500ms, 30s, 2m"),
         ("fence_attempts: twice", "cluster.fence_attempts", "{count: 3, window: 1h}"),
         ("fence_attempts: {count: 2}", "cluster.fence_attempts", "both"),
         ("monitor_intervall: 2", "cluster.monitor_intervall", "did you mean monitor_interval?"),

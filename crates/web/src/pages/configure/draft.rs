@@ -61,7 +61,7 @@ fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Markup {
     };
     html! {
         p {
-            "On the manager's host, run " code { "ctool fs discover --devices " (name) (option) }
+            "On the manager's host, run " code { (format!("ctool fs discover --devices {name}")) (option) }
             " to " (effect) "."
         }
         p {
