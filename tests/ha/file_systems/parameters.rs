@@ -55,7 +55,9 @@ fn a_parameter_is_set_edited_and_unset() {
         &cluster.run_client("param set max_dirty_mb=64 --dry-run"),
         &["set_param -P osc.fs-*.max_dirty_mb=64"],
     );
-    assert_eq!(log(&cluster, "params"), "");
+    // The log does not exist until something is written to it.
+    let printed = cluster.site().try_run("h0", "lctl --device MGS llog_print params");
+    assert_eq!(printed.status.code(), Some(libc::ENOENT));
 
     cluster.run_client("param set max_dirty_mb=1G");
     assert_eq!(live(&cluster, CLIENT, "osc.*.max_dirty_mb"), "1024");
