@@ -404,9 +404,7 @@ pub mod ha {
     pub mod records { pub use coordinatool_ha_model::records::{Read, line, read}; }
     pub mod state {
         pub use coordinatool_ha_model::state::{Event, JobRecord, Lineage, Position, Record, State};
-        pub mod log {
-            pub use coordinatool_ha_model::state::log::{FORMAT, Recovered, file, lines, recover};
-        }
+        pub mod log { pub use coordinatool_ha_model::state::log::{FORMAT, Recovered, file, lines, recover}; }
         pub mod record {
             pub use coordinatool_ha_model::state::record::{
                 ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, Event, FAILURES, FenceAttempt,
@@ -428,8 +426,9 @@ pub mod ha {
 pub mod hsm {
     pub use coordinatool_base::time::{Mono, Now, Wall};
     pub use coordinatool_hsm_core::{
-        OperatorCommandId as AskId, Attributes, CancelReport, ConnId, Coordinator, Counters, Effect, Effects, Event, HsmConfig,
-        Located, Location, NoEligibleMover, OperatorReply, OperatorCommand as Order, LocateRequest as Sought, Stranded, TopWalk, WantedAttributes as Wanted,
+        Attributes, CancelReport, ConnId, Coordinator, Counters, Effect, Effects, Event, HsmConfig,
+        LocateRequest as Sought, Located, Location, NoEligibleMover, OperatorCommand as Order,
+        OperatorCommandId as AskId, OperatorReply, Stranded, TopWalk, WantedAttributes as Wanted,
     };
     pub use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
     pub use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
@@ -487,9 +486,7 @@ pub mod hsm {
         pub mod feed {
             pub use coordinatool_hsm_core::views::feed::{FeedEvent as Happening, MoverChange, RequestChange, Subject};
         }
-        pub mod listing {
-            pub use coordinatool_hsm_core::views::listing::{BySequence, ListCursor, ListPart};
-        }
+        pub mod listing { pub use coordinatool_hsm_core::views::listing::{BySequence, ListCursor, ListPart}; }
         pub mod mover_views {
             pub use coordinatool_hsm_core::views::mover_views::{
                 DeadLetter, FailedRequest, Flow, Histogram, Load, MoverView, OwnerLoad, TagLoad, Top,
@@ -536,8 +533,7 @@ pub mod ops {
         Status, Store, Stranded, TagLoad, Top, action, alerts, store_alerts,
     };
     pub use coordinatool_hsm_protocol::reconcile::Reconciled;
-    pub mod alerts {
-    }
+    pub mod alerts {}
     pub mod record {
         pub use coordinatool_hsm_core::ops::record::{LOST, RecordFile, name};
         /// The record's files in a directory, the oldest first. Defined here because the core performs no I/O.
