@@ -35,14 +35,14 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0xebec99a0f6749a0b",
+        fingerprint: "0x5aea1095df628630",
         new_seeds: 10_000,
     },
     FullRun {
         simulator: "failover",
         models_hsm: true,
         fixed_seeds: 10_000,
-        fingerprint: "0x290549df606e475d",
+        fingerprint: "0x6e781072c33ce03f",
         new_seeds: 20_000,
     },
     FullRun {
@@ -56,14 +56,14 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "jobs",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0x7cabc096d0e9f4a0",
+        fingerprint: "0x7fc2f82f52b286c8",
         new_seeds: 5_000,
     },
     FullRun {
         simulator: "policy",
         models_hsm: true,
         fixed_seeds: 10_000,
-        fingerprint: "0x3a6de64cd30facc2",
+        fingerprint: "0x6dcec9c3d5c4729a",
         new_seeds: 20_000,
     },
     FullRun {
