@@ -294,7 +294,7 @@ impl RedisStore {
         requests: &mut Requests,
     ) -> Result<(), RedisError> {
         let key = self.names.hash(hash);
-        requests.expect(self.usable_link()?.query(redis::cmd("HLEN").arg(key))?);
+        requests.reserve(self.usable_link()?.query(redis::cmd("HLEN").arg(key))?);
         self.scan(recovery, hash, |field, value| {
             let item = values::parse_request(hash, field, value)?;
             // A request in the wrong hash could never be found for removal. An earlier version may have

@@ -31,7 +31,7 @@ fn by_age<'a>(items: &'a [ActionItem]) -> impl Fn(&Key, &Key) -> std::cmp::Order
 
 impl Requests {
     /// Reserves capacity for `count` more requests.
-    pub(super) fn expect(&mut self, count: usize) {
+    pub(super) fn reserve(&mut self, count: usize) {
         self.items.reserve(count.min(MAX_RESERVED_REQUESTS));
         self.keys.reserve(count.min(MAX_RESERVED_REQUESTS));
     }
@@ -72,7 +72,7 @@ mod tests {
         // Add more than one sorted run of requests, in scrambled order.
         let count = SORTED_RUN_LENGTH as u64 * 2 + 100;
         let mut requests = Requests::default();
-        requests.expect(10);
+        requests.reserve(10);
         for number in 0..count {
             let scrambled = number * 7919 % count;
             requests.push(item((scrambled / 1000) as i64, scrambled, 5));
