@@ -59,9 +59,7 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
         "llog_print" => lctl.print_log(&options("start|s= end|e= raw|r")?)?,
         "llog_cancel" => lctl.cancel_record(&options("log_idx|i=")?)?,
         "replace_nids" => lctl.replace_nids(rest)?,
-        "del_ost" if lctl.site.version_numbers(lctl.host) >= [2, 16, 0] => {
-            lctl.del_ost(&options("dryrun|n target|t=")?)?
-        }
+        "del_ost" if !lctl.is_before([2, 16, 0]) => lctl.del_ost(&options("dryrun|n target|t=")?)?,
         _ => return Err(Exit::unsupported(format_args!("lctl {command}"))),
     }
     Ok(())
@@ -142,7 +140,7 @@ impl Lctl<'_> {
         let directories =
             tree.parameters.keys().flat_map(|path| path.match_indices('/').map(|(at, _)| &path[..at]));
         let paths: BTreeSet<&str> = directories.chain(tree.parameters.keys().map(String::as_str)).collect();
-        let omits_empty_values = self.site.version_numbers(self.host) < [2, 17, 0];
+        let omits_empty_values = self.is_before([2, 17, 0]);
         each(&options.operands, |pattern| {
             let matches = matcher(pattern);
             let is_below = |path: &str| path.match_indices('/').any(|(at, _)| matches(&path[..at]));
@@ -322,7 +320,7 @@ impl Lctl<'_> {
     /// Implements `llog_cancel`, for parameter records only. Hosts that have already applied the record keep
     /// its value.
     fn cancel_record(&self, options: &Options) -> Result {
-        let mixes_forms = self.site.version_numbers(self.host) >= [2, 13, 0];
+        let mixes_forms = !self.is_before([2, 13, 0]);
         let (log, index) = match (options.operands.as_slice(), options.value("log_idx")) {
             ([log], Some(index)) if mixes_forms => (log, index),
             ([log, index], None) => (log, index.as_str()),
