@@ -355,7 +355,7 @@ pub mod ha {
     pub mod ids {
         pub use coordinatool_ha_model::ids::{
             AgentRun, BootId, CallId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, LinkId, ManagerId,
-            ManagerRun, OrderId, ReplyToken, ResourceId,
+            ManagerRun, OperationId as OrderId, ReplyToken, ResourceId,
         };
     }
     pub mod jobs {
@@ -394,7 +394,7 @@ pub mod ha {
     }
     pub mod protocol {
         pub use coordinatool_ha_model::protocol::{
-            Action, Finished, FromAgent, Hello, Isolation, OLDEST_VERSION, Operation, Order, RUNS_TASKS,
+            Action, Finished, FromAgent, Hello, Isolation, OLDEST_VERSION, Operation, AgentOperation as Order, RUNS_TASKS,
             Refusal, Rejected, ResourceSpec, SAYS_GOODBYE, Seal, ToAgent, Unfinished, VERSION, Welcome,
         };
         pub mod frame {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use coordinatool_ha_core::agent::{Event, IntentRecord};
-use coordinatool_ha_model::ids::{BootId, Epoch, OrderId};
+use coordinatool_ha_model::ids::{BootId, Epoch, OperationId};
 use coordinatool_ha_model::records;
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
@@ -169,7 +169,7 @@ fn compaction_threshold(compacted: &RecordsFile) -> u64 {
 /// `Forgotten`, in their original order.
 fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
     let mut registration: Option<(Epoch, IntentRecord)> = None;
-    let mut operations: BTreeMap<OrderId, Vec<IntentRecord>> = BTreeMap::new();
+    let mut operations: BTreeMap<OperationId, Vec<IntentRecord>> = BTreeMap::new();
     let mut arrival_order = Vec::new();
 
     for record in all {
@@ -223,8 +223,8 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OrderId {
-        OrderId { epoch: Epoch(1), run: ManagerRun(1), number }
+    fn order(number: u64) -> OperationId {
+        OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
     fn intent(number: u64, boot: &str) -> IntentRecord {

@@ -48,7 +48,7 @@ use std::time::Duration;
 use clap::Parser;
 use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_core::agent::{Agent, Event, Identity, IntentRecord};
-use coordinatool_ha_model::ids::{AgentRun, BootId, OrderId};
+use coordinatool_ha_model::ids::{AgentRun, BootId, OperationId};
 use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::service::Failure;
 use coordinatool_system::{logging, service, supervisor};
@@ -161,7 +161,7 @@ struct RecoveredState {
     isolation: Isolation,
     main_processes: MainProcesses,
     /// The operations that still have processes.
-    alive: Vec<OrderId>,
+    alive: Vec<OperationId>,
 }
 
 impl RecoveredState {

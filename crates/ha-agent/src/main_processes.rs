@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use coordinatool_ha_core::agent::IntentRecord;
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 
 /// A directory with one pid file per state-changing operation.
 #[derive(Debug, Clone)]
@@ -29,13 +29,13 @@ impl MainProcesses {
     }
 
     /// Returns the operations that have a pid file.
-    pub(crate) fn operations(&self) -> Vec<OrderId> {
+    pub(crate) fn operations(&self) -> Vec<OperationId> {
         let entries = fs::read_dir(&self.directory).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
     }
 
     /// Returns the main process of an operation, or `None` if its pid file is missing or incomplete.
-    pub(crate) fn read(&self, order: OrderId) -> Option<MainProcess> {
+    pub(crate) fn read(&self, order: OperationId) -> Option<MainProcess> {
         let text = fs::read_to_string(self.path(order)).ok()?;
         let (pid, start) = text.trim_end().split_once(' ')?;
         Some(MainProcess { pid: pid.parse().ok()?, start_ticks: start.parse().ok()? })
@@ -45,7 +45,7 @@ impl MainProcesses {
     ///
     /// # Errors
     /// Fails if the directory cannot be created or listed.
-    pub(crate) fn open(state: &Path, alive: &[OrderId]) -> io::Result<Self> {
+    pub(crate) fn open(state: &Path, alive: &[OperationId]) -> io::Result<Self> {
         let Self { directory } = Self::at(state);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         for entry in fs::read_dir(&directory)?.flatten() {
@@ -58,7 +58,7 @@ impl MainProcesses {
     }
 
     /// Returns the path of an operation's pid file.
-    pub(crate) fn path(&self, order: OrderId) -> PathBuf {
+    pub(crate) fn path(&self, order: OperationId) -> PathBuf {
         self.directory.join(order.to_string())
     }
 
@@ -67,7 +67,11 @@ impl MainProcesses {
     /// The state machine kills operations without an intent, because they are normally leftover probes or
     /// monitors of an earlier run. If the intents were lost, however, these processes could be running
     /// resources.
-    pub(crate) fn safe_to_report(&self, records: &[IntentRecord], alive: Vec<OrderId>) -> Vec<OrderId> {
+    pub(crate) fn safe_to_report(
+        &self,
+        records: &[IntentRecord],
+        alive: Vec<OperationId>,
+    ) -> Vec<OperationId> {
         // Every operation follows an epoch registration. Without one, the intent file was lost.
         let has_registration = records.iter().any(|record| matches!(record, IntentRecord::Sealed { .. }));
 
@@ -89,7 +93,7 @@ impl MainProcesses {
     }
 
     /// Returns whether the operation's main process is known to have exited.
-    pub(crate) fn is_gone(&self, order: OrderId) -> bool {
+    pub(crate) fn is_gone(&self, order: OperationId) -> bool {
         let Some(MainProcess { pid, start_ticks }) = self.read(order) else { return false };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             // A different start time means that the pid was reused. A zombie no longer runs.
@@ -101,7 +105,7 @@ impl MainProcesses {
     }
 
     /// Removes the pid file of a finished operation.
-    pub(crate) fn forget(&self, order: OrderId) {
+    pub(crate) fn forget(&self, order: OperationId) {
         let _ = fs::remove_file(self.path(order));
     }
 }
@@ -134,8 +138,8 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OrderId {
-        OrderId { epoch: Epoch(1), run: ManagerRun(1), number }
+    fn order(number: u64) -> OperationId {
+        OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
     #[test]

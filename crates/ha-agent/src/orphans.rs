@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_ha_core::agent::Event;
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::ocf::Outcome;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
@@ -26,7 +26,7 @@ pub(crate) enum OrphanAction {
 pub(crate) async fn supervise(
     isolation: Isolation,
     main_processes: MainProcesses,
-    mut requests: UnboundedReceiver<(OrderId, OrphanAction)>,
+    mut requests: UnboundedReceiver<(OperationId, OrphanAction)>,
     events: UnboundedSender<Event>,
 ) {
     let mut orphans = Orphans { isolation, main_processes, events, tracked: BTreeMap::new() };
@@ -51,12 +51,12 @@ struct Orphans {
     /// Send errors are ignored, because the receiver lives as long as this process.
     events: UnboundedSender<Event>,
     /// The operations for which no final event has been sent yet.
-    tracked: BTreeMap<OrderId, OrphanAction>,
+    tracked: BTreeMap<OperationId, OrphanAction>,
 }
 
 impl Orphans {
     /// Starts to watch or kill an operation's processes.
-    async fn track(&mut self, order: OrderId, requested: OrphanAction) {
+    async fn track(&mut self, order: OperationId, requested: OrphanAction) {
         // A later watch request does not cancel a kill request.
         let is_being_killed = self.tracked.get(&order) == Some(&OrphanAction::Kill);
         let action = if is_being_killed { OrphanAction::Kill } else { requested };
@@ -74,7 +74,7 @@ impl Orphans {
     /// Checks an operation's processes once. If none is left, reports that and stops tracking the operation.
     /// Otherwise `Kill` kills them, and a later call reports their end. `Watch` reports a lost outcome and
     /// stops tracking once the main process has exited.
-    async fn poll(&mut self, order: OrderId, action: OrphanAction) {
+    async fn poll(&mut self, order: OperationId, action: OrphanAction) {
         // Removing the cgroup fails if a process has joined it since the check.
         if !self.isolation.is_populated(order).await && self.isolation.remove(order) {
             self.main_processes.forget(order);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{HostId, OrderId};
+use coordinatool_ha_model::ids::{HostId, OperationId};
 use coordinatool_ha_model::multi_mount::Disk;
 use coordinatool_ha_model::ocf::{Outcome, environment as ocf};
 use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
@@ -68,7 +68,7 @@ pub(crate) struct OperationRunner {
     /// Cached metadata of resource agents.
     pub metadata: MetadataCache,
     /// Operations that have not started yet.
-    pub pending: RefCell<HashMap<OrderId, Pending>>,
+    pub pending: RefCell<HashMap<OperationId, Pending>>,
     /// `HALO_TEST_ID` for resource agents of HALO's tests.
     pub test_id: Option<String>,
 }
@@ -118,12 +118,12 @@ pub(crate) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
 
 impl OperationRunner {
     /// Registers an operation that is about to run, so that [`Self::cancel_pending`] can cancel it.
-    pub(crate) fn register(&self, order: OrderId) {
+    pub(crate) fn register(&self, order: OperationId) {
         self.pending.borrow_mut().insert(order, Pending::Preparing);
     }
 
     /// Cancels an operation that has not started yet. Returns false if it has already started.
-    pub(crate) fn cancel_pending(&self, order: OrderId) -> bool {
+    pub(crate) fn cancel_pending(&self, order: OperationId) -> bool {
         let mut pending = self.pending.borrow_mut();
         let Some(state) = pending.get_mut(&order) else { return false };
         *state = Pending::Cancelled;
@@ -134,7 +134,7 @@ impl OperationRunner {
     /// returns after the main process has exited or timed out, even if other processes remain. If the
     /// resource agent reports "not running" although the storage is in use on this host, the outcome becomes
     /// a failure.
-    pub(crate) async fn run(self: Rc<Self>, order: OrderId, operation: Operation) -> Event {
+    pub(crate) async fn run(self: Rc<Self>, order: OperationId, operation: Operation) -> Event {
         let start = Instant::now();
         let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation))
             .await
@@ -173,7 +173,7 @@ impl OperationRunner {
     }
 
     /// Returns whether an operation has left processes behind. Short-lived children get a moment to exit.
-    async fn has_processes_after_exit(&self, order: OrderId, action: Action, outcome: &Outcome) -> bool {
+    async fn has_processes_after_exit(&self, order: OperationId, action: Action, outcome: &Outcome) -> bool {
         let mut is_populated = self.isolation.is_populated(order).await;
 
         // The processes of a successful start are the resource, and those of a timeout have had their time.
@@ -212,7 +212,12 @@ impl OperationRunner {
 
     /// Runs the resource agent. Returns the outcome and its reason, which for a query is the result. A stop
     /// on a suspended ZFS pool fails at once, without running the resource agent.
-    async fn execute(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> (Outcome, String) {
+    async fn execute(
+        &self,
+        order: OperationId,
+        operation: &Operation,
+        prepared: &Prepared,
+    ) -> (Outcome, String) {
         if let Some(reason) = why_stop_would_hang(&self.paths.root, operation) {
             return (Outcome::Exited(1), reason);
         }
@@ -258,7 +263,7 @@ impl OperationRunner {
     /// error. For a resource on a ZFS pool, the timeout is postponed while ZFS is importing pools.
     async fn wait(
         &self,
-        order: OrderId,
+        order: OperationId,
         resource: &ResourceSpec,
         Spawned { child, stderr, .. }: &mut Spawned,
         timeout: Duration,
@@ -294,7 +299,12 @@ impl OperationRunner {
 
     /// Starts an operation's main process, with a cleared environment. The child is this program as
     /// `exec-in`, which joins the operation's cgroup, if any, and then executes the resource agent.
-    fn spawn(&self, order: OrderId, operation: &Operation, prepared: &Prepared) -> std::io::Result<Spawned> {
+    fn spawn(
+        &self,
+        order: OperationId,
+        operation: &Operation,
+        prepared: &Prepared,
+    ) -> std::io::Result<Spawned> {
         let cgroup = self.isolation.prepare(order)?;
         let (stderr_reader, stderr_writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
 
@@ -349,7 +359,7 @@ impl OperationRunner {
     }
 
     /// Terminates an operation that has timed out: SIGTERM first, then SIGKILL.
-    async fn terminate(&self, order: OrderId, child: &mut Child) {
+    async fn terminate(&self, order: OperationId, child: &mut Child) {
         let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {
             // `exec-in` made the child the leader of its own process group.
@@ -463,7 +473,7 @@ fn not_run(cause: &impl ToString) -> (Outcome, String) {
     (Outcome::NotRun(cause.to_string()), cause.to_string())
 }
 
-fn log_result(order: OrderId, operation: &Operation, outcome: &Outcome, reason: &str, took_ms: u64) {
+fn log_result(order: OperationId, operation: &Operation, outcome: &Outcome, reason: &str, took_ms: u64) {
     let Operation { action, resource, .. } = operation;
     if action.changes() && !outcome.succeeded() {
         tracing::warn!("{action:?} of {} failed: {outcome}: {reason}", resource.id);

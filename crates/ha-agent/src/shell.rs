@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_core::agent::{Agent, Effect, Effects, Event, IntentRecord};
-use coordinatool_ha_model::ids::{LinkId, OrderId};
+use coordinatool_ha_model::ids::{LinkId, OperationId};
 use coordinatool_ha_model::protocol::{FromAgent, Operation, frame};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::NOTICE;
@@ -51,7 +51,7 @@ pub(crate) struct Outputs {
     /// Sends results back to the event loop.
     pub events: UnboundedSender<Event>,
     /// Requests to watch or kill leftover processes.
-    pub orphans: UnboundedSender<(OrderId, OrphanAction)>,
+    pub orphans: UnboundedSender<(OperationId, OrphanAction)>,
     /// Queue of the thread that stores intents.
     pub intents: std::sync::mpsc::Sender<IntentRecord>,
     pub watchdog: Option<Watchdog>,
@@ -63,7 +63,7 @@ impl Shell {
         agent: Agent,
         outputs: Outputs,
         records: Vec<IntentRecord>,
-        alive: Vec<OrderId>,
+        alive: Vec<OperationId>,
     ) -> Self {
         let links = HashMap::new();
         let failed_links = Vec::new();
@@ -171,7 +171,7 @@ impl Shell {
         }
     }
 
-    fn start_operation(&self, order: OrderId, operation: Operation) {
+    fn start_operation(&self, order: OperationId, operation: Operation) {
         let runner = Rc::clone(&self.outputs.runner);
         let events = self.outputs.events.clone();
 
@@ -182,7 +182,7 @@ impl Shell {
         });
     }
 
-    fn kill_operation(&self, order: OrderId) {
+    fn kill_operation(&self, order: OperationId) {
         let is_cancelled = self.outputs.runner.cancel_pending(order);
         if !is_cancelled {
             let _ = self.outputs.orphans.send((order, OrphanAction::Kill));

@@ -149,7 +149,7 @@ number! {
 /// Identifies one operation sent to an agent. It is unique across managers and restarts, and its text form is
 /// a valid cgroup name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct OrderId {
+pub struct OperationId {
     /// The epoch in which the operation was sent.
     pub epoch: Epoch,
     /// The manager process that sent the operation.
@@ -158,13 +158,13 @@ pub struct OrderId {
     pub number: u64,
 }
 
-impl fmt::Display for OrderId {
+impl fmt::Display for OperationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:016x}-{}", self.epoch, self.run.0, self.number)
     }
 }
 
-impl OrderId {
+impl OperationId {
     /// Parses the form that `Display` writes.
     fn parse(text: &str) -> Option<Self> {
         let (epoch, rest) = text.split_once('-')?;
@@ -177,7 +177,7 @@ impl OrderId {
     }
 }
 
-impl std::str::FromStr for OrderId {
+impl std::str::FromStr for OperationId {
     /// This type is part of a release.
     type Err = String;
 
@@ -192,11 +192,11 @@ mod tests {
 
     #[test]
     fn order_id_round_trips_through_text() {
-        let order = OrderId { epoch: Epoch(7), run: ManagerRun(0xfeed), number: 12 };
+        let order = OperationId { epoch: Epoch(7), run: ManagerRun(0xfeed), number: 12 };
         assert_eq!(order.to_string(), "7-000000000000feed-12");
         assert_eq!(order.to_string().parse(), Ok(order));
         for invalid in ["", "7", "7-x-1", "a-0-1", "7-0-", "7-0-1-2"] {
-            assert!(invalid.parse::<OrderId>().is_err(), "{invalid}");
+            assert!(invalid.parse::<OperationId>().is_err(), "{invalid}");
         }
     }
 }

@@ -1,14 +1,20 @@
 //! Builds the OpenAPI document of an API from a table of its operations.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use axum::Json;
 use coordinatool_base::api_error::ErrorKind;
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
 /// Names of body members or query parameters, with their schema types. A type of several words, such as `"on
 /// off"`, is a string enum of those words.
 pub type Members = &'static [(&'static str, &'static str)];
+
+/// Returns the schema of a Rust type, and adds the named types in it to the generator.
+type SchemaOfType = fn(&mut SchemaGenerator) -> Schema;
 
 /// An operation of an API.
 #[derive(Debug, Clone, Copy)]
@@ -18,6 +24,8 @@ pub struct Operation {
     summary: &'static str,
     query: Members,
     body: Members,
+    request_type: Option<SchemaOfType>,
+    response_type: Option<SchemaOfType>,
     /// Whether the operation runs in the background: it responds with 202 and a command id that can be
     /// polled.
     accepted: bool,
@@ -25,12 +33,21 @@ pub struct Operation {
 
 /// Describes a GET operation, which changes nothing.
 pub const fn read(path: &'static str, summary: &'static str, query: Members) -> Operation {
-    Operation { method: "get", path, summary, query, body: &[], accepted: false }
+    Operation {
+        method: "get",
+        path,
+        summary,
+        query,
+        body: &[],
+        request_type: None,
+        response_type: None,
+        accepted: false,
+    }
 }
 
 /// Describes a POST operation.
 pub const fn act(path: &'static str, summary: &'static str, body: Members) -> Operation {
-    Operation { method: "post", path, summary, query: &[], body, accepted: false }
+    Operation { method: "post", body, ..read(path, summary, &[]) }
 }
 
 impl Operation {
@@ -49,20 +66,45 @@ impl Operation {
         Self { accepted: true, ..self }
     }
 
-    fn describe(&self) -> Value {
+    /// Sets the type of the request body.
+    pub const fn takes<T: JsonSchema>(self) -> Self {
+        Self { request_type: Some(SchemaGenerator::subschema_for::<T>), ..self }
+    }
+
+    /// Sets the type of a successful response. Under `/api/`, this is the `response` member of the envelope.
+    pub const fn returns<T: JsonSchema>(self) -> Self {
+        Self { response_type: Some(SchemaGenerator::subschema_for::<T>), ..self }
+    }
+
+    /// HALO's routes and `/metrics` have no envelope, and return their errors as plain text.
+    fn has_envelope(&self) -> bool {
+        self.path.starts_with("/api/")
+    }
+
+    fn describe(&self, schemas: &mut Schemas) -> Value {
         let mut operation = json!({
             "summary": self.summary,
             "parameters": self.parameters(),
-            "responses": self.responses(),
+            "responses": self.responses(&mut schemas.responses),
         });
 
-        if !self.body.is_empty() {
-            let properties: Map<String, Value> =
-                self.body.iter().map(|(name, kind)| ((*name).to_owned(), schema(kind))).collect();
-            let body = json!({"type": "object", "additionalProperties": false, "properties": properties});
-            operation["requestBody"] = json!({"content": {"application/json": {"schema": body}}});
+        if let Some(body) = self.request_body(&mut schemas.requests) {
+            operation["requestBody"] = json!({"content": json_content(body)});
         }
         operation
+    }
+
+    fn request_body(&self, generator: &mut SchemaGenerator) -> Option<Value> {
+        if let Some(request_type) = self.request_type {
+            return Some(request_type(generator).to_value());
+        }
+        if self.body.is_empty() {
+            return None;
+        }
+
+        let properties: Map<String, Value> =
+            self.body.iter().map(|(name, kind)| ((*name).to_owned(), schema(kind))).collect();
+        Some(json!({"type": "object", "additionalProperties": false, "properties": properties}))
     }
 
     /// Describes the `{NAME}` segments of the path, and then the query parameters.
@@ -77,7 +119,7 @@ impl Operation {
         in_path.chain(in_query).collect()
     }
 
-    fn responses(&self) -> Value {
+    fn responses(&self, generator: &mut SchemaGenerator) -> Value {
         let success = "Success: the requested data, the result of the action, or the planned consequences \
                        of a dry run";
         let failure = "400 invalid request, 403 forbidden, 404 not found, 409 not possible in the current \
@@ -85,19 +127,64 @@ impl Operation {
                        stopping";
         let mut responses = json!({"200": {"description": success}, "default": {"description": failure}});
 
-        // HALO's routes return their errors as plain text.
-        if self.path.starts_with("/api/") {
+        if self.has_envelope() {
             responses["default"]["content"] =
-                json!({"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}});
+                json_content(generator.subschema_for::<ErrorEnvelope>().to_value());
+        }
+        if let Some(response_type) = self.response_type {
+            let response = response_type(generator).to_value();
+            let body = if self.has_envelope() { success_envelope(response) } else { response };
+            responses["200"]["content"] = json_content(body);
         }
 
+        // The response has the same type as that of a dry run.
         if self.accepted {
-            let accepted =
-                "Accepted: `command` is the id of the command, and `consequences` lists its effects";
-            responses["202"] = json!({"description": accepted});
+            responses["202"] = responses["200"].clone();
+            responses["202"]["description"] =
+                "Accepted: `command` is the id of the command, and `consequences` lists its effects".into();
         }
         responses
     }
+}
+
+/// The generators for the two directions. They differ because a member with a default is optional in a request,
+/// but always present in a response.
+struct Schemas {
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
+}
+
+impl Schemas {
+    fn new() -> Self {
+        // Request bodies are written out in place, so that their names cannot collide with those of responses.
+        let requests = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+        let responses = SchemaSettings::draft2020_12()
+            .with(|settings| settings.definitions_path = "/components/schemas".into());
+        let mut schemas = Self {
+            requests: requests.for_deserialize().into_generator(),
+            responses: responses.for_serialize().into_generator(),
+        };
+
+        // The first type with a name keeps it, and clients rely on the name `Error`.
+        schemas.responses.subschema_for::<ErrorEnvelope>();
+        schemas
+    }
+}
+
+fn json_content(schema: Value) -> Value {
+    json!({"application/json": {"schema": schema}})
+}
+
+fn success_envelope(response: Value) -> Value {
+    json!({
+        "type": "object",
+        "required": ["errors", "response", "success"],
+        "properties": {
+            "errors": {"type": "array", "items": {"type": "string"}},
+            "response": response,
+            "success": {"const": true},
+        },
+    })
 }
 
 fn schema(kind: &str) -> Value {
@@ -105,33 +192,44 @@ fn schema(kind: &str) -> Value {
     if words.len() > 1 { json!({"type": "string", "enum": words}) } else { json!({"type": kind}) }
 }
 
-fn error_schema() -> Value {
-    let kinds = ErrorKind::ALL.map(ErrorKind::name);
-    json!({
-        "type": "object",
-        "required": ["errors", "kind", "response", "success"],
-        "properties": {
-            "errors": {
-                "type": "array",
-                "items": {"type": "string"},
-                "description": "Human-readable messages. They can change in any version.",
+/// The body of an error response.
+struct ErrorEnvelope;
+
+impl JsonSchema for ErrorEnvelope {
+    fn schema_name() -> Cow<'static, str> {
+        "Error".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let kinds = ErrorKind::ALL.map(ErrorKind::name);
+        json_schema!({
+            "type": "object",
+            "required": ["errors", "kind", "response", "success"],
+            "properties": {
+                "errors": {
+                    "type": "array",
+                    "items": {"type": "string"},
+                    "description": "Human-readable messages. They can change in any version.",
+                },
+                "kind": {"type": "string", "enum": kinds, "description": "Stable. Later versions can add kinds."},
+                "response": {"type": "null"},
+                "success": {"const": false},
             },
-            "kind": {"type": "string", "enum": kinds, "description": "Stable. Later versions can add kinds."},
-            "response": {"type": "null"},
-            "success": {"const": false},
-        },
-    })
+        })
+    }
 }
 
 /// Builds the OpenAPI document for these operations.
 pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
     let mut paths: Map<String, Value> = Map::new();
+    let mut schemas = Schemas::new();
     let mut seen = BTreeSet::new();
     for one in operations {
         debug_assert!(seen.insert((one.method, one.path)), "{} {} is described twice", one.method, one.path);
         let path = paths.entry(one.path).or_insert_with(|| json!({}));
-        path[one.method] = one.describe();
+        path[one.method] = one.describe(&mut schemas);
     }
+
     Json(json!({
         "openapi": "3.1.0",
         "info": {
@@ -142,7 +240,7 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
                  {\"errors\": [], \"response\": ..., \"success\": true}.",
         },
         "paths": paths,
-        "components": {"schemas": {"Error": error_schema()}},
+        "components": {"schemas": schemas.responses.take_definitions(true)},
     }))
 }
 
@@ -157,6 +255,28 @@ mod tests {
         let reference = content["application/json"]["schema"]["$ref"].as_str().unwrap();
         let schema = document.pointer(reference.trim_start_matches('#')).unwrap();
         assert!(schema["properties"]["kind"]["enum"].as_array().unwrap().contains(&json!("unknown_path")));
+    }
+
+    #[test]
+    fn a_member_with_a_default_is_required_only_in_a_response() {
+        #[derive(serde::Serialize, serde::Deserialize, JsonSchema)]
+        struct Limits {
+            #[serde(default)]
+            files: u32,
+        }
+        let set = act("/api/v1/a", "Sets limits", &[]).takes::<Limits>().returns::<Limits>().accepted();
+
+        let document = document("a", &[set]).0;
+
+        let operation = &document["paths"]["/api/v1/a"]["post"];
+        let request = &operation["requestBody"]["content"]["application/json"]["schema"];
+        assert_eq!(request["properties"]["files"]["type"], "integer");
+        assert!(request["required"].is_null());
+        for status in ["200", "202"] {
+            let envelope = &operation["responses"][status]["content"]["application/json"]["schema"];
+            assert_eq!(envelope["properties"]["response"]["$ref"], "#/components/schemas/Limits");
+        }
+        assert_eq!(document["components"]["schemas"]["Limits"]["required"], json!(["files"]));
     }
 
     #[test]

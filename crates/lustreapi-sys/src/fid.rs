@@ -74,6 +74,17 @@ impl<'de> serde::Deserialize<'de> for Fid {
     }
 }
 
+#[cfg(feature = "serde")]
+impl schemars::JsonSchema for Fid {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Fid".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({"type": "string", "description": "A Lustre FID, such as `[0x200000401:0x1:0x0]`."})
+    }
+}
+
 /// The error for text that is not a valid FID.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a FID: expected [0xSEQ:0xOID:0xVER]")]

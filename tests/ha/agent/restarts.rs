@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent};
 use harness::{Programs, TestDirectory, poll, wait_limit};
@@ -86,7 +86,7 @@ fn an_undelivered_result_is_sent_to_the_next_manager() {
 
 /// Begins a start of the resource "a" that spawns a daemon and finishes while the agent is down. Returns a
 /// new manager, the operation's id, and the daemon's `/proc/PID/cwd` path.
-fn start_that_ends_unseen(agent: &mut Agent) -> (Manager, OrderId, String) {
+fn start_that_ends_unseen(agent: &mut Agent) -> (Manager, OperationId, String) {
     let [begun, file, ended] = ["begun", "pid", "ended"].map(|name| agent.file(name));
     let mut manager = agent.manager(1);
     let script = format!(

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OrderId, ResourceId};
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OperationId, ResourceId};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::frame::Decoder;
 use coordinatool_ha_model::protocol::{
-    Action, Finished, FromAgent, Hello, Operation, Order, ResourceSpec, Seal, ToAgent, Unfinished, VERSION,
-    Welcome, frame,
+    Action, AgentOperation, Finished, FromAgent, Hello, Operation, ResourceSpec, Seal, ToAgent, Unfinished,
+    VERSION, Welcome, frame,
 };
 use harness::{Process, Programs, TestDirectory, poll, wait_limit};
 
@@ -223,7 +223,7 @@ impl Manager {
     }
 
     /// Sends an operation that runs the shell command `say`, and returns the operation's id.
-    pub fn order(&mut self, resource: &str, action: Action, say: &str) -> OrderId {
+    pub fn order(&mut self, resource: &str, action: Action, say: &str) -> OperationId {
         let parameters = BTreeMap::from([("say".to_owned(), say.to_owned())]);
         self.order_of("test/Script", resource, action, parameters, Some(20_000))
     }
@@ -235,7 +235,7 @@ impl Manager {
         action: Action,
         parameters: BTreeMap<String, String>,
         timeout_ms: Option<u64>,
-    ) -> OrderId {
+    ) -> OperationId {
         let order = self.prepare(kind, resource, action, parameters, timeout_ms);
         let id = order.id;
         self.send(&ToAgent::Order(order));
@@ -249,14 +249,14 @@ impl Manager {
         action: Action,
         parameters: BTreeMap<String, String>,
         timeout_ms: Option<u64>,
-    ) -> Order {
+    ) -> AgentOperation {
         self.number += 1;
         if self.heartbeat == 0 {
             self.wait("a heartbeat", |message| matches!(message, FromAgent::Heartbeat { .. }).then_some(()));
         }
         let (boot, agent) = self.place();
-        Order {
-            id: OrderId { epoch: self.epoch, run: self.run, number: self.number },
+        AgentOperation {
+            id: OperationId { epoch: self.epoch, run: self.run, number: self.number },
             boot,
             agent,
             heartbeat: self.heartbeat,
@@ -274,7 +274,7 @@ impl Manager {
     }
 
     /// Waits for the result of an operation.
-    pub fn finished(&mut self, order: OrderId) -> Finished {
+    pub fn finished(&mut self, order: OperationId) -> Finished {
         self.wait(&format!("the result of {order}"), |message| match message {
             FromAgent::Finished(finished) if finished.order == order => Some(finished.clone()),
             FromAgent::Refused { order: refused, reason } if *refused == order => {
@@ -284,7 +284,7 @@ impl Manager {
         })
     }
 
-    pub fn emptied(&mut self, order: OrderId) {
+    pub fn emptied(&mut self, order: OperationId) {
         self.wait(&format!("all processes of {order} to exit"), |message| {
             matches!(message, FromAgent::Emptied { order: emptied, .. } if *emptied == order).then_some(())
         });

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use coordinatool_ha_model::file_system::device::{DeviceName, Survey};
 use coordinatool_ha_model::file_system::format::{Condition, Format};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, Operation};
@@ -66,7 +66,7 @@ impl Server {
         calls.lines().map(str::to_owned).collect()
     }
 
-    fn order(&mut self, Operation { resource, action, timeout_ms }: Operation) -> OrderId {
+    fn order(&mut self, Operation { resource, action, timeout_ms }: Operation) -> OperationId {
         self.manager.order_of(&resource.kind, resource.id.as_str(), action, resource.parameters, timeout_ms)
     }
 

@@ -9,7 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Maximum depth searched below an operation's cgroup. Resource agents may create nested cgroups.
@@ -34,7 +34,7 @@ struct Base {
 }
 
 impl Base {
-    fn path(&self, order: OrderId) -> PathBuf {
+    fn path(&self, order: OperationId) -> PathBuf {
         self.directory.join(order.to_string())
     }
 }
@@ -92,19 +92,19 @@ impl Cgroups {
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
-    pub(crate) fn create(&self, order: OrderId) -> io::Result<PathBuf> {
+    pub(crate) fn create(&self, order: OperationId) -> io::Result<PathBuf> {
         let path = self.base.path(order);
         create(&path).map(|()| path.join("cgroup.procs"))
     }
 
     /// Returns whether the operation's cgroup or a nested one has a process. An unreadable cgroup counts as
     /// populated.
-    pub(crate) fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) fn is_populated(&self, order: OperationId) -> bool {
         self.bases().any(|base| populated(&base.path(order), base.unified, 0))
     }
 
     /// Kills all processes in the operation's cgroup.
-    pub(crate) fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OperationId) {
         for base in self.bases() {
             let path = base.path(order);
             if !base.unified || fs::write(path.join("cgroup.kill"), "1").is_err() {
@@ -115,7 +115,7 @@ impl Cgroups {
 
     /// Removes the operation's cgroup and nested ones, so that no process can join. Returns false if the
     /// cgroup still exists because a process has just joined it.
-    pub(crate) fn remove(&self, order: OrderId) -> bool {
+    pub(crate) fn remove(&self, order: OperationId) -> bool {
         self.bases().all(|base| {
             let path = base.path(order);
             remove(&path, 0);
@@ -130,7 +130,7 @@ impl Cgroups {
     }
 
     /// Returns the operations whose cgroups are populated, and removes the empty cgroups.
-    pub(crate) fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OperationId> {
         let mut found = Vec::new();
         for path in self.bases().flat_map(|base| directories(&base.directory)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -239,7 +239,7 @@ mod tests {
     fn cgroup_that_a_process_just_joined_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let cgroups = Cgroups::open_in("a", vec![(directory.path().to_owned(), true)]).unwrap();
-        let order: OrderId = "1-0000000000000001-1".parse().unwrap();
+        let order: OperationId = "1-0000000000000001-1".parse().unwrap();
         assert!(cgroups.remove(order), "a missing cgroup counts as removed");
         let file = cgroups.create(order).unwrap();
         fs::write(cgroups.base.path(order).join("cgroup.events"), "populated 0\n").unwrap();
@@ -256,7 +256,7 @@ mod tests {
         let pids = tempfile::tempdir().unwrap();
         let freezer = (freezer.path().to_owned(), false);
         let pids = (pids.path().to_owned(), false);
-        let order: OrderId = "1-0000000000000001-1".parse().unwrap();
+        let order: OperationId = "1-0000000000000001-1".parse().unwrap();
         let before = Cgroups::open_in("a", vec![pids.clone()]).unwrap();
         fs::write(before.create(order).unwrap(), "17\n").unwrap();
         let after = Cgroups::open_in("a", vec![freezer.clone(), pids]).unwrap();

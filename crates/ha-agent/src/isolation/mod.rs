@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::protocol;
 
 use self::scan::Scan;
@@ -68,7 +68,7 @@ impl Isolation {
     ///
     /// # Errors
     /// Fails if the cgroup cannot be created.
-    pub(crate) fn prepare(&self, order: OrderId) -> io::Result<OsString> {
+    pub(crate) fn prepare(&self, order: OperationId) -> io::Result<OsString> {
         match self {
             Self::Cgroups(cgroups, _) => cgroups.create(order).map(OsString::from),
             Self::Scan(_) => Ok(format!("-{}", std::process::id()).into()),
@@ -76,7 +76,7 @@ impl Isolation {
     }
 
     /// Returns the environment variables that mark the operation's processes.
-    pub(crate) fn variables(&self, order: OrderId) -> [(&'static str, String); 2] {
+    pub(crate) fn variables(&self, order: OperationId) -> [(&'static str, String); 2] {
         let agent = match self {
             Self::Cgroups(_, Strays { scan, .. }) | Self::Scan(scan) => &scan.agent,
         };
@@ -84,7 +84,7 @@ impl Isolation {
     }
 
     /// Returns whether the operation has any process left. Returns true if the check fails.
-    pub(crate) async fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) async fn is_populated(&self, order: OperationId) -> bool {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.is_populated(order)
@@ -97,7 +97,7 @@ impl Isolation {
 
     /// Sends SIGKILL to every process of an operation. Processes may take time to exit or may have forked, so
     /// repeat the call while [`Isolation::is_populated`] returns true.
-    pub(crate) async fn kill(&self, order: OrderId) {
+    pub(crate) async fn kill(&self, order: OperationId) {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 cgroups.kill(order);
@@ -112,7 +112,7 @@ impl Isolation {
     /// Removes the cgroup of an operation without processes, after which no process can join it. Returns
     /// false if a process has joined since the last check.
     #[must_use]
-    pub(crate) fn remove(&self, order: OrderId) -> bool {
+    pub(crate) fn remove(&self, order: OperationId) -> bool {
         match self {
             Self::Cgroups(cgroups, _) => cgroups.remove(order),
             Self::Scan(_) => true,
@@ -120,7 +120,7 @@ impl Isolation {
     }
 
     /// Returns all operations that have processes, and removes the empty cgroups of other operations.
-    pub(crate) fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OperationId> {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 let mut found = cgroups.populated();
@@ -140,8 +140,8 @@ impl Isolation {
 /// process whose memory map is locked in the kernel.
 async fn run_blocking<F: Clone + Send + 'static, T: Send + 'static>(
     finder: &F,
-    order: OrderId,
-    search: fn(&F, OrderId) -> T,
+    order: OperationId,
+    search: fn(&F, OperationId) -> T,
 ) -> Option<T> {
     let finder = finder.clone();
     tokio::task::spawn_blocking(move || search(&finder, order)).await.ok()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::OwnedFd;
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::{AGENT_VARIABLE, OPERATION_VARIABLE};
@@ -19,21 +19,21 @@ pub(crate) struct Scan {
 impl Scan {
     /// Returns whether the operation has any process. A process has no environment for a moment during
     /// `exec`, so an empty result is confirmed by a second scan.
-    pub(crate) fn is_populated(&self, order: OrderId) -> bool {
+    pub(crate) fn is_populated(&self, order: OperationId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
-    fn processes(&self, order: OrderId) -> Vec<Pid> {
+    fn processes(&self, order: OperationId) -> Vec<Pid> {
         all_processes().into_iter().filter(|pid| self.operation_of(*pid) == Some(order)).collect()
     }
 
     /// Kills all processes of an operation.
-    pub(crate) fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OperationId) {
         self.kill_each(order, self.processes(order));
     }
 
     /// Kills these processes if they still belong to the operation.
-    pub(super) fn kill_each(&self, order: OrderId, processes: Vec<Pid>) {
+    pub(super) fn kill_each(&self, order: OperationId, processes: Vec<Pid>) {
         for pid in processes {
             self.kill_one(order, pid, pidfd_open(pid, PidfdFlags::empty()).ok());
         }
@@ -42,7 +42,7 @@ impl Scan {
     /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely
     /// than the lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is
     /// free.
-    fn kill_one(&self, order: OrderId, pid: Pid, pidfd: Option<OwnedFd>) {
+    fn kill_one(&self, order: OperationId, pid: Pid, pidfd: Option<OwnedFd>) {
         // Check again, because the pid may have been reused since the scan.
         if self.operation_of(pid) != Some(order) {
             return;
@@ -56,9 +56,9 @@ impl Scan {
     }
 
     /// Returns all operations that have processes.
-    pub(crate) fn populated(&self) -> Vec<OrderId> {
+    pub(crate) fn populated(&self) -> Vec<OperationId> {
         // Scan twice, for the same reason as in `is_populated`.
-        let orders: BTreeSet<OrderId> = all_processes()
+        let orders: BTreeSet<OperationId> = all_processes()
             .into_iter()
             .chain(all_processes())
             .filter_map(|pid| self.operation_of(pid))
@@ -66,7 +66,7 @@ impl Scan {
         orders.into_iter().collect()
     }
 
-    pub(super) fn operation_of(&self, pid: Pid) -> Option<OrderId> {
+    pub(super) fn operation_of(&self, pid: Pid) -> Option<OperationId> {
         let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).ok()?;
         operation_in(&environment, &self.agent)
     }
@@ -77,7 +77,7 @@ pub(super) fn all_processes() -> Vec<Pid> {
     entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)).collect()
 }
 
-fn operation_in(environment: &[u8], agent: &str) -> Option<OrderId> {
+fn operation_in(environment: &[u8], agent: &str) -> Option<OperationId> {
     if variable(environment, AGENT_VARIABLE)? != agent {
         return None;
     }

@@ -1,7 +1,7 @@
 //! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished
 //! while any of them is alive.
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use nix::unistd::getsid;
 use rustix::process::Pid;
 
@@ -27,21 +27,21 @@ pub(crate) struct Strays {
 impl Strays {
     /// Returns whether strays are tracked for an operation. Probes and monitors change nothing, so they are
     /// not tracked.
-    pub(crate) fn tracks(&self, order: OrderId) -> bool {
+    pub(crate) fn tracks(&self, order: OperationId) -> bool {
         self.main_processes.path(order).exists()
     }
 
     /// Returns whether an operation has stray processes. Scans twice, like [`Scan::is_populated`].
-    pub(crate) fn exist(&self, order: OrderId) -> bool {
+    pub(crate) fn exist(&self, order: OperationId) -> bool {
         !self.processes(order).is_empty() || !self.processes(order).is_empty()
     }
 
     /// Sends SIGKILL to the operation's stray processes.
-    pub(crate) fn kill(&self, order: OrderId) {
+    pub(crate) fn kill(&self, order: OperationId) {
         self.scan.kill_each(order, self.processes(order));
     }
 
-    fn processes(&self, order: OrderId) -> Vec<Pid> {
+    fn processes(&self, order: OperationId) -> Vec<Pid> {
         let Some(main) = self.main_processes.read(order) else { return Vec::new() };
         let candidates = scan::all_processes().into_iter().filter(|pid| self.is_candidate(*pid, main));
         candidates.filter(|pid| self.scan.operation_of(*pid) == Some(order)).collect()

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::{Change, ListingQuery, MAX_ANSWER, Printed, Query, SECRETS, TASK};
 use coordinatool_ha_model::multi_mount::DiskQuery;
 use coordinatool_ha_model::protocol::{Action, Operation};
@@ -76,7 +76,7 @@ impl QueryResultFile {
 pub(super) fn configure_command(
     command: &mut Command,
     paths: &TaskPaths,
-    order: OrderId,
+    order: OperationId,
     operation: &Operation,
 ) -> io::Result<Option<QueryResultFile>> {
     let mut input = memory_file()?;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::error::{Context, Result};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files::read_up_to;
 
@@ -29,7 +29,7 @@ pub(super) struct OutputFile {
 
 impl OutputFile {
     /// Creates the file, after removing the oldest files if there are too many.
-    pub(crate) fn create(state: &Path, order: OrderId) -> Result<Self> {
+    pub(crate) fn create(state: &Path, order: OperationId) -> Result<Self> {
         let directory = state.join(DIRECTORY);
         let path = directory.join(order.to_string());
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory).and_then(|()| {
@@ -85,7 +85,7 @@ fn remove_oldest(directory: &Path) -> io::Result<()> {
 }
 
 /// Returns the output that a step has written so far.
-pub(super) fn read(state: &Path, order: OrderId) -> Result<String> {
+pub(super) fn read(state: &Path, order: OperationId) -> Result<String> {
     let path = state.join(DIRECTORY).join(order.to_string());
     let bytes = match File::open(&path).and_then(|file| read_up_to(file, 2 * MAX_RETURNED_BYTES as u64)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -112,8 +112,8 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OrderId {
-        OrderId { epoch: Epoch(1), run: ManagerRun(1), number }
+    fn order(number: u64) -> OperationId {
+        OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
     #[test]

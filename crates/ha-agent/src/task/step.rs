@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 use tokio::process::Command;
@@ -54,7 +54,7 @@ pub(super) struct Step<'a> {
 impl<'a> Step<'a> {
     pub(crate) fn begin(
         paths: &'a TaskPaths,
-        order: OrderId,
+        order: OperationId,
         secrets: BTreeMap<String, String>,
     ) -> Result<Self> {
         Ok(Self { paths, secrets, output: OutputFile::create(&paths.state, order)?.into() })

@@ -1,6 +1,8 @@
 //! The inputs (events), outputs (effects) and stored records of the agent.
 
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{
+    AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OperationId,
+};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{FromAgent, Isolation, Operation, ToAgent};
 use serde::{Deserialize, Serialize};
@@ -31,7 +33,7 @@ pub enum Event {
         /// The stored records, oldest first.
         records: Vec<IntentRecord>,
         /// Operations that still have processes (their cgroups are not empty).
-        alive: Vec<OrderId>,
+        alive: Vec<OperationId>,
     },
     /// A manager has connected and is authenticated.
     Connected {
@@ -44,7 +46,7 @@ pub enum Event {
     Disconnected { link: LinkId },
     /// The main process of an operation has exited.
     Exited {
-        order: OrderId,
+        order: OperationId,
         outcome: Outcome,
         /// See [`coordinatool_ha_model::protocol::Finished::reason`].
         reason: String,
@@ -58,7 +60,7 @@ pub enum Event {
         unique: Vec<String>,
     },
     /// The last process of an operation has exited.
-    Emptied { order: OrderId },
+    Emptied { order: OperationId },
     /// Reports the progress of [`Effect::Store`] effects.
     Stored {
         /// How many [`Effect::Store`] effects have completed since this agent process started.
@@ -84,14 +86,14 @@ pub enum Effect {
     Close { link: LinkId },
     /// Run an operation in a cgroup named after `order`, and kill it if it exceeds its timeout. Report the
     /// result with [`Event::Exited`].
-    Run { order: OrderId, operation: Operation },
+    Run { order: OperationId, operation: Operation },
     /// Kill all processes of an operation with SIGKILL. Report [`Event::Emptied`] when none remain, or
     /// immediately if there are none.
-    Kill { order: OrderId },
+    Kill { order: OperationId },
     /// Watch the processes of an operation without killing them. Report [`Event::Emptied`] when none remain.
     /// If the main process is known to have exited while others remain, report [`Event::Exited`] with
     /// [`Outcome::Lost`].
-    Watch { order: OrderId },
+    Watch { order: OperationId },
     /// Feed the hardware watchdog until this monotonic time. Once feeding stops, the watchdog resets the
     /// host.
     FeedWatchdogUntil(coordinatool_base::time::Mono),
@@ -125,18 +127,18 @@ pub enum IntentRecord {
     /// An operation is complete: its main process has exited, and any remaining processes belong to a started
     /// resource.
     Over {
-        order: OrderId,
+        order: OperationId,
         /// The result, or `None` if the operation never began.
         outcome: Option<Outcome>,
     },
     /// The manager has received the result, so the agent no longer needs the operation's records.
-    Forgotten { order: OrderId },
+    Forgotten { order: OperationId },
 }
 
 /// An operation that is about to begin or has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Intent {
-    pub order: OrderId,
+    pub order: OperationId,
     /// The boot in which the operation was accepted. Operations from an earlier boot cannot still be running.
     pub boot: BootId,
     pub operation: Operation,

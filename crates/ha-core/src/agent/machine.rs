@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::ids;
-use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun, OrderId, ResourceId};
+use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun, OperationId, ResourceId};
 use coordinatool_ha_model::protocol::ResourceSpec;
 
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};
@@ -23,13 +23,13 @@ pub struct Agent {
     pub(super) active_link: Option<LinkId>,
     pub(super) sessions: BTreeMap<LinkId, Session>,
     /// All unfinished operations.
-    pub(super) operations: BTreeMap<OrderId, Operation>,
+    pub(super) operations: BTreeMap<OperationId, Operation>,
     /// Starts that succeeded, or may have succeeded, and may still have processes. Those processes are the
     /// running resource.
-    pub(super) started: BTreeMap<ResourceId, Vec<OrderId>>,
+    pub(super) started: BTreeMap<ResourceId, Vec<OperationId>>,
     /// The latest start of each resource that was, or may have been, started in this boot and has not been
     /// stopped since.
-    pub(super) unstopped: BTreeMap<ids::Identity, (OrderId, ResourceSpec)>,
+    pub(super) unstopped: BTreeMap<ids::Identity, (OperationId, ResourceSpec)>,
     /// Results of starts and stops that no manager has acknowledged yet, at most one per resource.
     pub(super) results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
     /// The follow-up action for each record that is being stored, oldest first.
@@ -66,7 +66,7 @@ pub(super) enum AfterStore {
     /// Complete the epoch registration that this connection requested.
     Registration(LinkId, Registration),
     /// Execute the operation whose intent was stored.
-    Intent(OrderId),
+    Intent(OperationId),
     /// No action depends on the record.
     Other,
 }

@@ -4,11 +4,11 @@ mod exit;
 mod recovery;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{LinkId, OrderId, ResourceId};
+use coordinatool_ha_model::ids::{LinkId, OperationId, ResourceId};
 use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol;
-use coordinatool_ha_model::protocol::{Action, FromAgent, Order, Refusal, Unfinished};
+use coordinatool_ha_model::protocol::{Action, AgentOperation, FromAgent, Refusal, Unfinished};
 
 pub(super) use self::exit::MainProcessExit;
 use super::event::{Effect, Intent, IntentRecord};
@@ -52,7 +52,7 @@ impl Operation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum OperationStage {
     /// The intent is being stored. The sender and the preconditions are checked again before execution.
-    Intended(LinkId, Box<Order>),
+    Intended(LinkId, Box<AgentOperation>),
     /// The main process is running.
     Running,
     /// A previous agent process began the operation, and it may still have processes.
@@ -63,7 +63,7 @@ enum OperationStage {
 
 impl Agent {
     /// Handles a manager's request to execute an operation.
-    pub(super) fn handle_operation_request(&mut self, now: Now, link: LinkId, request: Order) {
+    pub(super) fn handle_operation_request(&mut self, now: Now, link: LinkId, request: AgentOperation) {
         let id = request.id;
         let verdict =
             self.may_execute(now, link, &request).and_then(|()| self.check_capacity(&request.operation));
@@ -109,7 +109,7 @@ impl Agent {
     }
 
     /// Checks whether an operation may be executed now.
-    fn may_execute(&self, now: Now, link: LinkId, request: &Order) -> Result<(), Refusal> {
+    fn may_execute(&self, now: Now, link: LinkId, request: &AgentOperation) -> Result<(), Refusal> {
         // Only the registered manager may act, and only through its latest connection.
         let Some(registration) = &self.registration else { return Err(Refusal::NotSealed) };
         if registration.excludes(request.id.epoch, request.id.run) {
@@ -148,12 +148,12 @@ impl Agent {
         Ok(())
     }
 
-    fn refuse(&mut self, link: LinkId, order: OrderId, reason: Refusal) {
+    fn refuse(&mut self, link: LinkId, order: OperationId, reason: Refusal) {
         self.send(link, FromAgent::Refused { order, reason });
     }
 
     /// Executes an operation whose intent was stored, provided that its preconditions still hold.
-    pub(super) fn intent_stored(&mut self, now: Now, id: OrderId, error: Option<&str>) {
+    pub(super) fn intent_stored(&mut self, now: Now, id: OperationId, error: Option<&str>) {
         let stage = self.operations.get(&id).map(|operation| operation.stage.clone());
         let Some(OperationStage::Intended(link, request)) = stage else { return };
         let resource = &request.operation.resource.id;
@@ -177,7 +177,7 @@ impl Agent {
     }
 
     /// Drops an operation that was accepted from `link` but never began.
-    fn cancel_intended(&mut self, link: LinkId, id: OrderId, resource: &ResourceId, reason: Refusal) {
+    fn cancel_intended(&mut self, link: LinkId, id: OperationId, resource: &ResourceId, reason: Refusal) {
         self.operations.remove(&id);
         if self.sessions.contains_key(&link) {
             self.refuse(link, id, reason);
@@ -198,11 +198,11 @@ impl Agent {
     }
 
     /// Returns true if the processes of this start count as the running resource.
-    fn start_owns_processes(&self, order: OrderId) -> bool {
+    fn start_owns_processes(&self, order: OperationId) -> bool {
         self.started.values().flatten().any(|start| *start == order)
     }
 
-    fn operations_where(&self, wanted: impl Fn(&Operation) -> bool) -> Vec<OrderId> {
+    fn operations_where(&self, wanted: impl Fn(&Operation) -> bool) -> Vec<OperationId> {
         self.operations.iter().filter(|(_, operation)| wanted(operation)).map(|(id, _)| *id).collect()
     }
 
@@ -213,7 +213,7 @@ impl Agent {
         }
     }
 
-    fn report_emptied(&mut self, order: OrderId, resource: &ResourceId) {
+    fn report_emptied(&mut self, order: OperationId, resource: &ResourceId) {
         if let Some(result) = self.results.get_mut(resource).filter(|result| result.order == order) {
             result.unfinished = false;
         }
@@ -252,7 +252,7 @@ impl Agent {
 
     /// Kills an operation at the manager's request. Of the inherited operations, only job steps can be
     /// cancelled.
-    pub(super) fn abandon(&mut self, order: OrderId) {
+    pub(super) fn abandon(&mut self, order: OperationId) {
         let Some(operation) = self.operations.get(&order) else { return };
         let is_inherited_step =
             operation.stage == OperationStage::Inherited && operation.spec.action == Action::Change;
@@ -262,7 +262,7 @@ impl Agent {
     }
 
     /// Drops the results that the manager has acknowledged.
-    pub(super) fn forget_results(&mut self, acknowledged: &[OrderId]) {
+    pub(super) fn forget_results(&mut self, acknowledged: &[OperationId]) {
         for &order in acknowledged {
             let had_result = self.results.values().any(|result| result.order == order);
             self.results.retain(|_, result| result.order != order);

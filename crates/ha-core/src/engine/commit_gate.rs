@@ -199,7 +199,7 @@ mod tests {
 
     use coordinatool_ha_model::config::FenceDevice;
     use coordinatool_ha_model::fencing::DeviceAction;
-    use coordinatool_ha_model::ids::{CallId, Epoch, LinkId, ManagerRun, OrderId};
+    use coordinatool_ha_model::ids::{CallId, Epoch, LinkId, ManagerRun, OperationId};
     use coordinatool_ha_model::protocol;
     use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
@@ -227,8 +227,8 @@ mod tests {
 
     fn order(link: u64) -> Effect {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
-        let order = protocol::Order {
-            id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
+        let order = protocol::AgentOperation {
+            id: OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
             boot: "b".into(),
             agent: coordinatool_ha_model::ids::AgentRun(1),
             heartbeat: 1,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{HostId, OrderId};
+use coordinatool_ha_model::ids::{HostId, OperationId};
 use coordinatool_ha_model::process::Task;
 use coordinatool_ha_model::protocol::{Action, Finished, Operation, Refusal};
 
@@ -111,7 +111,7 @@ impl Engine {
         self.record_test_result(now, finished.order, failure);
     }
 
-    fn record_test_result(&mut self, now: Now, order: OrderId, failure: Option<String>) {
+    fn record_test_result(&mut self, now: Now, order: OperationId, failure: Option<String>) {
         let Some((group, host)) = self.eligibility.test_of(order).cloned() else { return };
 
         let had_failed = self.eligibility.failure(&group, &host).is_some();
@@ -126,7 +126,7 @@ impl Engine {
 
     /// Handles an agent's refusal to run a test. The usual cause is that a test from an earlier connection is
     /// still running, so a refusal does not move a group off its current host.
-    pub(super) fn test_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+    pub(super) fn test_refused(&mut self, now: Now, order: OperationId, why: &Refusal) {
         let Some((group, host)) = self.eligibility.test_of(order) else { return };
         let location = self.config.groups.get(group).and_then(|group| self.view().location(group));
 

@@ -5,10 +5,12 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{HostId, LinkId, OrderId, ResourceId};
+use coordinatool_ha_model::ids::{HostId, LinkId, OperationId, ResourceId};
 use coordinatool_ha_model::multi_mount::{Disk, zfs};
 use coordinatool_ha_model::ocf::{Outcome, Recovery};
-use coordinatool_ha_model::protocol::{Action, Finished, Operation, Order, Refusal, ToAgent, Unfinished};
+use coordinatool_ha_model::protocol::{
+    Action, AgentOperation, Finished, Operation, Refusal, ToAgent, Unfinished,
+};
 use coordinatool_ha_model::status::Failure;
 
 use super::event::Effect;
@@ -76,13 +78,18 @@ impl Engine {
 
     /// Sends an operation without any safety checks and returns its id, or `None` if the host is not
     /// connected.
-    pub(super) fn send_unchecked(&mut self, host: &HostId, operation: Operation) -> Option<OrderId> {
+    pub(super) fn send_unchecked(&mut self, host: &HostId, operation: Operation) -> Option<OperationId> {
         let host = self.hosts.get(host).filter(|host| host.is_up())?;
         let link = host.link()?;
         let agent = host.agent.as_ref()?;
         let id = self.operations.allocate_id(self.state.epoch, self.leadership.run());
-        let order =
-            Order { id, boot: agent.boot.clone(), agent: agent.run, heartbeat: host.heartbeat, operation };
+        let order = AgentOperation {
+            id,
+            boot: agent.boot.clone(),
+            agent: agent.run,
+            heartbeat: host.heartbeat,
+            operation,
+        };
 
         self.effect(Effect::Send { link, message: ToAgent::Order(order) });
         Some(id)
@@ -292,7 +299,7 @@ impl Engine {
     }
 
     /// Handles the exit of an operation's last process, and probes the affected resources to find its effect.
-    pub(super) fn last_process_exited(&mut self, now: Now, host: &HostId, order: OrderId) {
+    pub(super) fn last_process_exited(&mut self, now: Now, host: &HostId, order: OperationId) {
         for definition in self.resources.end_unfinished(host, order) {
             self.probe(now, definition, host);
             self.touch_definition(definition);
@@ -351,7 +358,13 @@ impl Engine {
 
     /// Handles an agent's refusal to run a start, stop, probe, monitor or test. If the agent has registered a
     /// newer manager, this manager stops acting.
-    pub(super) fn operation_refused(&mut self, now: Now, host: &HostId, order: OrderId, refusal: &Refusal) {
+    pub(super) fn operation_refused(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        order: OperationId,
+        refusal: &Refusal,
+    ) {
         if self.eligibility.test_of(order).is_some() {
             return self.test_refused(now, order, refusal);
         }

@@ -2,7 +2,7 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
-use coordinatool_ha_model::ids::{HostId, OrderId, ReplyToken, ResourceId};
+use coordinatool_ha_model::ids::{HostId, OperationId, ReplyToken, ResourceId};
 
 use coordinatool_ha_model::protocol::{Finished, Operation, Refusal};
 
@@ -48,7 +48,7 @@ impl Engine {
         self.deliver_answer(now, &host, origin, answer);
     }
 
-    pub(super) fn query_refused(&mut self, now: Now, order: OrderId, refusal: &Refusal) {
+    pub(super) fn query_refused(&mut self, now: Now, order: OperationId, refusal: &Refusal) {
         let Some((host, origin)) = self.operations.end_query(order) else { return };
         let error = QueryError::Refused { host: host.clone(), refusal: refusal.clone() };
         self.deliver_answer(now, &host, origin, Err(error));

@@ -8,7 +8,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
-use coordinatool_ha_model::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OperationId};
 use coordinatool_ha_model::protocol::{self, Action, ResourceSpec, ToAgent};
 use coordinatool_ha_model::state::State;
 
@@ -40,8 +40,8 @@ fn call(call: u64, timeout: u64) -> Effect {
 
 fn order(link: u64) -> Effect {
     let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
-    let order = protocol::Order {
-        id: OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
+    let order = protocol::AgentOperation {
+        id: OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
         boot: "b".into(),
         agent: AgentRun(1),
         heartbeat: 1,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{HostId, OrderId};
+use crate::ids::{HostId, OperationId};
 use crate::ocf::Outcome;
 use crate::status::CommandStatus;
 
@@ -76,7 +76,7 @@ pub struct Step {
     pub what: String,
     pub host: HostId,
     /// The id of the operation that runs the step.
-    pub order: OrderId,
+    pub order: OperationId,
     /// When the step was sent to the agent (wall clock, nanoseconds).
     pub began: i64,
     /// The result, or `None` if the step is running or its end has not been reported.

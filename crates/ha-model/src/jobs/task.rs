@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Secret;
 use crate::file_system::device::DeviceName;
 use crate::file_system::format::Format;
-use crate::ids::{OrderId, ResourceId};
+use crate::ids::{OperationId, ResourceId};
 use crate::protocol::{Action, Operation, ResourceSpec};
 
 /// The resource kind of tasks.
@@ -37,7 +37,7 @@ pub enum Query {
     /// Runs a read-only `lctl` command with these arguments and returns [`Printed`].
     Lctl(Vec<String>),
     /// Returns the output that a [`Change`] has written so far, as a string.
-    Output(OrderId),
+    Output(OperationId),
     /// Returns a storage plugin's plan for an action, as a list of sentences.
     Plugin(PluginAction),
 }

@@ -22,7 +22,7 @@ pub enum FrameError {
 /// # Errors
 /// Fails if the message is longer than [`MAX_FRAME`].
 pub fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, FrameError> {
-    // Reserve enough capacity for a typical `Order`.
+    // Reserve enough capacity for a typical `AgentOperation`.
     let mut bytes = Vec::with_capacity(512);
     bytes.resize(4, 0);
     serde_json::to_writer(&mut bytes, message).map_err(|error| FrameError::Malformed(error.to_string()))?;

@@ -26,7 +26,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OrderId, ResourceId};
+use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OperationId, ResourceId};
 use super::ocf::Outcome;
 
 /// The protocol version. Both sides use the lower of their versions, down to [`OLDEST_VERSION`].
@@ -68,13 +68,13 @@ pub enum ToAgent {
         number: u64,
     },
     /// Requests an operation.
-    Order(Order),
+    Order(AgentOperation),
     /// Kills all processes of an operation. Its end is reported like any other.
-    Abandon { order: OrderId },
+    Abandon { order: OperationId },
     /// The manager has stopped all resources on the host and will start none, so the machine may shut down.
     Leave,
     /// The manager has stored the results of these operations, so the agent can delete their intents.
-    Forget { orders: Vec<OrderId> },
+    Forget { orders: Vec<OperationId> },
 }
 
 impl Serialize for ToAgent {
@@ -123,9 +123,9 @@ pub struct Seal {
 
 /// An operation, with the conditions under which the agent may run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Order {
+pub struct AgentOperation {
     /// The operation's id. Its epoch is compared with the registered epoch at the time of execution.
-    pub id: OrderId,
+    pub id: OperationId,
     /// The operation is valid only in this boot of the host.
     pub boot: BootId,
     /// The operation is valid only in this run of the agent.
@@ -210,7 +210,7 @@ pub enum FromAgent {
     /// The watchdog now depends on this connection's lease. Sent only after a seal with a batch.
     Armed,
     /// The agent has not run an operation and never will.
-    Refused { order: OrderId, reason: Refusal },
+    Refused { order: OperationId, reason: Refusal },
     /// The machine is shutting down, so the manager should stop its resources.
     Leaving,
     /// The reply to [`ToAgent::Leave`]. The agent accepts no more starts until it is restarted.
@@ -218,7 +218,7 @@ pub enum FromAgent {
     /// The main process of an operation has exited.
     Finished(Finished),
     /// The last process that an operation left behind has exited.
-    Emptied { order: OrderId, resource: ResourceId },
+    Emptied { order: OperationId, resource: ResourceId },
 }
 
 /// The agent's first message.
@@ -262,7 +262,7 @@ pub enum Isolation {
 /// An operation that is queued, is running or has left processes behind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
-    pub order: OrderId,
+    pub order: OperationId,
     pub resource: ResourceSpec,
     pub action: Action,
     /// Set if the main process has exited and only its children remain.
@@ -272,7 +272,7 @@ pub struct Unfinished {
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
-    pub order: OrderId,
+    pub order: OperationId,
     pub resource: ResourceId,
     pub action: Action,
     pub outcome: Outcome,
@@ -307,7 +307,7 @@ pub enum Refusal {
     /// The operation is for another boot of the host or another run of the agent.
     OtherRun,
     /// Another operation on the resource is unfinished.
-    Busy(OrderId),
+    Busy(OperationId),
     /// The kind or a parameter is invalid, or there are too many operations.
     Unacceptable(String),
     /// The intent could not be stored.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::ids::{AgentRun, HostId, OrderId};
+use coordinatool_ha_model::ids::{AgentRun, HostId, OperationId};
 
 use super::agents::AgentProcess;
 use super::clock::{Clock, MILLI, SECOND};
@@ -20,7 +20,7 @@ pub(super) type Volume = String;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     /// An operation from a manager.
-    Order(OrderId),
+    Operation(OperationId),
     /// A manual action of an administrator.
     Manual,
 }
@@ -54,7 +54,7 @@ pub(super) struct Machine {
     pub(super) active: BTreeMap<Volume, (Cause, u64)>,
     /// Volumes that are still active although their stop reported success.
     pub(super) claimed: BTreeSet<Volume>,
-    pub(super) cgroups: BTreeMap<OrderId, Cgroup>,
+    pub(super) cgroups: BTreeMap<OperationId, Cgroup>,
     pub(super) keeps_processes: bool,
     pub(super) agent: Option<AgentProcess>,
     pub(super) agents: u64,

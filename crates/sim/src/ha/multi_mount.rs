@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_ha_model::config::{Config, Resource};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::TASK;
 use coordinatool_ha_model::multi_mount::ldiskfs::{self, MmpBlock, SEQUENCE_CLEAN};
 use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, Protection, ProtectionReport};
@@ -32,7 +32,7 @@ pub(super) struct ProtectedDisks {
     /// Until when the outsider has each volume mounted. It then loses power.
     outsider_until: BTreeMap<Volume, u64>,
     /// The block that the agent has read before each running start.
-    before_start: BTreeMap<OrderId, MmpBlock>,
+    before_start: BTreeMap<OperationId, MmpBlock>,
 }
 
 impl ProtectedDisks {
@@ -122,7 +122,7 @@ impl World {
 
 /// The agent.
 impl World {
-    pub(super) fn read_disk_before_start(&mut self, order: OrderId, volume: &str) {
+    pub(super) fn read_disk_before_start(&mut self, order: OperationId, volume: &str) {
         if let Some(block) = self.update_mmp_block(volume) {
             self.protected_disks.before_start.insert(order, block);
         }
@@ -132,7 +132,7 @@ impl World {
     pub(super) fn describe_other_user(
         &mut self,
         host: usize,
-        order: OrderId,
+        order: OperationId,
         volume: &str,
     ) -> Option<String> {
         let before = self.protected_disks.before_start.remove(&order)?;

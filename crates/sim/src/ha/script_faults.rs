@@ -180,7 +180,7 @@ impl World {
     /// mounts itself.
     fn may_report_inactive(&self, host: usize, volume: &str) -> bool {
         let machine = &self.hosts[host];
-        let ordered = matches!(machine.active.get(volume), Some((Cause::Order(_), _)));
+        let ordered = matches!(machine.active.get(volume), Some((Cause::Operation(_), _)));
         ordered && !machine.claimed.contains(volume) && self.disk_at(volume).is_none()
     }
 }

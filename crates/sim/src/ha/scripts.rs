@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_ha_core::agent::Event;
-use coordinatool_ha_model::ids::{OrderId, ResourceId};
+use coordinatool_ha_model::ids::{OperationId, ResourceId};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Operation};
 
@@ -83,7 +83,7 @@ pub(super) enum ScriptStep {
 
 impl World {
     /// Starts the script for an operation and schedules its steps.
-    pub(super) fn run_script(&mut self, host: usize, order: OrderId, operation: Operation) {
+    pub(super) fn run_script(&mut self, host: usize, order: OperationId, operation: Operation) {
         let volume = disk_of(&operation.resource).unwrap_or_default();
         let resource = operation.resource.id.clone();
         if operation.action == Action::Start || operation.action == Action::Stop {
@@ -130,7 +130,7 @@ impl World {
         }
         if operation.action == Action::Start {
             self.read_disk_before_start(order, &volume);
-            self.check_single_host(host, &volume, Cause::Order(order));
+            self.check_single_host(host, &volume, Cause::Operation(order));
         }
     }
 
@@ -146,7 +146,7 @@ impl World {
         self.hosts[host].active.keys().any(used)
     }
 
-    pub(super) fn script_step(&mut self, host: usize, order: OrderId, step: ScriptStep) {
+    pub(super) fn script_step(&mut self, host: usize, order: OperationId, step: ScriptStep) {
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else { return };
         match step {
             ScriptStep::Act => {
@@ -212,7 +212,7 @@ impl World {
     }
 
     /// Applies the effect of a start or stop.
-    fn act(&mut self, host: usize, order: OrderId) {
+    fn act(&mut self, host: usize, order: OperationId) {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
         let volume = cgroup.volume.clone();
         let action = cgroup.action;
@@ -222,7 +222,7 @@ impl World {
                     && self.can_mount(host, &volume)
                     && self.passes_mmp_check(host, &volume) =>
             {
-                self.activate(host, &volume, Cause::Order(order))
+                self.activate(host, &volume, Cause::Operation(order))
             }
             Action::Stop if !self.is_in_use(host, &volume) => self.stop_volume(host, &volume),
             _ => {}
@@ -252,7 +252,7 @@ impl World {
     }
 
     /// Returns the exit code of a script that reports the actual state.
-    fn truthful_exit_code(&self, host: usize, order: OrderId) -> i32 {
+    fn truthful_exit_code(&self, host: usize, order: OperationId) -> i32 {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return 1 };
         // A host test has no volume, so it fails only through an injected script fault.
         let active = cgroup.volume.is_empty() || self.hosts[host].active.contains_key(&cgroup.volume);
@@ -265,14 +265,14 @@ impl World {
     }
 
     /// Ends the process of a job task with an exit code and its output.
-    pub(super) fn end_task(&mut self, host: usize, order: OrderId, code: i32, reason: String) {
+    pub(super) fn end_task(&mut self, host: usize, order: OperationId, code: i32, reason: String) {
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else { return };
         cgroup.reason = reason;
         self.main_ends(host, order, Outcome::Exited(code));
     }
 
     /// Replaces the outcome of a failed start if the disk shows another user, as the agent's shell does.
-    fn with_disk_refusal(&mut self, host: usize, order: OrderId, outcome: Outcome) -> Outcome {
+    fn with_disk_refusal(&mut self, host: usize, order: OperationId, outcome: Outcome) -> Outcome {
         if outcome.succeeded() {
             return outcome;
         }
@@ -285,7 +285,7 @@ impl World {
         Outcome::DISK_IN_USE
     }
 
-    fn main_ends(&mut self, host: usize, order: OrderId, outcome: Outcome) {
+    fn main_ends(&mut self, host: usize, order: OperationId, outcome: Outcome) {
         let outcome = self.with_disk_refusal(host, order, outcome);
         let now = self.now;
         let machine = &mut self.hosts[host];
@@ -332,7 +332,7 @@ impl World {
 
     /// Notifies an agent that watches an operation of an earlier incarnation. It learns only that the main
     /// process has exited, not the exit code.
-    fn notify_lost_exit(&mut self, host: usize, order: OrderId) {
+    fn notify_lost_exit(&mut self, host: usize, order: OperationId) {
         let agents = self.hosts[host].agents;
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
         if cgroup.incarnation != agents && cgroup.watched && !cgroup.killed && !cgroup.main && cgroup.others {
@@ -351,7 +351,7 @@ impl World {
     }
 
     /// Removes a cgroup if it is empty, and notifies the agent if it watches the cgroup.
-    fn reap_cgroup(&mut self, host: usize, order: OrderId) {
+    fn reap_cgroup(&mut self, host: usize, order: OperationId) {
         let Some(cgroup) = self.hosts[host].cgroups.get(&order) else { return };
         if !cgroup.is_empty() {
             return;
@@ -363,7 +363,7 @@ impl World {
     }
 
     /// Sends SIGKILL to all processes of a cgroup.
-    pub(super) fn kill_cgroup(&mut self, host: usize, order: OrderId) {
+    pub(super) fn kill_cgroup(&mut self, host: usize, order: OperationId) {
         self.count_kill(host, order);
         let Some(cgroup) = self.hosts[host].cgroups.get_mut(&order) else {
             return self.notify_agent(host, Event::Emptied { order });
@@ -394,7 +394,7 @@ impl World {
         }
     }
 
-    pub(super) fn watch_cgroup(&mut self, host: usize, order: OrderId) {
+    pub(super) fn watch_cgroup(&mut self, host: usize, order: OperationId) {
         match self.hosts[host].cgroups.get_mut(&order) {
             Some(cgroup) => cgroup.watched = true,
             None => self.notify_agent(host, Event::Emptied { order }),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_core::election::etcd::Request;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::ids::{CallId, LinkId, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{CallId, LinkId, ManagerRun, OperationId};
 
 use super::agents::AgentInput;
 use super::checker::Checker;
@@ -132,7 +132,7 @@ pub(super) enum HostTask {
     DiskFree,
     /// A script executes its next step.
     Script {
-        order: OrderId,
+        order: OperationId,
         step: ScriptStep,
     },
     /// The hardware watchdog checks for expiry.

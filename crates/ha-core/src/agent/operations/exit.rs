@@ -1,7 +1,7 @@
 //! The end of an operation: the exit of its main process, and then of the processes that it left behind.
 
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{OrderId, ResourceId};
+use coordinatool_ha_model::ids::{OperationId, ResourceId};
 use coordinatool_ha_model::ocf::{Monitored, Outcome};
 use coordinatool_ha_model::process::owner;
 use coordinatool_ha_model::protocol::{self, Action, Finished, FromAgent};
@@ -52,7 +52,7 @@ impl Finding {
 impl Agent {
     /// Handles the exit of an operation's main process. Kills the leftover processes, stores the outcome of
     /// an operation that changes the host, and reports the result to the manager.
-    pub(in crate::agent) fn exited(&mut self, id: OrderId, exit: MainProcessExit) {
+    pub(in crate::agent) fn exited(&mut self, id: OperationId, exit: MainProcessExit) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let spec = operation.spec.clone();
         let finding = Finding::of(operation, &exit.outcome);
@@ -97,7 +97,7 @@ impl Agent {
 
     /// Kills the processes of the operations in `to_kill`. Apart from `exited`, these are completed starts of
     /// the same resource, which count as unfinished again until their processes are gone.
-    fn kill_leftovers(&mut self, exited: OrderId, spec: &protocol::Operation, to_kill: Vec<OrderId>) {
+    fn kill_leftovers(&mut self, exited: OperationId, spec: &protocol::Operation, to_kill: Vec<OperationId>) {
         for order in to_kill {
             if order != exited {
                 let start = protocol::Operation { action: Action::Start, ..spec.clone() };
@@ -112,7 +112,7 @@ impl Agent {
     /// being killed, so the result is no proof yet.
     fn report_exit(
         &mut self,
-        id: OrderId,
+        id: OperationId,
         spec: &protocol::Operation,
         exit: MainProcessExit,
         unfinished: bool,
@@ -143,10 +143,10 @@ impl Agent {
     /// removes from the set.
     pub(super) fn track_unstopped(
         &mut self,
-        id: OrderId,
+        id: OperationId,
         operation: &protocol::Operation,
         outcome: Option<&Outcome>,
-    ) -> Option<OrderId> {
+    ) -> Option<OperationId> {
         let resource = &operation.resource;
         match (operation.action, outcome?) {
             // With these exit codes the start was not even attempted (OCF RA API 1.1, exit codes).
@@ -164,7 +164,7 @@ impl Agent {
 
     /// Records that a start can be forgotten, unless its processes, its result or its execution are still
     /// tracked.
-    fn forget_start(&mut self, order: OrderId) {
+    fn forget_start(&mut self, order: OperationId) {
         let is_tracked = self.start_owns_processes(order)
             || self.results.values().any(|result| result.order == order)
             || self.operations.contains_key(&order);
@@ -189,7 +189,7 @@ impl Agent {
     }
 
     /// Handles the exit of an operation's last process.
-    pub(in crate::agent) fn emptied(&mut self, id: OrderId) {
+    pub(in crate::agent) fn emptied(&mut self, id: OperationId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let resource = operation.spec.resource.id.clone();
         let action = operation.spec.action;
@@ -210,7 +210,7 @@ impl Agent {
     }
 
     /// Completes an operation of a previous agent process. Only that process could have read its exit code.
-    fn complete_inherited(&mut self, id: OrderId, resource: &ResourceId, action: Action) {
+    fn complete_inherited(&mut self, id: OperationId, resource: &ResourceId, action: Action) {
         self.operations.remove(&id);
         self.store(IntentRecord::Over { order: id, outcome: Some(Outcome::Lost) }, AfterStore::Other);
 

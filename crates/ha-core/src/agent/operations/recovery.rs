@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::process::owner;
 use coordinatool_ha_model::protocol::Action;
@@ -16,8 +16,8 @@ use crate::agent::machine::{Agent, Registration};
 struct Stored {
     registration: Option<Registration>,
     /// The operations that were not forgotten.
-    intents: BTreeMap<OrderId, Intent>,
-    completions: BTreeMap<OrderId, Completion>,
+    intents: BTreeMap<OperationId, Intent>,
+    completions: BTreeMap<OperationId, Completion>,
 }
 
 /// What the records show about the end of an operation.
@@ -54,7 +54,7 @@ impl Stored {
 impl Agent {
     /// Restores the registration and the operations. `alive` lists the operations that still have processes.
     /// Those without a stored intent are killed.
-    pub(in crate::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OrderId>) {
+    pub(in crate::agent) fn recover(&mut self, records: Vec<IntentRecord>, alive: Vec<OperationId>) {
         let mut stored = Stored::default();
         for record in records {
             stored.apply(record);

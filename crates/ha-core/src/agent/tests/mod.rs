@@ -6,11 +6,11 @@ mod tasks;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OperationId};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{
-    Action, Finished, FromAgent, Hello, Isolation, Operation, Order, Refusal, Rejected, ResourceSpec, Seal,
-    ToAgent, VERSION,
+    Action, AgentOperation, Finished, FromAgent, Hello, Isolation, Operation, Refusal, Rejected,
+    ResourceSpec, Seal, ToAgent, VERSION,
 };
 
 use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};
@@ -50,7 +50,7 @@ impl Harness {
         Self::after(Vec::new(), Vec::new(), 1)
     }
 
-    fn after(disk: Vec<IntentRecord>, alive: Vec<OrderId>, run: u64) -> Self {
+    fn after(disk: Vec<IntentRecord>, alive: Vec<OperationId>, run: u64) -> Self {
         let mut harness = Self {
             agent: Agent::new(identity(run)),
             now: Now { mono: Mono(1_000_000_000), wall: Wall(0) },
@@ -124,19 +124,19 @@ impl Harness {
         self.take();
     }
 
-    fn order(&mut self, link: u64, epoch: u64, number: u64, resource: &str, action: Action) -> OrderId {
-        let id = OrderId { epoch: Epoch(epoch), run: ManagerRun(link), number };
+    fn order(&mut self, link: u64, epoch: u64, number: u64, resource: &str, action: Action) -> OperationId {
+        let id = OperationId { epoch: Epoch(epoch), run: ManagerRun(link), number };
         self.order_quoting(self.agent.heartbeats.last, link, id, resource, action);
         id
     }
 
-    fn order_quoting(&mut self, heartbeat: u64, link: u64, id: OrderId, resource: &str, action: Action) {
+    fn order_quoting(&mut self, heartbeat: u64, link: u64, id: OperationId, resource: &str, action: Action) {
         let resource =
             ResourceSpec { id: resource.into(), kind: "t/S".to_owned(), parameters: Default::default() };
         let operation = Operation { resource, action, timeout_ms: None };
         let boot = BootId::from("boot 1");
         let agent = self.agent.identity.run;
-        self.receive(link, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
+        self.receive(link, ToAgent::Order(AgentOperation { id, boot, agent, heartbeat, operation }));
     }
 
     fn rejected(&self, why: Rejected) -> bool {
@@ -147,7 +147,7 @@ impl Harness {
         self.effects.iter().any(|effect| matches!(effect, Effect::Send { message, .. } if wanted(message)))
     }
 
-    fn ran(&self, order: OrderId) -> bool {
+    fn ran(&self, order: OperationId) -> bool {
         self.effects.iter().any(|effect| matches!(effect, Effect::Run { order: run, .. } if *run == order))
     }
 
@@ -158,7 +158,7 @@ impl Harness {
         })
     }
 
-    fn exit(&mut self, order: OrderId, outcome: Outcome, left_behind: bool) {
+    fn exit(&mut self, order: OperationId, outcome: Outcome, left_behind: bool) {
         self.event(Event::Exited {
             order,
             outcome,
@@ -230,7 +230,7 @@ fn a_start_that_quotes_an_old_heartbeat_is_refused() {
     harness.wait(Duration::from_millis(3500));
     harness.take();
     for (action, refused) in [(Action::Start, true), (Action::Stop, false)] {
-        let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 + u64::from(refused) };
+        let id = OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 + u64::from(refused) };
         harness.order_quoting(number, 1, id, "r", action);
         assert_eq!(!harness.ran(id), refused, "{action:?}");
     }

@@ -67,7 +67,7 @@ fn a_restarted_agent_watches_unfinished_operations_without_killing_them() {
     assert_eq!(harness.finished().unwrap().outcome, Outcome::Lost);
     // Stopping a resource that a previous agent process started kills the processes of that start.
     harness.wait(Duration::from_secs(1));
-    let id = OrderId { epoch: Epoch(2), run: ManagerRun(7), number: 5 };
+    let id = OperationId { epoch: Epoch(2), run: ManagerRun(7), number: 5 };
     harness.order_quoting(1, 1, id, "done", Action::Stop);
     harness.exit(id, Outcome::Exited(0), false);
     assert!(harness.effects.contains(&Effect::Kill { order: done }));

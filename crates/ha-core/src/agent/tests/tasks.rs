@@ -6,14 +6,14 @@ use coordinatool_ha_model::jobs::task::{Change, Secrets};
 use super::*;
 
 /// Requests a job step that carries a secret, on link 1.
-fn change(harness: &mut Harness, number: u64) -> OrderId {
-    let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number };
+fn change(harness: &mut Harness, number: u64) -> OperationId {
+    let id = OperationId { epoch: Epoch(1), run: ManagerRun(1), number };
     let secrets = Secrets::from([("password".to_owned(), Secret("hunter2".to_owned()))]);
     let operation = Change::PowerOff.operation(&format!("job {number}"), &secrets);
     let boot = BootId::from("boot 1");
     let agent = harness.agent.identity.run;
     let heartbeat = harness.agent.heartbeats.last;
-    harness.receive(1, ToAgent::Order(Order { id, boot, agent, heartbeat, operation }));
+    harness.receive(1, ToAgent::Order(AgentOperation { id, boot, agent, heartbeat, operation }));
     id
 }
 
@@ -35,7 +35,7 @@ fn a_secret_reaches_the_process_and_nothing_else() {
 #[test]
 fn hanging_tasks_leave_capacity_for_monitors() {
     let mut harness = Harness::registered();
-    let orders: Vec<OrderId> = (1..=300).map(|number| change(&mut harness, number)).collect();
+    let orders: Vec<OperationId> = (1..=300).map(|number| change(&mut harness, number)).collect();
     assert!(harness.ran(orders[0]) && !harness.ran(orders[299]));
     let probe = harness.order(1, 1, 301, "ost0", Action::Probe);
     assert!(harness.ran(probe));

@@ -4,7 +4,7 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
-use coordinatool_ha_model::ids::{CommandId, HostId, LinkId, OrderId, StorageName};
+use coordinatool_ha_model::ids::{CommandId, HostId, LinkId, OperationId, StorageName};
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::status::{Step, StepEnd};
 use coordinatool_ha_model::jobs::task;
@@ -133,14 +133,14 @@ impl Engine {
     }
 
     /// Handles the exit of an operation's last process.
-    pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OrderId) {
+    pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OperationId) {
         if self.operations.end_change(order) {
             self.hold_groups(now);
         }
         self.touch_jobs(now);
     }
 
-    pub(in crate::engine) fn step_refused(&mut self, now: Now, order: OrderId, why: &Refusal) {
+    pub(in crate::engine) fn step_refused(&mut self, now: Now, order: OperationId, why: &Refusal) {
         if !self.operations.changes().contains_key(&order) {
             return;
         }
@@ -171,7 +171,7 @@ impl Engine {
         self.touch_jobs(now);
     }
 
-    fn end_step(&mut self, now: Now, order: OrderId, outcome: Outcome, reason: String) {
+    fn end_step(&mut self, now: Now, order: OperationId, outcome: Outcome, reason: String) {
         let mut jobs = self
             .state
             .jobs

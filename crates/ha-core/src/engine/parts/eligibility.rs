@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{GroupId, HostId, OrderId};
+use coordinatool_ha_model::ids::{GroupId, HostId, OperationId};
 
 /// Test results, and the tests that are running.
 #[derive(Debug, Default)]
 pub(crate) struct Eligibility {
     results: BTreeMap<GroupId, BTreeMap<HostId, TestResult>>,
-    running: BTreeMap<OrderId, (GroupId, HostId)>,
+    running: BTreeMap<OperationId, (GroupId, HostId)>,
 }
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Eligibility {
     }
 
     /// Returns the group and host of an operation, if it is a running test.
-    pub(crate) fn test_of(&self, order: OrderId) -> Option<&(GroupId, HostId)> {
+    pub(crate) fn test_of(&self, order: OperationId) -> Option<&(GroupId, HostId)> {
         self.running.get(&order)
     }
 
@@ -53,11 +53,11 @@ impl Eligibility {
 
 /// State transitions.
 impl Eligibility {
-    pub(crate) fn test_begun(&mut self, order: OrderId, group: GroupId, host: HostId) {
+    pub(crate) fn test_begun(&mut self, order: OperationId, group: GroupId, host: HostId) {
         self.running.insert(order, (group, host));
     }
 
-    pub(crate) fn test_ended(&mut self, order: OrderId, failure: Option<String>, now: Mono) {
+    pub(crate) fn test_ended(&mut self, order: OperationId, failure: Option<String>, now: Mono) {
         let Some((group, host)) = self.running.remove(&order) else { return };
         self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
     }

@@ -6,7 +6,9 @@ use std::fmt;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{Epoch, HostId, ManagerRun, OrderId, ReplyToken, ResourceId, StorageName};
+use coordinatool_ha_model::ids::{
+    Epoch, HostId, ManagerRun, OperationId, ReplyToken, ResourceId, StorageName,
+};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Refusal};
 
@@ -73,19 +75,19 @@ pub(crate) struct UnfinishedChange {
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     last_number: u64,
-    pending: BTreeMap<OrderId, PendingOperation>,
-    queries: BTreeMap<OrderId, (HostId, QueryOrigin)>,
-    changes: BTreeMap<OrderId, UnfinishedChange>,
+    pending: BTreeMap<OperationId, PendingOperation>,
+    queries: BTreeMap<OperationId, (HostId, QueryOrigin)>,
+    changes: BTreeMap<OperationId, UnfinishedChange>,
 }
 
 /// Read-only accessors.
 impl Operations {
-    pub(crate) fn pending(&self) -> &BTreeMap<OrderId, PendingOperation> {
+    pub(crate) fn pending(&self) -> &BTreeMap<OperationId, PendingOperation> {
         &self.pending
     }
 
     /// Returns the unfinished job steps, including those that another manager requested.
-    pub(crate) fn changes(&self) -> &BTreeMap<OrderId, UnfinishedChange> {
+    pub(crate) fn changes(&self) -> &BTreeMap<OperationId, UnfinishedChange> {
         &self.changes
     }
 
@@ -97,17 +99,17 @@ impl Operations {
 
 /// State transitions.
 impl Operations {
-    pub(crate) fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OrderId {
+    pub(crate) fn allocate_id(&mut self, epoch: Epoch, run: ManagerRun) -> OperationId {
         self.last_number += 1;
-        OrderId { epoch, run, number: self.last_number }
+        OperationId { epoch, run, number: self.last_number }
     }
 
-    pub(crate) fn operation_sent(&mut self, id: OrderId, sent: PendingOperation) {
+    pub(crate) fn operation_sent(&mut self, id: OperationId, sent: PendingOperation) {
         self.pending.insert(id, sent);
     }
 
     /// Removes a pending operation. Returns it only if it was sent to the host that reports its completion.
-    pub(crate) fn take_pending(&mut self, id: OrderId, host: &HostId) -> Option<PendingOperation> {
+    pub(crate) fn take_pending(&mut self, id: OperationId, host: &HostId) -> Option<PendingOperation> {
         self.pending.remove(&id).filter(|sent| sent.host == *host)
     }
 
@@ -115,34 +117,34 @@ impl Operations {
         self.pending.retain(|_, sent| sent.host != *host);
     }
 
-    pub(crate) fn query_sent(&mut self, id: OrderId, host: HostId, origin: QueryOrigin) {
+    pub(crate) fn query_sent(&mut self, id: OperationId, host: HostId, origin: QueryOrigin) {
         self.queries.insert(id, (host, origin));
     }
 
-    pub(crate) fn end_query(&mut self, id: OrderId) -> Option<(HostId, QueryOrigin)> {
+    pub(crate) fn end_query(&mut self, id: OperationId) -> Option<(HostId, QueryOrigin)> {
         self.queries.remove(&id)
     }
 
     /// Removes the queries to a host, and returns their receivers in the order of sending.
     pub(crate) fn abandon_queries(&mut self, host: &HostId) -> Vec<QueryOrigin> {
         let lost = self.queries.iter().filter(|(_, (queried, _))| queried == host);
-        let lost: Vec<OrderId> = lost.map(|(id, _)| *id).collect();
+        let lost: Vec<OperationId> = lost.map(|(id, _)| *id).collect();
         lost.iter().filter_map(|id| self.queries.remove(id)).map(|(_, origin)| origin).collect()
     }
 
     /// Records a job step that was just sent, or that an agent reported during the epoch registration.
-    pub(crate) fn change_begun(&mut self, id: OrderId, change: UnfinishedChange) {
+    pub(crate) fn change_begun(&mut self, id: OperationId, change: UnfinishedChange) {
         self.changes.insert(id, change);
     }
 
     /// Records that a job step has exited but left processes. An existing entry is kept, because it names the
     /// device.
-    pub(crate) fn change_left_processes(&mut self, id: OrderId, host: HostId, name: ResourceId) {
+    pub(crate) fn change_left_processes(&mut self, id: OperationId, host: HostId, name: ResourceId) {
         self.changes.entry(id).or_insert(UnfinishedChange { host, name, storage: None, members: Vec::new() });
     }
 
     /// Removes a job step whose last process has exited. Returns false if the step was not known.
-    pub(crate) fn end_change(&mut self, id: OrderId) -> bool {
+    pub(crate) fn end_change(&mut self, id: OperationId) -> bool {
         self.changes.remove(&id).is_some()
     }
 

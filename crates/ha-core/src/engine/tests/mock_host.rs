@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_model::ids::{
-    AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OrderId, ResourceId,
+    AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OperationId, ResourceId,
 };
 use coordinatool_ha_model::multi_mount::ProtectionReport;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{
-    Action, Finished, FromAgent, Isolation, Order, Refusal, Rejected, ToAgent, Unfinished, Welcome,
+    Action, AgentOperation, Finished, FromAgent, Isolation, Refusal, Rejected, ToAgent, Unfinished, Welcome,
 };
 
 /// The state and the injected faults of a mock host.
@@ -54,7 +54,7 @@ pub(super) struct MockHost {
     pub(super) hung: BTreeSet<(&'static str, ResourceId)>,
     pub(super) unfinished: Vec<Unfinished>,
     /// All accepted operations, oldest first.
-    pub(super) orders: Vec<Order>,
+    pub(super) orders: Vec<AgentOperation>,
     pub(super) link: Option<LinkId>,
     pub(super) heartbeat: u64,
 }
@@ -137,7 +137,7 @@ impl MockHost {
         }
     }
 
-    fn execute(&mut self, id: &HostId, order: Order, log: &mut Vec<String>) -> Option<FromAgent> {
+    fn execute(&mut self, id: &HostId, order: AgentOperation, log: &mut Vec<String>) -> Option<FromAgent> {
         let operation = &order.operation;
         let resource = operation.resource.id.clone();
         let action = match operation.action {
@@ -155,7 +155,7 @@ impl MockHost {
             log.push(format!("{action} {resource} {id}"));
         }
         self.orders.push(order.clone());
-        let Order { id: number, operation, .. } = order;
+        let AgentOperation { id: number, operation, .. } = order;
         let resource = operation.resource.id.clone();
         if self.hung.contains(&(action, resource.clone())) {
             let order = number;
@@ -203,7 +203,7 @@ impl MockHost {
     }
 }
 
-pub(super) fn finished(order: OrderId, resource: ResourceId, action: Action, code: i32) -> FromAgent {
+pub(super) fn finished(order: OperationId, resource: ResourceId, action: Action, code: i32) -> FromAgent {
     FromAgent::Finished(Finished {
         order,
         resource,

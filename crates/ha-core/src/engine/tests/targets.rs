@@ -5,7 +5,7 @@ use std::time::Duration;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, File, load_with};
 use coordinatool_ha_model::file_system::device::DeviceName;
-use coordinatool_ha_model::ids::{Epoch, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{Epoch, ManagerRun, OperationId};
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::protocol::{Action, Unfinished};
 use coordinatool_ha_model::reasons::Obstacle;
@@ -82,7 +82,7 @@ fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
         let check =
             Change::Offline { device, label: MDT.to_owned(), work: OfflineWork::Check { repair: true } };
         let resource = check.operation("job", &Secrets::new()).resource;
-        let order = OrderId { epoch: Epoch(1), run: ManagerRun(0), number: 1 };
+        let order = OperationId { epoch: Epoch(1), run: ManagerRun(0), number: 1 };
         harness.host("h0").unfinished.push(Unfinished {
             order,
             resource,

@@ -15,7 +15,8 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{
-    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OrderId, ReplyToken,
+    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OperationId,
+    ReplyToken,
 };
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 use coordinatool_ha_model::state::FenceAction;
@@ -43,7 +44,7 @@ pub(super) struct Checker {
     pub(super) hosts: Vec<HostFacts>,
     pub(super) managers: Vec<ManagerFacts>,
     /// The heartbeat number and action of each operation that a manager has sent.
-    orders: BTreeMap<OrderId, SentOperation>,
+    orders: BTreeMap<OperationId, SentOperation>,
     /// Operator commands that have not been answered yet.
     pub(super) unanswered: BTreeMap<ReplyToken, Command>,
     pub(super) converged: bool,
@@ -105,7 +106,7 @@ pub(super) struct ManagerFacts {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Act {
     Feed(LinkId, u64),
-    Order(OrderId),
+    Operation(OperationId),
     Call(CallId),
 }
 
@@ -114,7 +115,7 @@ fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
         Effect::Send { link, message: ToAgent::Acknowledge { number } } if feeds.contains(link) => {
             Some(Act::Feed(*link, *number))
         }
-        Effect::Send { message: ToAgent::Order(order), .. } => Some(Act::Order(order.id)),
+        Effect::Send { message: ToAgent::Order(order), .. } => Some(Act::Operation(order.id)),
         Effect::CallDevice { call, .. } => Some(Act::Call(*call)),
         _ => None,
     }
@@ -242,7 +243,7 @@ impl World {
     pub(super) fn check_operation(
         &mut self,
         host: usize,
-        order: OrderId,
+        order: OperationId,
         operation: &Operation,
         volume: &str,
     ) {
@@ -389,7 +390,7 @@ impl World {
                     cgroup.was_seen_running
                         && started.iter().any(|spec| disk_of(spec).as_ref() == Some(&cgroup.volume))
                 };
-                let is_listed = |order: &OrderId| unfinished.iter().any(|left| left.order == *order);
+                let is_listed = |order: &OperationId| unfinished.iter().any(|left| left.order == *order);
 
                 let mut hidden = None;
                 for (order, cgroup) in &self.hosts[host].cgroups {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinatool_ha_core::engine::{Effect, Event};
 use coordinatool_ha_model::command::{Command, Request};
-use coordinatool_ha_model::ids::{OrderId, ResourceId};
+use coordinatool_ha_model::ids::{OperationId, ResourceId};
 use coordinatool_ha_model::multi_mount::ldiskfs::MmpBlock;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, ToAgent};
@@ -18,7 +18,7 @@ use crate::ha::world::World;
 #[derive(Debug, Clone, Default)]
 pub(super) struct RefusalFacts {
     /// The refusal in the message that the engine is processing.
-    arriving: Option<(OrderId, ResourceId)>,
+    arriving: Option<(OperationId, ResourceId)>,
     /// Resources whose refusal the manager has acknowledged, and that it must not start.
     blocked: BTreeSet<ResourceId>,
     /// Resources that an agent has reported as running since the manager last started them.
@@ -41,7 +41,7 @@ impl RefusalFacts {
 impl World {
     /// Checks an agent's report that another machine is using a volume. That machine must have written
     /// `block` during the start, so that the block of a dead host never stops a failover.
-    pub(in crate::ha) fn check_reported_user(&mut self, host: usize, order: OrderId, block: &MmpBlock) {
+    pub(in crate::ha) fn check_reported_user(&mut self, host: usize, order: OperationId, block: &MmpBlock) {
         let machine = &self.hosts[host];
         let Some(start) = machine.cgroups.get(&order) else { return };
 
@@ -89,7 +89,7 @@ impl World {
     }
 
     /// The manager acknowledges each result that it has processed. It ignores those from a closed connection.
-    fn observe_acknowledged(&mut self, manager: usize, orders: &[OrderId]) {
+    fn observe_acknowledged(&mut self, manager: usize, orders: &[OperationId]) {
         let facts = &mut self.checker.managers[manager].refusals;
         let Some((_, resource)) = facts.arriving.take_if(|(order, _)| orders.contains(order)) else { return };
 

@@ -13,7 +13,7 @@ use coordinatool_ha_model::file_system::zfs::creation::{
 use coordinatool_ha_model::file_system::zfs::dataset;
 use coordinatool_ha_model::file_system::zfs::imports::{ImportedPool, Imports};
 use coordinatool_ha_model::file_system::zfs::pool::{NewPool, Zpool};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 
 use super::disks::Disk;
 use super::tasks::{Next, Window, refusal};
@@ -210,7 +210,7 @@ impl World {
     }
 
     /// Makes the checks and stores the intents, as an agent does before it runs `zpool create`.
-    pub(super) fn begin_pool_change(&mut self, host: usize, order: OrderId, change: &PoolChange) -> Next {
+    pub(super) fn begin_pool_change(&mut self, host: usize, order: OperationId, change: &PoolChange) -> Next {
         let wanted = change.pool();
         let Some(pool) = self.pool_named(&wanted.name) else { return refusal("no such pool") };
         if let PoolChange::RereadPartitions(_) = change {
@@ -238,7 +238,7 @@ impl World {
         }
     }
 
-    fn import_without_force(&mut self, host: usize, order: OrderId, pool: usize) -> Next {
+    fn import_without_force(&mut self, host: usize, order: OperationId, pool: usize) -> Next {
         if self.has_imported(host, pool) {
             return Next::Exit(0, String::new());
         }
@@ -248,7 +248,7 @@ impl World {
         if is_imported || is_abandoned || !self.finds_pool(host, pool) {
             return refusal("cannot import the pool");
         }
-        self.import_pool(host, pool, Cause::Order(order));
+        self.import_pool(host, pool, Cause::Operation(order));
         Next::Exit(0, String::new())
     }
 
@@ -256,7 +256,7 @@ impl World {
     pub(super) fn advance_pool_creation(
         &mut self,
         host: usize,
-        order: OrderId,
+        order: OperationId,
         wanted: &NewPool,
         window: Window,
     ) -> Next {
@@ -285,7 +285,7 @@ impl World {
                 }
                 self.jobs.report.pools += 1;
                 self.jobs.pools[pool].comment = Some(wanted.comment());
-                self.import_pool(host, pool, Cause::Order(order));
+                self.import_pool(host, pool, Cause::Operation(order));
                 Window::Formatted
             }
             _ => {

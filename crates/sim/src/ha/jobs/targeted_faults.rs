@@ -1,7 +1,7 @@
 //! Injects faults during specific phases (windows) of job tasks, and counts the windows that they hit.
 
 use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 
 use super::plan::{FOREIGN_SERIAL, Obstacle, SAME_NIDS_PREFIX};
@@ -71,7 +71,7 @@ impl World {
 
     /// Returns how long a task stays in a window, or takes to exit if `window` is `None`. Returns `None` if
     /// the task hangs until an operator intervenes.
-    pub(super) fn time_in(&mut self, host: usize, order: OrderId, window: Option<Window>) -> Option<u64> {
+    pub(super) fn time_in(&mut self, host: usize, order: OperationId, window: Option<Window>) -> Option<u64> {
         let mut time = self.task_time();
         let mut is_stuck = window == Some(Window::Registered);
         if let Some(window) = window {
@@ -242,7 +242,7 @@ impl World {
         self.windows(None).into_iter().for_each(|window| self.jobs.report.managers_killed[window] += 1);
     }
 
-    pub(in crate::ha) fn count_kill(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn count_kill(&mut self, host: usize, order: OperationId) {
         if let Some((_, window)) = self.task(host, order).and_then(|task| task.at) {
             self.jobs.report.tasks_killed[window as usize] += 1;
         }

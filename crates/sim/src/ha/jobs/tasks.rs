@@ -3,7 +3,7 @@
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::format::{Condition, Content, Format, FormatIntent, Stage, examine};
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
-use coordinatool_ha_model::ids::OrderId;
+use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::order::Steering;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Query, TASK};
 use coordinatool_ha_model::protocol::{Action, Operation};
@@ -102,12 +102,12 @@ pub(super) fn refusal(why: impl std::fmt::Debug) -> Next {
 }
 
 impl World {
-    pub(super) fn task(&mut self, host: usize, order: OrderId) -> Option<&mut Running> {
+    pub(super) fn task(&mut self, host: usize, order: OperationId) -> Option<&mut Running> {
         self.hosts[host].cgroups.get_mut(&order)?.task.as_mut()
     }
 
     /// Returns all running tasks with their hosts and operation ids.
-    pub(super) fn tasks(&self) -> impl Iterator<Item = (usize, OrderId, &Running)> {
+    pub(super) fn tasks(&self) -> impl Iterator<Item = (usize, OperationId, &Running)> {
         self.hosts.iter().enumerate().flat_map(|(host, machine)| {
             machine
                 .cgroups
@@ -122,7 +122,7 @@ impl World {
     }
 
     /// Executes the next step of a task.
-    pub(in crate::ha) fn task_step(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn task_step(&mut self, host: usize, order: OperationId) {
         let Some(task) = self.task(host, order).cloned() else { return };
         let next = match (&task.work, task.at) {
             (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Completes the mount system call of a task that was killed during the call.
-    pub(in crate::ha) fn finish_system_call(&mut self, host: usize, order: OrderId) {
+    pub(in crate::ha) fn finish_system_call(&mut self, host: usize, order: OperationId) {
         if let Some(Running { work: Work::Change(Change::FirstMount(format)), at, .. }) =
             self.task(host, order)
             && let Some((disk, Window::Registered)) = *at
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Makes the checks and stores the intent, as an agent does before it runs a program.
-    fn begin_change(&mut self, host: usize, order: OrderId, change: &Change) -> Next {
+    fn begin_change(&mut self, host: usize, order: OperationId, change: &Change) -> Next {
         let Some(disk) = change.device().and_then(|device| self.find(host, device)) else {
             return refusal("no such device");
         };
@@ -270,7 +270,7 @@ impl World {
     fn advance_change(
         &mut self,
         host: usize,
-        order: OrderId,
+        order: OperationId,
         change: &Change,
         disk: usize,
         window: Window,
@@ -335,7 +335,7 @@ impl World {
     fn advance_mount(
         &mut self,
         host: usize,
-        order: OrderId,
+        order: OperationId,
         format: &Format,
         (disk, window): (usize, Window),
         fails: bool,
@@ -379,10 +379,10 @@ impl World {
         next
     }
 
-    fn mount_first(&mut self, host: usize, order: OrderId, disk: usize, path: &str) {
+    fn mount_first(&mut self, host: usize, order: OperationId, disk: usize, path: &str) {
         let disk = &mut self.jobs.disks[disk];
         (disk.has_data, disk.in_service) = (true, true);
-        self.activate(host, path, Cause::Order(order));
+        self.activate(host, path, Cause::Operation(order));
     }
 
     fn work_offline(&mut self, disk: usize, work: &OfflineWork) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
-use coordinatool_ha_model::ids::{HostId, Identity, OrderId, StorageName};
+use coordinatool_ha_model::ids::{HostId, Identity, OperationId, StorageName};
 use coordinatool_ha_model::ocf::{Monitored, Recovery};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
@@ -53,9 +53,9 @@ pub(crate) struct StateOnHost {
     /// When the resource entered this state.
     pub since: Wall,
     /// The operation that is awaiting its result. There is at most one.
-    pub pending: Option<(OrderId, Action)>,
+    pub pending: Option<(OperationId, Action)>,
     /// Operations from any manager that still have processes, each with its deadline.
-    pub unfinished: BTreeMap<OrderId, Mono>,
+    pub unfinished: BTreeMap<OperationId, Mono>,
     /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
     /// responds again.
     pub left_stopped: bool,

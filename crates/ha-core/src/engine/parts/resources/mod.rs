@@ -12,7 +12,7 @@ mod observations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use coordinatool_ha_model::ids::{HostId, Identity, OrderId, ResourceId, StorageName};
+use coordinatool_ha_model::ids::{HostId, Identity, OperationId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
 pub(crate) use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
@@ -33,7 +33,7 @@ pub(crate) struct Resources {
     retired_processes: Vec<DefinitionId>,
     /// An index of the operations in [`StateOnHost::unfinished`], which saves a scan of all definitions after
     /// each result. It may list operations that no definition has any more.
-    unfinished: BTreeMap<HostId, BTreeSet<OrderId>>,
+    unfinished: BTreeMap<HostId, BTreeSet<OperationId>>,
 }
 
 impl Deref for Resources {

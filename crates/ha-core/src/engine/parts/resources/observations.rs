@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{HostId, Identity, OrderId};
+use coordinatool_ha_model::ids::{HostId, Identity, OperationId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
@@ -23,7 +23,7 @@ pub(crate) struct Observation<'a> {
 
 /// Operations and their results.
 impl Resources {
-    pub(crate) fn operation_sent(&mut self, order: OrderId, sent: &PendingOperation, now: Wall) {
+    pub(crate) fn operation_sent(&mut self, order: OperationId, sent: &PendingOperation, now: Wall) {
         let Some(definition) = self.definitions.get_mut(&sent.definition) else { return };
         let Some(known) = definition.on.get_mut(&sent.host) else { return };
         known.pending = Some((order, sent.action));
@@ -208,7 +208,7 @@ impl Resources {
         &mut self,
         definition: DefinitionId,
         host: &HostId,
-        order: OrderId,
+        order: OperationId,
         deadline: Mono,
     ) {
         let Some(known) = self.known_mut(definition, host) else { return };
@@ -218,14 +218,14 @@ impl Resources {
     }
 
     /// Records that the agent refused an operation because the operation `other` is still running.
-    pub(crate) fn blocked_by(&mut self, sent: &PendingOperation, other: OrderId, deadline: Mono) {
+    pub(crate) fn blocked_by(&mut self, sent: &PendingOperation, other: OperationId, deadline: Mono) {
         let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
         known.unfinished.entry(other).or_insert(deadline);
         self.unfinished.entry(sent.host.clone()).or_default().insert(other);
     }
 
     /// The main process of an operation has ended, so its other processes may run until `deadline` at most.
-    pub(crate) fn limit_unfinished(&mut self, host: &HostId, order: OrderId, deadline: Mono) {
+    pub(crate) fn limit_unfinished(&mut self, host: &HostId, order: OperationId, deadline: Mono) {
         if !self.unfinished.get(host).is_some_and(|orders| orders.contains(&order)) {
             return;
         }
@@ -235,7 +235,7 @@ impl Resources {
     }
 
     /// The last process of an operation is gone. Returns the definitions that it had blocked.
-    pub(crate) fn end_unfinished(&mut self, host: &HostId, order: OrderId) -> Vec<DefinitionId> {
+    pub(crate) fn end_unfinished(&mut self, host: &HostId, order: OperationId) -> Vec<DefinitionId> {
         let mut unblocked = Vec::new();
         if self.unfinished.get_mut(host).is_some_and(|orders| orders.remove(&order)) {
             for (id, definition) in &mut self.definitions {

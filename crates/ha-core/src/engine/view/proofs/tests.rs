@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_model::config::{Config, Etcd, Host, Resource};
-use coordinatool_ha_model::ids::{Epoch, HostId, ManagerId, ManagerRun, OrderId};
+use coordinatool_ha_model::ids::{Epoch, HostId, ManagerId, ManagerRun, OperationId};
 use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::State;
@@ -162,8 +162,8 @@ impl Fixture {
     }
 }
 
-fn order_on_peer(action: Action) -> (OrderId, PendingOperation) {
-    let id = OrderId { epoch: Epoch(1), run: ManagerRun(1), number: 1 };
+fn order_on_peer(action: Action) -> (OperationId, PendingOperation) {
+    let id = OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 };
     (id, PendingOperation { host: peer(), definition: OST, action, at: at(FRESH).mono })
 }
 
