@@ -138,7 +138,7 @@ fn required_permission(path: &[&str]) -> Permission {
         | ["hsm", "archives", _, "resume"]
         | ["hsm", "dead-letters", "retry"]
         | ["hsm", "reconcile", "run"]
-        | ["hsm", "cancel" | "switchover"] => Permission::Operate,
+        | ["hsm", "cancel" | "paths" | "switchover"] => Permission::Operate,
         _ => Permission::Administer,
     }
 }
@@ -189,6 +189,8 @@ mod tests {
             (Administer, "/api/v1/ha/takeover", "anna", "lustre", true),
             (Read, "/api/v1/hsm/reconcile/run", "anna", "", false),
             (Operate, "/api/v1/hsm/reconcile/run", "anna", "", true),
+            (Read, "/api/v1/hsm/paths", "anna", "", false),
+            (Operate, "/api/v1/hsm/paths", "anna", "", true),
             (Read, "/api/v1/hsm/switchover", "anna", "", false),
             (Operate, "/api/v1/hsm/switchover", "anna", "", true),
             (Operate, "/api/v1/hsm/reconcile", "anna", "lustre", false),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use coordinatool_base::api_error::ErrorKind;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -16,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_WAIT_SECONDS: u64 = 60;
 
 /// A status with its revision number.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Revised{T}")]
 pub struct Revised<T> {
     /// The status document.
     #[serde(flatten)]
