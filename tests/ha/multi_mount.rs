@@ -54,16 +54,18 @@ fn a_pool_that_another_host_has_imported_is_not_tried_elsewhere() {
     shape.agent_prefix = after_setup(&format!("mount --bind {} /usr/local/sbin", programs.display()));
     let cluster = Cluster::start(shape);
 
-    cluster.wait("the alert names the other host", |status| {
-        status.has_alert("pool", "pool tank is imported on oss9") && status.group("pool").phase == "failed"
+    let status = cluster.wait("the alert names the other host", |status| {
+        status.has_alert("pool", "disk_in_use") && status.group("pool").phase == "failed"
     });
+    assert!(status.alert_texts("pool").contains("pool tank is imported on oss9"), "{:?}", status.alerts);
     cluster.settle();
     assert_eq!(fs::read_to_string(scratch.join("log")).unwrap(), "import\n");
 
     fs::remove_file(scratch.join("foreign")).unwrap();
     cluster.command_with("clear", &json!({"target": "pool"})).unwrap();
-    let status = cluster.wait("the pool is checked", |status| status.has_alert("pool", "multihost=on"));
-    assert!(!status.has_alert("pool", "oss9"));
+    let status = cluster.wait("the pool is checked", |status| status.has_alert("pool", "disk_unprotected"));
+    assert!(status.alert_texts("pool").contains("multihost=on"), "{:?}", status.alerts);
+    assert!(!status.has_alert("pool", "disk_in_use"));
 }
 
 /// Uses the kernel's own check, which watches the MMP block for 11 seconds. Two loop devices for one image
@@ -105,8 +107,14 @@ fn a_device_that_is_mounted_outside_the_cluster_names_that_host() {
     shape.agent_prefix = after_setup("hostname cluster-member");
     let cluster = Cluster::start(shape);
 
-    let expected = format!("{} is mounted on {}", inside.0, run("hostname", &[]).unwrap());
-    let status = cluster.wait("the alert names the other host", |status| status.has_alert(&name, &expected));
+    let other_host = run("hostname", &[]).unwrap();
+    let status =
+        cluster.wait("the alert names the other host", |status| status.has_alert(&name, "disk_in_use"));
+    assert!(
+        status.alert_texts(&name).contains(&format!("{} is mounted on {other_host}", inside.0)),
+        "{:?}",
+        status.alerts
+    );
     assert_eq!(status.resource(&name).failures[0].action, "refused_start");
 }
 
@@ -128,5 +136,7 @@ fn a_target_without_mmp_has_an_alert() {
 
     let cluster = Cluster::start(Shape::hosts(2).group(target));
     let remedy = format!("tune2fs -O mmp {}", disk.0);
-    cluster.wait("the alert has the remedy", |status| status.has_alert("ost0", &remedy));
+    let status =
+        cluster.wait("the alert has the remedy", |status| status.has_alert("ost0", "disk_unprotected"));
+    assert!(status.alert_texts("ost0").contains(&remedy), "{:?}", status.alerts);
 }

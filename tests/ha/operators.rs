@@ -141,7 +141,9 @@ fn a_failure_is_cleared() {
     }
     cluster.stop_by_hand("g0c");
     cluster.wait("g0 has failed and has an alert", |status| {
-        status.group("g0").phase == "failed" && status.has_alert("g0", "g0c")
+        status.group("g0").phase == "failed"
+            && status.has_alert("g0", "group_failed")
+            && status.alert_texts("g0").contains("g0c")
     });
     let shown = text(&cluster.client(&["history", "g0c"]));
     assert!(shown.contains("no such disk"), "{shown}");

@@ -140,9 +140,10 @@ fn a_command_is_kept_running_and_leaves_nothing_behind() {
 fn a_command_that_cannot_run_is_reported() {
     let Some(root) = ocf_root() else { return };
     let cluster = Cluster::start(pair(&root).group(resource("job", "exec", &[("command", "/nonexistent")])));
-    cluster.wait("the failure is reported", |status| {
-        status.resource("job").failures.iter().any(|one| one.what.contains("exited immediately"))
-    });
+    let status =
+        cluster.wait("the failure is reported", |status| !status.resource("job").failures.is_empty());
+    let failure = &status.resource("job").failures[0];
+    assert!(failure.what.contains("exited immediately"), "{failure:?}");
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn a_group_leaves_a_host_whose_network_is_down() {
         cluster.command("hosts/h0/failback").unwrap();
         fs::write(root.join("h0.down"), "").unwrap();
         cluster.wait("the group has moved and an alert gives the reason", |status| {
-            status.runs_on("ost", "h1") && status.has_alert(&instances[0], reason)
+            status.runs_on("ost", "h1") && status.alert_texts(&instances[0]).contains(reason)
         });
         assert_eq!((lines(&root.join("mounts")), cluster.fenced()), (vec!["h1 ost".to_owned()], vec![]));
         fs::remove_file(root.join("h0.down")).unwrap();

@@ -1,7 +1,7 @@
 //! Reads alerts and wait reasons by their kinds, so that a test does not depend on their wording.
 
 use coordinatool_ha_model::detailed_status::DetailedStatus;
-pub use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait, WaitReason};
+pub use coordinatool_ha_model::reasons::{DrainProgress, FenceBlocker, FenceWait, WaitReason};
 pub use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::suggestion::SuggestedCommand;
 use harness::ha::Cluster;
@@ -35,6 +35,14 @@ impl Problems {
     pub fn is_waiting(&self, group: &str, is_wanted: impl Fn(&WaitReason) -> bool) -> bool {
         let has_alert = self.0.alerts.iter().any(|alert| alert.object == group);
         has_alert && self.0.wait_reasons.get(group).into_iter().flatten().any(is_wanted)
+    }
+
+    /// Returns the progress of the drain of HSM work for which a group waits.
+    pub fn drain_progress(&self, group: &str) -> Option<&DrainProgress> {
+        self.0.wait_reasons.get(group)?.iter().find_map(|reason| match reason {
+            WaitReason::DrainingHsm { progress, .. } => Some(progress),
+            _ => None,
+        })
     }
 
     /// Like [`Self::is_waiting`], for a group that needs the proof that `host` is off.

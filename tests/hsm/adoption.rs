@@ -28,15 +28,19 @@ pub(crate) fn start_archives(bed: &Testbed, files: &FileSet<'_>, archive_id: u32
 pub(crate) fn start_successor<'bed>(bed: &'bed Testbed, settings: Settings) -> Daemon<'bed> {
     bed.configure(&settings.line("settle_ms 500"));
     let daemon = Daemon::start_without_waiting(bed, &[]);
-    bed.wait("the successor serves", || daemon.log().contains("Starting main loop"));
+    bed.wait("the successor serves", || daemon.log().contains(harness::log::SERVING));
     daemon
 }
 
 /// Returns the text of the alerts of this kind.
 pub(crate) fn alerts(bed: &Testbed, kind: &str) -> Vec<String> {
-    let status: Value = serde_json::from_slice(&bed.client(&["hsm", "status", "--json"], "").stdout).unwrap();
+    let status = status_json(bed);
     let alerts = status["alerts"].as_array().unwrap().iter().filter(|alert| alert["kind"] == kind);
     alerts.map(|alert| alert["text"].as_str().unwrap().to_owned()).collect()
+}
+
+pub(crate) fn status_json(bed: &Testbed) -> Value {
+    serde_json::from_slice(&bed.client(&["hsm", "status", "--json"], "").stdout).unwrap()
 }
 
 fn with_command(bed: &Testbed) -> Settings {

@@ -3,6 +3,8 @@
 
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
+use crate::adoption::alerts;
+
 /// Runs the client and returns its stdout followed by its stderr.
 fn client_output(bed: &Testbed, arguments: &[&str]) -> String {
     let output = bed.client(arguments, "");
@@ -56,9 +58,9 @@ fn mover_without_its_archive_is_quarantined_and_fails_no_restore() {
     files.check_contents();
     files.wait_ended();
     files.check_each_done_once("RESTORE");
-    bed.wait("the quarantine is reported", || {
-        client_output(&bed, &["status"]).contains("mover bad is in quarantine")
-    });
+    bed.wait("the quarantine is reported", || !alerts(&bed, "quarantined").is_empty());
+    let status = client_output(&bed, &["status"]);
+    assert!(status.contains("mover bad is in quarantine"), "{status}");
     assert!(!daemon.log().contains("DATA LOST"));
 }
 
@@ -124,12 +126,12 @@ fn mover_refused_for_a_duplicate_id_is_reported() {
     let _second = MoverSettings::new(&bed, "host1", 2).archives(&[2]).start(&bed);
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::archive(2));
-    let is_reported = |text: String| {
-        text.contains("another copytool already uses the id host1") && text.contains("COORDINATOOL_CLIENT_ID")
-    };
-    bed.wait("the status reports the duplicate id", || is_reported(client_output(&bed, &["status"])));
-    let why = client_output(&bed, &["explain", &files.fids()[0]]);
-    assert!(is_reported(why.clone()), "{why}");
+    daemon.wait_known(1);
+    bed.wait("an alert reports the duplicate id", || !alerts(&bed, "refused").is_empty());
+    for shown in [client_output(&bed, &["status"]), client_output(&bed, &["explain", &files.fids()[0]])] {
+        assert!(shown.contains("another copytool already uses the id host1"), "{shown}");
+        assert!(shown.contains("COORDINATOOL_CLIENT_ID"), "{shown}");
+    }
 }
 
 /// Covers the user complaint "I archive a file and nothing happens."

@@ -333,7 +333,7 @@ fn remove_redelivered_after_its_completion_is_dropped() {
     files.release();
     bed.lustre().redeliver();
     bed.wait("the daemon has dropped the duplicate", || {
-        daemon.log().contains("dropping a duplicate delivery of a completed request")
+        harness::log::has_event(&daemon.log(), "duplicate_dropped")
     });
     daemon.wait_known(0);
     assert_eq!((entries_for(&files, "REMOVE").len(), count(&mover, "received", "REMOVE")), (1, 1));

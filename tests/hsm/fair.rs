@@ -16,8 +16,8 @@ fn order(mover: &Mover<'_>, files: &FileSet<'_>, first: u32) -> Vec<u32> {
 /// Returns the number of owner lookups that the daemon has logged.
 fn looked_up(daemon: &Daemon<'_>) -> usize {
     let log = daemon.log();
-    let counts = log.lines().filter(|line| line.contains("received file owners"));
-    counts.filter_map(|line| line.rsplit_once("files=")?.1.trim().parse::<usize>().ok()).sum()
+    let lookups = harness::log::events(&log, "owners_received");
+    lookups.iter().filter_map(|line| harness::log::field(line, "files")?.parse::<usize>().ok()).sum()
 }
 
 fn one_at_a_time() -> Settings {

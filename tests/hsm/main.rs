@@ -19,6 +19,7 @@ mod mdt;
 mod mdt_calls;
 mod mover;
 mod observers;
+mod openapi;
 mod ops;
 mod policy;
 mod redis;

@@ -301,7 +301,8 @@ fn saved_listing_is_adopted_only_if_complete() {
     std::fs::write(&path, &listing[..listing.len() - 40]).unwrap();
     bed.configure(&settings);
     daemon.signal(Signal::HUP);
-    bed.wait("the daemon logs that the listing is truncated", || daemon.log().contains("cut off"));
+    bed.wait("the daemon rejects the listing", || harness::log::has_event(&daemon.log(), "listing_failed"));
+    assert!(daemon.log().contains("cut off"), "{}", daemon.log());
 
     // The output of a command that fails is ignored.
     let failing = bed.directory().join("failing.sh");

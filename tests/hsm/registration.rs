@@ -5,6 +5,8 @@ use std::process::Command;
 
 use harness::{Daemon, FileSet, MoverSettings, Process, Request, Settings, Testbed, TestbedSettings};
 
+use crate::adoption::{alerts, status_json};
+
 fn agents_of(bed: &Testbed, archive: &str) -> usize {
     bed.lustre().parameter_text("hsm.agents").matches(&format!("archive_id={archive} ")).count()
 }
@@ -43,9 +45,7 @@ fn daemon_registers_again_after_an_mdt_coordinator_restart() {
         bed.lustre().client().set_param(&mdt, value).unwrap();
     };
     control("shutdown");
-    bed.wait("the daemon logs that the MDT's coordinator is stopped", || {
-        daemon.log().contains("the HSM coordinator of MDT 1 is stopped")
-    });
+    bed.wait("an alert reports the stopped coordinator", || !alerts(&bed, "coordinator_stopped").is_empty());
     assert_eq!(bed.lustre().agents(), 1, "the other MDT must keep the registration");
     let status = status_text(&bed);
     assert!(
@@ -54,6 +54,7 @@ fn daemon_registers_again_after_an_mdt_coordinator_restart() {
     );
     control("enabled");
     bed.wait("the daemon is registered with both MDTs again", || bed.lustre().agents() == 2);
+    assert!(daemon.log().contains("the HSM coordinator of MDT 1 is stopped"), "{}", daemon.log());
     check_archive_works(&bed, 1, 1);
 }
 
@@ -66,10 +67,8 @@ fn daemon_waits_for_a_stopped_mdt_coordinator() {
     control("shutdown");
     bed.configure(&Settings::new());
     let daemon = Daemon::start_without_waiting(&bed, &[]);
-    bed.wait("the daemon logs that it waits for the MDTs' coordinators", || {
-        daemon.log().contains("set mdt.*.hsm_control to enabled")
-    });
-    bed.wait("status has an alert", || status_text(&bed).contains("the daemon is not registered"));
+    bed.wait("the daemon names the parameter to set", || daemon.log().contains("mdt.*.hsm_control"));
+    bed.wait("status has an alert", || !alerts(&bed, "not_registered").is_empty());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     control("enabled");
     check_archive_works(&bed, 1, 0);
@@ -141,7 +140,7 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
     let status = status_text(&bed);
     assert!(status.contains("no copytool is registered with") || bed.lustre().agents() == 2, "{status}");
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);
-    bed.wait("the alert is cleared", || status_text(&bed).contains("no alerts"));
+    bed.wait("the alert is cleared", || status_json(&bed)["alerts"] == harness::json!([]));
 }
 
 /// Starts a second daemon on the test bed's mount 2, with its own address and store.
@@ -189,7 +188,7 @@ fn daemons_for_different_archives_run_side_by_side() {
     let _first = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let _second = other_daemon(&bed, "archive_id 2");
     bed.wait("both are registered", || agents_of(&bed, "1") == 2 && agents_of(&bed, "2") == 2);
-    assert!(status_text(&bed).contains("no alerts"));
+    assert!(status_json(&bed)["alerts"] == harness::json!([]));
 }
 
 #[test]
@@ -198,7 +197,7 @@ fn a_second_daemon_waits_while_the_first_is_hung_and_serves_once_it_is_dead() {
     let mut first = Daemon::start(&bed, &Settings::new());
     first.freeze();
     let _second = other_daemon(&bed, "archive_id 2");
-    bed.wait("the second daemon waits", || other_log(&bed).contains("holds the lock but is not responding"));
+    bed.wait("the second daemon waits", || harness::log::has_event(&other_log(&bed), "lock_holder_silent"));
     assert_eq!(agents_of(&bed, "2"), 0);
     first.kill();
     bed.wait("the second daemon registers", || agents_of(&bed, "2") == 2);

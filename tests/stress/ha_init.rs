@@ -118,8 +118,7 @@ g:end:stop:wait:kill -0 $(cat DIR/out.daemon) && echo stop $(date +%s) OUT
         |name, file| fs::read_to_string(format!("/proc/{}/{file}", read(name).trim())).unwrap_or_default();
     assert!(read("dies").lines().count() >= 7);
     assert!(
-        status.has_alert("h0", "cannot use cgroups")
-            || proc_file("daemon", "cgroup") != proc_file("deaf", "cgroup")
+        status.has_alert("h0", "no_cgroups") || proc_file("daemon", "cgroup") != proc_file("deaf", "cgroup")
     );
 
     client_ok(&cluster, &["stop", "g"]);

@@ -4,9 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::debian::{self, Requirement};
 use crate::process::{CommandExt, command, is_installed};
-use crate::{Result, workspace};
+use crate::{Result, pip, workspace};
 
 const CHANNEL: &str = "conda-forge";
 /// These programs accept the same arguments. The fastest comes first.
@@ -62,7 +61,7 @@ pub fn install(tools: &[Tool]) -> Result {
     Ok(())
 }
 
-fn tools_directory() -> PathBuf {
+pub fn tools_directory() -> PathBuf {
     workspace::target_directory().join("tools")
 }
 
@@ -118,20 +117,7 @@ fn installer_command() -> Result<Command> {
 
 /// Installs `py-rattler` with pip, and returns a command that uses it. Debian 12 has no conda installer.
 fn rattler_command() -> Result<Command> {
-    let library = tools_directory().join(format!("py-rattler-{RATTLER_VERSION}"));
-    if !library.join("rattler").exists() {
-        let pip_version = command("python3").args(["-m", "pip", "--version"]).output();
-        if !pip_version.is_ok_and(|output| output.status.success()) {
-            debian::install(&[Requirement::File("/usr/lib/python3/dist-packages/pip", "python3-pip")])?;
-        }
-
-        command("python3")
-            .args(["-m", "pip", "install", "--quiet", "--only-binary", ":all:", "--target"])
-            .arg(&library)
-            .arg(format!("py-rattler=={RATTLER_VERSION}"))
-            .env("PIP_ROOT_USER_ACTION", "ignore")
-            .run()?;
-    }
+    let library = pip::install("py-rattler", &[&format!("py-rattler=={RATTLER_VERSION}")])?;
 
     let mut python = command("python3");
     python.args(["xtask/conda_install.py", CHANNEL]).env("PYTHONPATH", library);

@@ -11,6 +11,7 @@ mod features;
 mod fuzz;
 mod man;
 mod mutate;
+mod pip;
 mod process;
 mod shellcheck;
 mod sim;

@@ -108,8 +108,8 @@ impl Agent {
     /// Returns the mount point of the agent's cgroup hierarchy, as found in its log.
     pub fn cgroup_hierarchy(&self) -> Option<PathBuf> {
         let log = self.process.log();
-        let (_, rest) = log.split_once("its own cgroup under ")?;
-        Some(Path::new(rest.split(' ').next()?).parent()?.to_owned())
+        let cgroup = log.lines().find_map(|line| harness::log::field(line, "cgroup"))?;
+        Some(Path::new(cgroup).parent()?.to_owned())
     }
 
     /// Returns the path of a file in the test's directory.

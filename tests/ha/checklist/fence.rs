@@ -121,12 +121,12 @@ fn fencing() {
     cluster.start_manager();
     let power = |cluster: &Cluster, action: &str| {
         // Retry while the manager is still unfencing a host that has just connected.
-        let done =
-            poll(wait_limit(), || match cluster.command_with("hosts/h1/power", &json!({"action": action})) {
-                Err(busy) if busy.contains("already in progress") || busy.contains("or unfenced") => None,
-                done => Some(done),
+        let accepted =
+            poll(wait_limit(), || match cluster.order("hosts/h1/power", &json!({"action": action})) {
+                Err((409, _)) => None,
+                other => Some(other),
             });
-        done.unwrap().unwrap()
+        cluster.wait_command(accepted.unwrap().unwrap()).unwrap()
     };
     assert_eq!(power(&cluster, "off"), "off");
     assert_eq!(power(&cluster, "status"), "off");

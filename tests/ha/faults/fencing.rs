@@ -172,9 +172,14 @@ fn one_of_two_devices_reports_a_live_host_as_off() {
     cluster.start_agents();
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    cluster.wait("an alert reports the false power status", |status| {
-        status.has_alert("h1", "fence_liar reports the host as off although it is running")
+    let status = cluster.wait("an alert reports the false power status", |status| {
+        status.has_alert("h1", "fence_device_distrusted")
     });
+    assert!(
+        status.alert_texts("h1").contains("fence_liar reports the host as off although it is running"),
+        "{:?}",
+        status.alerts
+    );
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"]);
@@ -204,8 +209,9 @@ fn the_wrong_plug() {
     cluster.pause_agent("h1");
     cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.pause_agent("h0");
-    cluster
-        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "controls the right plug"));
+    let status = cluster
+        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "fence_device_distrusted"));
+    assert!(status.alert_texts("h1").contains("controls the right plug"), "{:?}", status.alerts);
     cluster.resume_agent("h0");
     cluster.resume_agent("h1");
     cluster.wait_connected();

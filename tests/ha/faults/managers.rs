@@ -177,8 +177,7 @@ fn two_managers() {
     cluster.start_manager_as("other");
     let refused = |status: &harness::ha::Status| {
         status.alerts.iter().any(|alert| {
-            alert.text.contains("is registered with another manager")
-                && alert.command.as_deref() == Some("ctool ha takeover")
+            alert.kind == "host_has_other_manager" && alert.command.as_deref() == Some("ctool ha takeover")
         })
     };
     cluster.wait_as("other", "the second manager is refused and suggests a takeover", refused);

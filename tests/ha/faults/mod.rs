@@ -53,7 +53,11 @@ fn starts_and_stops(cluster: &Cluster) -> usize {
 
 /// Waits until a group is in `phase` and its alerts contain all of `texts`.
 fn wait_phase_with_alert(cluster: &Cluster, group: &str, phase: &str, texts: &[&str]) {
+    let kind = format!("group_{phase}");
     cluster.wait(&format!("{group} is {phase} and has an alert with {texts:?}"), |status| {
-        status.group(group).phase == phase && texts.iter().all(|text| status.has_alert(group, text))
+        let shown = status.alert_texts(group);
+        status.group(group).phase == phase
+            && status.has_alert(group, &kind)
+            && texts.iter().all(|text| shown.contains(text))
     });
 }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops, wait_phase_with_alert};
+use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
 use crate::problems::{WaitReason, wait_problems};
 
 /// Starts a pair, powers h1 off, and waits until both groups run on h0.
@@ -199,7 +199,11 @@ fn half_of_an_unmanaged_group_was_moved() {
     cluster.stop_by_hand("g0");
     cluster.start_by_hand("g0", "h1");
     cluster.command("groups/g0/manage").unwrap();
-    wait_phase_with_alert(&cluster, "g0", "frozen", &["g0 on h1", "g0c on h0"]);
+    let status = cluster.wait("g0 is frozen", |status| {
+        status.group("g0").phase == "frozen" && status.has_alert("g0", "group_frozen")
+    });
+    let shown = status.alert_texts("g0");
+    assert!(shown.contains("g0 on h1") && shown.contains("g0c on h0"), "{shown}");
     cluster.settle();
     assert_eq!(cluster.count("start", "g0c", "h1"), 0);
     cluster.stop_by_hand("g0c");
@@ -255,8 +259,14 @@ fn a_server_is_rebooted() {
 fn an_agent_is_stopped() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
     cluster.stop_agent("h1");
-    let follows = "within 30 s, the host will be powered off and g1 will be started elsewhere";
-    cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", follows));
+    let status = cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", "agent_down"));
+    assert!(
+        status
+            .alert_texts("h1")
+            .contains("within 30 s, the host will be powered off and g1 will be started elsewhere"),
+        "{:?}",
+        status.alerts
+    );
     cluster.start_agent("h1");
     cluster.wait_connected();
     assert_eq!(cluster.fenced(), NO_HOSTS);

@@ -208,7 +208,8 @@ fn an_agent_that_restarts_with_a_full_disk_keeps_its_host_running() {
     cluster.stop_agent("h1");
     assert!(std::fs::write(&filler, vec![0; 2 << 20]).is_err(), "the disk must be full");
     cluster.start_agent("h1");
-    cluster.wait("an alert names the full disk", |status| status.has_alert("h1", "No space left"));
+    cluster
+        .wait("an alert has the kernel's error", |status| status.alert_texts("h1").contains("No space left"));
 
     std::fs::remove_file(filler).unwrap();
     cluster.wait_connected();

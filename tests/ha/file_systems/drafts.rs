@@ -162,13 +162,9 @@ fn a_target_fails_over_only_to_its_service_nodes() {
     let edited = std::fs::read_to_string(&file).unwrap().replace("[h2, h1]", "[h2, h0, h1]");
     std::fs::write(&file, edited).unwrap();
     cluster.run_client("reload -y");
-    let is_warned = || {
-        cluster
-            .run_client("status")
-            .contains("h0: the host is not a service node of home-OST0000")
-            .then_some(())
-    };
-    assert_eq!(harness::poll(harness::wait_limit(), is_warned), Some(()), "{}", cluster.run_client("status"));
+    cluster.wait("an alert reports h0", |status| status.has_alert("h0", "not_service_node"));
+    let shown = cluster.run_client("status");
+    assert!(shown.contains("h0: the host is not a service node of home-OST0000"), "{shown}");
     assert_output(
         &cluster,
         &format!("validate {}", file.display()),

@@ -14,7 +14,15 @@ use harness::{
 };
 
 use super::support::*;
-use crate::problems::{AlertKind, Problems, wait_alert};
+use crate::problems::{AlertKind, DrainProgress, Problems, wait_alert, wait_problems};
+
+/// Waits until an alert reports that HSM work is held, and the drain for the MDT's group has reached a stage.
+fn wait_drain(cluster: &Cluster, group: &str, is_wanted: impl Fn(&DrainProgress) -> bool) {
+    wait_problems(cluster, "the drain is shown", |problems| {
+        problems.has_alert(FSNAME, AlertKind::HsmHeld)
+            && problems.drain_progress(group).is_some_and(&is_wanted)
+    });
+}
 
 #[test]
 fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start() {
@@ -106,8 +114,7 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
     assert!(!Problems::of(&cluster).has_alert(FSNAME, AlertKind::HsmNotReconciled), "{comment}");
     let begin_move = || {
         let moving = cluster.client_command(&["move", &mdt]).stdout(Stdio::piped()).spawn().unwrap();
-        cluster
-            .wait("the drain is shown", |status| status.has_alert(FSNAME, "waiting for 3 running requests"));
+        wait_drain(&cluster, &mdt, |progress| *progress == DrainProgress::RequestsRunning { count: 3 });
         assert_eq!(daemon.status()["locked"], 1);
         moving
     };
@@ -135,7 +142,7 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
 
     daemon.kill();
     let command = begin(&cluster, &format!("groups/{mdt}/move"));
-    cluster.wait("the error is shown", |status| status.has_alert(FSNAME, "waiting for the HSM daemon"));
+    wait_drain(&cluster, &mdt, |progress| matches!(progress, DrainProgress::DaemonUnavailable { .. }));
     cluster.run_client(&format!("fs skip-drain {FSNAME}"));
     cluster.run_client(&format!("wait {command}"));
     wait_alert(&cluster, FSNAME, AlertKind::HsmNotReconciled);

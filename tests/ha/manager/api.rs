@@ -110,13 +110,11 @@ fn every_path_of_the_openapi_document_exists() {
                 (_, false) => "{}".to_owned(),
             };
             let answer = cluster.ask(&method.to_uppercase(), &real, &body);
-            // This cluster has no file system, so an error about a missing file system shows that the path
-            // was routed.
-            let known = !matches!(answer.code, 405 | 500)
-                && !answer.body.replace("there is no file system", "").contains("there is no")
-                && !answer.body.contains("unknown action");
-            // `g0` is not a valid command id.
-            assert!(known || real.contains("/commands/"), "{method} {path}: {} {}", answer.code, answer.body);
+            // HALO's routes and the metrics return plain text, which has no kind.
+            let body: harness::Value = serde_json::from_str(&answer.body).unwrap_or_default();
+            let is_routed = !matches!(answer.code, 405 | 500)
+                && !matches!(body["kind"].as_str(), Some("unknown_path" | "unknown_verb"));
+            assert!(is_routed, "{method} {path}: {} {}", answer.code, answer.body);
         }
     }
 }
@@ -210,4 +208,26 @@ fn halos_paths_answer_as_halo_does() {
         !shown.as_array().unwrap().iter().any(old),
         "/api/v1/ha/events must omit cleared events: {shown}"
     );
+}
+
+#[test]
+fn a_generated_client_reads_the_manager() {
+    let mut cluster = Cluster::start(Shape::pair());
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
+
+    // Empty lists match any schema, so have a command, an alert and the events of a failover.
+    let command = cluster.order("groups/g0/clear", &json!({})).unwrap();
+    cluster.wait_command(command).unwrap();
+    cluster.kill_agent("h1");
+    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
+    cluster.wait("an alert reports the fencing", |status| status.has_alert("h1", "host_fenced"));
+
+    let paths = [
+        "/api/v1/ha/status",
+        "/api/v1/ha/events",
+        "/api/v1/ha/file-systems",
+        &format!("/api/v1/ha/commands/{command}"),
+        &format!("/api/v1/ha/commands/{command}/jobs"),
+    ];
+    harness::openapi::check_generated_client(&paths, |path| cluster.ask("GET", path, "").json());
 }

@@ -51,9 +51,13 @@ fn an_old_snapshot_with_an_older_epoch_is_detected_by_the_agents() {
     site.join(2);
     let cluster = &site.cluster;
     let status = cluster.wait("g0 is stopped and an alert reports the etcd rollback", |status| {
-        status.group("g0").phase == "stopped"
-            && status.has_alert("cluster", "etcd has lost data: the agent on h")
+        status.group("g0").phase == "stopped" && status.has_alert("cluster", "etcd_went_back")
     });
+    assert!(
+        status.alert_texts("cluster").contains("etcd has lost data: the agent on h"),
+        "{:?}",
+        status.alerts
+    );
     assert!(status.epoch > epoch + 1, "{status:?}");
     cluster.settle();
     assert!(!cluster.is_active("g0", "h0"));
@@ -84,14 +88,15 @@ fn a_full_etcd_raises_an_alert_and_stops_no_resource() {
     while etcd.database_bytes() < 1_600_000 {
         fill().unwrap();
     }
-    cluster.wait("an alert reports that half of the quota is used", |status| {
-        status.has_alert("cluster", "of its quota")
+    let status = cluster.wait("an alert reports that half of the quota is used", |status| {
+        status.has_alert("cluster", "etcd_warning")
     });
+    assert!(status.alert_texts("cluster").contains("of its quota"), "{:?}", status.alerts);
     while fill().is_ok() {}
     let before = starts_and_stops(cluster);
     cluster.stop_by_hand("g1c");
     cluster.wait("an alert reports that etcd is full", |status| {
-        status.has_alert("cluster", "exceeded its storage quota") && status.runs_on("g0", "h0")
+        status.has_alert("cluster", "state_not_stored") && status.runs_on("g0", "h0")
     });
     assert!(
         cluster.order("stop", &json!({"target": "g0"})).unwrap_err().1.contains("exceeded its storage quota")
@@ -126,7 +131,7 @@ fn a_standby_detaches_from_etcd_and_attaches_again() {
     });
     etcd.members.clear();
     cluster.wait("an alert reports that etcd is down", |status| {
-        status.has_alert("cluster", "etcd is unavailable") && status.runs_on("g1", "h1")
+        status.has_alert("cluster", "state_not_stored") && status.runs_on("g1", "h1")
     });
 
     run_ok(cluster, &["etcd", "detach", "-y"]);
@@ -143,7 +148,7 @@ fn a_standby_detaches_from_etcd_and_attaches_again() {
         status.managers.len() == 3
             && status.group("g1").stopped_by_operator
             && status.group("g1").phase == "stopped"
-            && !status.has_alert("cluster", "")
+            && !status.has_any_alert("cluster")
     });
     assert!(!status.group("g0").managed, "{status:?}");
     run_ok(cluster, &["start", "g1"]);

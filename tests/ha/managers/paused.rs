@@ -103,7 +103,7 @@ fn stopped_during(command: &[&str], words: &'static str) -> Option<Site> {
 fn wake(cluster: &mut Cluster) {
     cluster.manager("m0").signal(Signal::CONT);
     cluster.wait_until("the old leader steps down", |cluster| {
-        read(cluster.manager_log_as("m0")).contains("this manager lost the leadership")
+        harness::log::has_event(&read(cluster.manager_log_as("m0")), "leadership_lost")
     });
 }
 
@@ -136,7 +136,7 @@ fn a_paused_leaders_operation_and_watchdog_lease_have_no_effect() {
     cluster.wait_phase(&["g1"], "stopped");
     run_ok(cluster, &["start", "g1"]);
     let lapses =
-        |cluster: &Cluster| read(cluster.agent_log("h4")).matches("no longer feeding the watchdog").count();
+        |cluster: &Cluster| harness::log::events(&read(cluster.agent_log("h4")), "watchdog_lapsed").len();
     let keepalives = |cluster: &Cluster| read(cluster.directory().join("watchdog0")).len();
     let before = starts_and_stops(cluster);
     let lapsed = lapses(cluster);
@@ -160,7 +160,7 @@ fn a_new_leader_relies_on_a_watchdog_that_it_never_renewed() {
     site.cluster.manager("m0").kill();
     site.cluster.link("h4").cut();
     site.cluster.wait_until("the watchdog lease expires", |cluster| {
-        read(cluster.agent_log("h4")).contains("no longer feeding the watchdog")
+        harness::log::has_event(&read(cluster.agent_log("h4")), "watchdog_lapsed")
     });
     site.cluster.power_off("h4");
     site.cluster.wait_placed(&[("g4", "h0")]);

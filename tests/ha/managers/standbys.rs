@@ -31,8 +31,10 @@ fn a_standby_without_a_fence_agent_or_secret_is_reported_until_it_is_repaired() 
     fs::remove_file(&secret).unwrap();
     let standby = cluster.address().to_owned();
     cluster.wait("an alert names the fence agent and the secret", |status| {
-        status.has_alert(&standby, "fence_rack is not installed")
-            && status.has_alert(&standby, "bmc-password")
+        let shown = status.alert_texts(&standby);
+        status.has_alert(&standby, "standby_not_ready")
+            && shown.contains("fence_rack")
+            && shown.contains("bmc-password")
     });
     assert!(run_ok(cluster, &["status"]).contains("(standby, not ready)"));
     let metrics = cluster.ask_as("m0", "GET", "/metrics", "").unwrap().body;
@@ -40,7 +42,7 @@ fn a_standby_without_a_fence_agent_or_secret_is_reported_until_it_is_repaired() 
 
     cluster.install_fence_agent("fence_rack");
     write_secret(&secret, "hunter2");
-    cluster.wait("the alert has ended", |status| !status.has_alert(&standby, ""));
+    cluster.wait("the alert has ended", |status| !status.has_any_alert(&standby));
 }
 
 /// The first manager has no certificate that the agents accept, so it reaches etcd but no agent.
@@ -65,7 +67,9 @@ fn a_leader_that_never_reached_an_agent_hands_over_and_is_reported_as_a_standby(
 
     site.cluster.start_manager();
     site.cluster.wait_until("the second manager leads and reports the first", |cluster| {
-        cluster.try_status("manager").is_some_and(|status| status.has_alert("stranger", "it cannot reach h0"))
+        cluster.try_status("manager").is_some_and(|status| {
+            status.has_alert("stranger", "standby_not_ready") && status.alert_texts("stranger").contains("h0")
+        })
     });
     site.wait_running();
 }

@@ -51,9 +51,10 @@ fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
     println!("g2 runs again after {:?}", died.elapsed());
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
     assert_eq!((cluster.fenced(), starts_and_stops(cluster)), (vec!["h2 off".to_owned()], before + 2));
-    cluster.wait("an alert reports the frozen etcd member", |status| {
-        status.has_alert("cluster", "does not respond")
+    let status = cluster.wait("an alert reports the frozen etcd member", |status| {
+        status.has_alert("cluster", "etcd_warning")
     });
+    assert!(status.alert_texts("cluster").contains("does not respond"), "{:?}", status.alerts);
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn one_manager_becomes_three() {
     site.join(2);
     site.wait_epoch_after(status.epoch);
     site.cluster.wait_placed(&PAIR);
-    let status = site.cluster.wait("the cluster has no alert", |status| !status.has_alert("cluster", ""));
+    let status = site.cluster.wait("the cluster has no alert", |status| !status.has_any_alert("cluster"));
     assert!(!status.group("g1").managed, "{status:?}");
     assert_eq!(starts_and_stops(&site.cluster), before);
 }

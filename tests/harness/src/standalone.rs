@@ -96,10 +96,10 @@ impl Daemon {
         );
         let mut daemon = Self { process, port: 0, dir, setup };
         // The daemon logs its plain TCP port first, if it has one.
-        let line = daemon.wait_for_log("Listening ");
+        let line = daemon.wait_for_log(crate::log::LISTENING);
         let port = line.rsplit(':').next().unwrap();
         daemon.port = port.trim().parse().unwrap();
-        daemon.wait_for_log("Starting main loop");
+        daemon.wait_for_log(crate::log::SERVING);
         daemon
     }
 

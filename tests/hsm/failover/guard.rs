@@ -8,12 +8,10 @@ use super::{A, B, settings};
 const SECOND_DAEMON_EXIT_CODE: i32 = 69;
 
 fn check_refused(group: &mut FailoverGroup<'_>, case: &str) {
-    let refusals =
-        |group: &mut FailoverGroup<'_>| group.process(B).log().matches("is already serving it").count();
     group.spawn(B);
     let status = group.process(B).wait(wait_limit());
     assert_eq!(status.and_then(|status| status.code()), Some(SECOND_DAEMON_EXIT_CODE), "{case}");
-    assert!(refusals(group) > 0, "{case}");
+    assert!(group.process(B).log().contains("is already serving it"), "{case}");
 }
 
 #[test]

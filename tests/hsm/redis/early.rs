@@ -177,7 +177,7 @@ fn stop_during_recovery_loses_no_request() {
     let (mut daemon, proxy) = start_behind_slow(&bed, &redis);
     daemon.signal(harness::Signal::TERM);
     bed.wait("the daemon has received the signal", || {
-        daemon.log().contains("exiting after the store has been recovered")
+        harness::log::has_event(&daemon.log(), "stop_deferred")
     });
     proxy.slow.store(false, Ordering::SeqCst);
     assert!(daemon.wait_end().success());

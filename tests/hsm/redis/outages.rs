@@ -233,7 +233,7 @@ fn first_daemon_stops_writing_after_a_second_takes_the_keys() {
     second.wait_known(5);
     assert_eq!(queue(&first, 10..12)["enqueued"], 2, "QUEUE must be acknowledged from the spill files");
     bed.wait("the first daemon logs the takeover", || {
-        first.log().contains("another coordinatool has taken over the keys")
+        harness::log::has_event(&first.log(), "redis_taken_over")
     });
     queue(&second, 20..23);
     other_bed.wait("the second daemon's requests are in redis", || {
@@ -376,8 +376,7 @@ fn interrupted_rewrite_starts_over() {
     for round in 0..2 {
         redis.ask::<()>(&["FLUSHALL"]);
         bed.wait("the daemon detects the loss", || {
-            daemon.log().matches("redis lost its data").count() > round
-                || daemon.log().matches("rewriting all requests").count() > round
+            harness::log::events(&daemon.log(), "redis_data_lost").len() > round
         });
         redis.kill();
         redis.start_again();
@@ -389,9 +388,9 @@ fn interrupted_rewrite_starts_over() {
     redis.kill();
     redis.forget();
     queue(&daemon, [9000]);
-    let done = |daemon: &harness::Daemon<'_>| daemon.log().matches("has all requests again").count();
+    let done = |daemon: &harness::Daemon<'_>| harness::log::events(&daemon.log(), "redis_caught_up").len();
     // The earlier rounds may already have logged this message.
-    let noticed = || daemon.log().matches("without data that it had confirmed").count();
+    let noticed = || harness::log::events(&daemon.log(), "redis_data_lost").len();
     let before = (done(&daemon), noticed());
     redis.start_again();
     bed.wait("the daemon detects the loss", || noticed() > before.1);

@@ -69,7 +69,7 @@ fn writes_recovery_and_rewrites_use_tls_and_the_database_of_the_url() {
     let keyspace = redis.ask::<String>(&["INFO", "keyspace"]);
     assert!(keyspace.contains("db3:") && !keyspace.contains("db0:"), "{keyspace}");
     redis.ask::<()>(&["FLUSHALL"]);
-    bed.wait("redis is rewritten", || daemon.log().contains("has all requests again"));
+    bed.wait("redis is rewritten", || harness::log::has_event(&daemon.log(), "redis_caught_up"));
     daemon.crash_and_restart();
     daemon.wait_known(6000);
 }

@@ -169,7 +169,7 @@ fn status_reports_the_store_health() {
     queue(&daemon, [2]);
     bed.wait("the status reports the outage", || {
         let store = status();
-        store["trouble"].as_str().is_some_and(|text| text.contains("redis at")) && store["spilled_bytes"] != 0
+        store["trouble"].is_string() && store["spilled_bytes"] != 0
     });
     let output = bed.client(&["status"], "");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -197,7 +197,7 @@ fn embedded_store_is_the_default_if_no_redis_is_running() {
     command.args(["-v", "--lustre", "none", "--fsname", "testfs0", "--config"]).arg(bed.configuration());
     command.env_remove("COORDINATOOL_REDIS_HOST");
     let mut process = harness::Process::spawn("daemon", command, &bed.log_path("daemon"));
-    bed.wait("the daemon has started", || process.log().contains("Starting main loop"));
+    bed.wait("the daemon has started", || process.log().contains(harness::log::SERVING));
     let warning = format!("no redis at localhost:{port}");
     assert!(process.log().contains(&warning), "{}", process.log());
     assert!(process.log().contains("requests are kept in the embedded store"));

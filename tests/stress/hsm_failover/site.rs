@@ -84,7 +84,7 @@ impl<'bed> Site<'bed> {
 
     /// Returns the number of terms that the daemons have begun.
     pub fn terms(&mut self) -> usize {
-        let terms = |node| self.daemons.process(node).log().matches("becoming the active daemon").count();
+        let terms = |node| harness::log::events(&self.daemons.process(node).log(), "term_begun").len();
         (0..DAEMON_HOSTS.len()).map(terms).sum()
     }
 

@@ -170,7 +170,7 @@ fn a_redis_that_comes_back_empty_loses_nothing() {
         redis.forget();
         run.run_steps(3 * STEPS_PER_PHASE);
         run.redis.as_mut().unwrap().start_again();
-        let count = |run: &Run<'_>| run.daemon.log().matches("has all requests again").count();
+        let count = |run: &Run<'_>| harness::log::events(&run.daemon.log(), "redis_caught_up").len();
         let before = count(&run);
         run.run_until("redis is rewritten", |run| count(run) > before);
         if crash {

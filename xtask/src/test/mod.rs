@@ -17,7 +17,7 @@ use self::runner::Runner;
 use crate::args::Args;
 use crate::debian::Requirement::{self, File, Program};
 use crate::process::{CommandExt, cargo};
-use crate::{Result, debian};
+use crate::{Result, debian, pip};
 
 const REQUIREMENTS: &[Requirement] = &[
     File("/usr/lib/ocf/resource.d/heartbeat/Dummy", "resource-agents"),
@@ -76,6 +76,10 @@ pub fn run(mut args: Args) -> Result {
 
     if tests.iter().any(Test::may_use_browser) {
         axe::install()?;
+    }
+    if tests.iter().any(|test| test.full_name.contains("generated_client")) {
+        // `tests/harness/src/openapi.rs` names this directory.
+        pip::install("openapi-client", &["openapi-python-client==0.29.1", "jsonschema==4.26.0"])?;
     }
     let runner = Runner::new(time_limit)?;
     let outcomes = schedule::run_all(&runner, &tests)?;

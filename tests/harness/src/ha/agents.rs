@@ -202,8 +202,7 @@ fn cgroups(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for log in logs.map(|path| read_log(&path)) {
         for line in log.lines() {
-            let path = line.split_once("its own cgroup under ").map(|(_, rest)| rest);
-            if let Some((path, _)) = path.and_then(|rest| rest.split_once(" (version")) {
+            if let Some(path) = crate::log::field(line, "cgroup") {
                 found.push(PathBuf::from(path));
             }
         }

@@ -209,6 +209,14 @@ impl Cluster {
     /// Returns the reason if the command is rejected or fails.
     pub fn command_with(&self, what: &str, body: &Value) -> Result<String, String> {
         let id = self.order(what, body).map_err(|(_, errors)| errors)?;
+        self.wait_command(id)
+    }
+
+    /// Waits for an accepted command to end, and returns its result.
+    ///
+    /// # Errors
+    /// Returns the reason if the command fails.
+    pub fn wait_command(&self, id: u64) -> Result<String, String> {
         let ended = poll(wait_limit(), || {
             let answer = self.ask("GET", &format!("/api/v1/ha/commands/{id}?wait=5"), "");
             let command: status::Command = answer.response();
@@ -217,7 +225,7 @@ impl Cluster {
         match ended {
             Some(mut end) if end["state"] == "done" => Ok(end.remove("result").unwrap_or_default()),
             Some(mut end) => Err(end.remove("reason").unwrap_or_default()),
-            None => self.fail(&format!("the command {what} did not finish")),
+            None => self.fail(&format!("the command {id} did not finish")),
         }
     }
 

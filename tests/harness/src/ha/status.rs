@@ -76,6 +76,7 @@ pub struct Failure {
 /// A problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Alert {
+    pub kind: String,
     pub severity: String,
     pub object: String,
     pub text: String,
@@ -133,8 +134,18 @@ impl Status {
         self.resource(resource).on.get(host).map_or("none", |seen| &seen.state)
     }
 
-    /// Returns whether an alert about `object` contains `words`.
-    pub fn has_alert(&self, object: &str, words: &str) -> bool {
-        self.alerts.iter().any(|alert| alert.object == object && alert.text.contains(words))
+    /// Returns whether `object` has an alert of a kind that `docs/reference/api.md` lists.
+    pub fn has_alert(&self, object: &str, kind: &str) -> bool {
+        self.alerts.iter().any(|alert| alert.object == object && alert.kind == kind)
+    }
+
+    pub fn has_any_alert(&self, object: &str) -> bool {
+        self.alerts.iter().any(|alert| alert.object == object)
+    }
+
+    /// Returns the texts of all alerts about `object`, one per line.
+    pub fn alert_texts(&self, object: &str) -> String {
+        let alerts = self.alerts.iter().filter(|alert| alert.object == object);
+        alerts.map(|alert| alert.text.as_str()).collect::<Vec<_>>().join("\n")
     }
 }

@@ -213,9 +213,11 @@ fn damage_a_copy(bed: &Testbed, archive: &Path) -> Row {
     flip_bit(&copy);
     assert!(bed.lustre().read(&row.path).finish().is_err(), "a damaged copy was restored");
     bed.wait("the status shows the damage", || {
-        let status = bed.client(&["status"], "");
-        let status = String::from_utf8_lossy(&status.stdout);
-        status.contains("DATA LOST") && status.contains("checksum failure")
+        let output = bed.client(&["hsm", "status", "--json"], "");
+        let status: harness::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let elements = |name: &str| status[name].as_array().cloned().unwrap_or_default();
+        elements("alerts").iter().any(|alert| alert["kind"] == "copy_missing")
+            && elements("movers").iter().any(|mover| mover["report"]["checksum_failures"].as_u64() > Some(0))
     });
     step.end("One bit of a copy is flipped. The checksum catches it: no wrong data is restored");
     show(bed, &["status"]);

@@ -1,0 +1,22 @@
+//! Reads the logs of our programs without depending on their wording.
+
+/// The line with which the daemon, like the C version, announces a port. Scripts read it, so it is fixed.
+pub const LISTENING: &str = "Listening ";
+
+/// The line with which the daemon, like the C version, announces that it serves requests.
+pub const SERVING: &str = "Starting main loop";
+
+/// Returns the lines that have the field `event="NAME"`.
+pub fn events<'a>(log: &'a str, name: &str) -> Vec<&'a str> {
+    let wanted = format!(" event=\"{name}\"");
+    log.lines().filter(|line| line.contains(&wanted)).collect()
+}
+
+pub fn has_event(log: &str, name: &str) -> bool {
+    !events(log, name).is_empty()
+}
+
+/// Returns the value of a field that has no spaces and no quotes.
+pub fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
+    line.rsplit(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
+}
