@@ -1,12 +1,13 @@
 //! Counters and gauges of the coordinator.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A snapshot of the counters since the daemon started. The API and the command line show it.
 ///
 /// Per-kind arrays are in the order restore, remove, archive. They are not serialized, because the status
 /// reports them by name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counters {
     /// Requests accepted from Lustre, `queue` messages, movers' `hai_list` and the store.

@@ -1,6 +1,7 @@
 //! API types for draining: holds, which suspend dispatch independently of the operator's lock.
 
 use coordinatool_base::alert::Severity;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use crate::{AlertKind, HsmAlert, Lock, StatusWith, SuggestedAction, alert};
 pub const STOP_HOLD: &str = "stop";
 
 /// A named reason not to dispatch. Dispatch resumes when the last hold has ended.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Hold {
     /// The name that the caller chose.
@@ -22,7 +23,7 @@ pub struct Hold {
 }
 
 /// The response to `drain` and `undrain`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Drain {
     /// The number of running requests, including recovered ones that a mover may still claim. The drain is

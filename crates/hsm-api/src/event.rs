@@ -1,13 +1,15 @@
 //! The events of the API's event stream.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::alert::ApiAlert;
 use super::text::{Cookie, FidText};
 
 /// The subject of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "EventKind")]
 pub enum Kind {
     /// A request.
     #[default]
@@ -30,8 +32,10 @@ impl Kind {
 pub type ApiEvent = EventWith<ApiAlert>;
 
 /// [`ApiEvent`] for any alert format `A`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, bound(deserialize = "A: Deserialize<'de>"))]
+#[schemars(rename = "Event", bound = "A: JsonSchema")]
+#[schemars(description = "One event of the stream. Fields that do not apply are omitted.")]
 pub struct EventWith<A> {
     /// The time of the event, in nanoseconds since the epoch.
     pub at: i64,

@@ -2,12 +2,13 @@
 
 use coordinatool_base::alert::Severity;
 use coordinatool_hsm_protocol::failover::Epoch;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Alert, AlertKind, HsmAlert, alert};
 
 /// Whether a daemon dispatches requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum DaemonRole {
     Active,
@@ -17,7 +18,7 @@ pub enum DaemonRole {
 }
 
 /// One of the daemons that share a queue.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Daemon {
     /// The host on which it listens for movers, with the port unless that is the default one.
@@ -33,7 +34,7 @@ pub struct Daemon {
 }
 
 /// The daemons that share a queue, as one of them sees them.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Failover {
     /// The name of the daemon that responded.
@@ -59,7 +60,7 @@ pub struct Failover {
 }
 
 /// The body of `POST /api/v1/hsm/switchover`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Switchover {
     /// The name of the standby that should become active, or `None` for any healthy standby.
@@ -67,7 +68,7 @@ pub struct Switchover {
 }
 
 /// The result of a switchover.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SwitchedOver {
     /// The daemon that was active before.

@@ -3,6 +3,7 @@
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::report::MoverReport;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Counts;
@@ -11,7 +12,7 @@ use super::text::{Cookie, Data, FidText};
 use crate::views;
 
 /// The number of occurrences of one error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ErrorCount {
     /// A positive errno.
@@ -21,7 +22,7 @@ pub struct ErrorCount {
 }
 
 /// The bytes transferred for one action and archive id.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ByteCount {
     /// `ARCHIVE`, `RESTORE`.
@@ -39,7 +40,7 @@ impl From<&(Action, u32, u64)> for ByteCount {
 }
 
 /// A mover, which may be connected or disconnected.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Mover {
     /// The id that the mover sent, or `host:port` if it sent none.
@@ -120,7 +121,7 @@ impl Mover {
 }
 
 /// A failed request that is waiting for a retry or for an operator.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DeadLetter {
     /// The file.
@@ -157,7 +158,7 @@ pub struct DeadLetter {
 }
 
 /// The statistics in one line of `top`.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Load {
     /// Requests that are waiting for any reason.
@@ -175,7 +176,7 @@ pub struct Load {
 }
 
 /// The load of an action and archive.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClassLoad {
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
@@ -191,7 +192,7 @@ pub struct ClassLoad {
 }
 
 /// The load of one mover.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NamedLoad {
     /// The mover's id.
@@ -202,7 +203,7 @@ pub struct NamedLoad {
 }
 
 /// The load of one fair-share owner.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OwnerLoad {
     /// `user`, `group`, `project`, `job`, `hint` or `unknown`.
@@ -215,7 +216,7 @@ pub struct OwnerLoad {
 }
 
 /// A batch with queued or running requests.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TagLoad {
     /// The data that the batch's requests share.
@@ -233,7 +234,7 @@ pub struct TagLoad {
 }
 
 /// The current load, grouped in several ways.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Top {
     /// By action and archive id.
@@ -255,7 +256,7 @@ pub struct Top {
 }
 
 /// Requests of one action for files of one MDT.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MdtLoad {
     /// The index of the MDT; `null` if it could not be determined.
@@ -281,7 +282,7 @@ impl Top {
 }
 
 /// The requests that an operator's cancel command affects.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct CancelReport {
     /// Whether this was only a preview, in which nothing was cancelled.
@@ -316,7 +317,7 @@ impl CancelReport {
 }
 
 /// Queued requests that have no eligible mover.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Stranded {
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
@@ -332,7 +333,7 @@ pub struct Stranded {
 }
 
 /// An archive to which movers cannot write.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct PausedArchive {
     /// The archive id.

@@ -2,6 +2,7 @@
 //! adds.
 
 use coordinatool_base::alert as common;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ApiAlert, EventWith, HsmAlert, StatusWith};
@@ -13,8 +14,9 @@ pub type Status = StatusWith<Alert>;
 pub type Event = EventWith<Alert>;
 
 /// The severity of an alert.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "HsmSeverity")]
 pub enum Severity {
     /// Requests are blocked or at risk of being lost.
     #[default]

@@ -1,6 +1,7 @@
 //! API types for requests, the reasons why they wait, and their outcomes.
 
 use coordinatool_base::time::Wall;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Cookie, Data, FidText};
@@ -14,7 +15,7 @@ pub const STATES: [&str; 9] =
     ["queued", "oversized", "held", "limited", "asking", "doubtful", "bound", "settling", "running"];
 
 /// A request.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Request {
     /// The file.
@@ -33,7 +34,7 @@ pub struct Request {
     pub queued: i64,
     /// The time since admission, in milliseconds.
     pub age_ms: u64,
-    /// One of [`STATES`].
+    /// `queued`, `oversized`, `held`, `limited`, `asking`, `doubtful`, `bound`, `settling` or `running`.
     pub state: String,
     /// The mover that runs the request, or the only mover that may run it.
     pub mover: Option<String>,
@@ -59,7 +60,7 @@ impl Request {
 }
 
 /// A reason for the current state of a request.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Reason {
     /// A stable identifier, such as `no_mover` or `file_busy`.
@@ -84,7 +85,7 @@ impl Reason {
 }
 
 /// A failed attempt to run a request.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Attempt {
     /// The cookie that the request had in this attempt.
@@ -112,7 +113,7 @@ impl From<&views::Attempt> for Attempt {
 }
 
 /// Explains why a request is waiting or where it runs.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Explanation {
     /// The request.
@@ -155,7 +156,7 @@ impl Explanation {
 }
 
 /// A position in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Position {
     /// The number of requests ahead in the same queue.
@@ -167,7 +168,7 @@ pub struct Position {
 }
 
 /// A completed request.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Ended {
     /// The file.
@@ -201,7 +202,7 @@ pub struct Ended {
 }
 
 /// The current and the completed requests for a file.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct FileReport {
     /// The file.
@@ -217,7 +218,7 @@ pub struct FileReport {
 }
 
 /// A request that the MDT has but the coordinator does not.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AtMdt {
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.

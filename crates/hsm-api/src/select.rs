@@ -1,6 +1,7 @@
 //! The API's filter for requests.
 
 use coordinatool_hsm_protocol::action::Action;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Cookie, FidText};
@@ -11,7 +12,7 @@ const MAX_FIDS: usize = 1000;
 
 /// A filter for requests. A request matches if it meets every criterion that is set, so an empty filter
 /// matches all requests.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Select {
     /// Matches requests for any of these files.

@@ -1,5 +1,6 @@
 //! API types for the daemon's status.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::alert::ApiAlert;
@@ -9,7 +10,7 @@ use super::flow::{CancelReport, Mover, PausedArchive, Stranded, Top};
 use crate::Counters;
 
 /// A number for each kind of request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counts {
     /// Restores.
@@ -34,7 +35,7 @@ impl Counts {
 }
 
 /// Whether dispatch is locked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Lock {
     /// Requests are dispatched.
@@ -70,8 +71,10 @@ impl From<Lock> for coordinatool_hsm_protocol::message::Lock {
 pub type ApiStatus = StatusWith<ApiAlert>;
 
 /// [`ApiStatus`] for any alert format `A`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, bound(deserialize = "A: Deserialize<'de>"))]
+#[schemars(rename = "Status", bound = "A: JsonSchema")]
+#[schemars(description = "A snapshot of the daemon's state, without the individual requests.")]
 pub struct StatusWith<A> {
     /// The daemon's version.
     pub version: String,
@@ -146,7 +149,7 @@ impl<A> Default for StatusWith<A> {
 
 /// The size of the history of completed requests. The history is kept in memory and does not survive a
 /// restart.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct History {
     /// The current number of entries.
@@ -156,7 +159,7 @@ pub struct History {
 }
 
 /// The type and health of the store.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Store {
     /// The type of the store. It is empty if there is none, in which case a restart loses all requests.

@@ -6,11 +6,13 @@ use std::str::FromStr;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lustreapi_sys::Fid;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A FID that is written in brackets, as Lustre prints it, and parsed with or without them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct FidText(pub Fid);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, JsonSchema)]
+#[schemars(description = "A Lustre FID, such as `[0x200000401:0x1:0x0]`. Input may omit the brackets.")]
+pub struct FidText(#[schemars(with = "String")] pub Fid);
 
 impl fmt::Display for FidText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,8 +30,8 @@ impl FromStr for FidText {
 
 /// A cookie that is written in hexadecimal with `0x`, as Lustre prints it, and can also be parsed from
 /// decimal. It is a JSON string, because not every JSON parser supports 64-bit integers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Cookie(pub u64);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, JsonSchema)]
+pub struct Cookie(#[schemars(with = "String")] pub u64);
 
 impl fmt::Display for Cookie {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,7 +76,7 @@ macro_rules! as_text {
 as_text!(FidText, Cookie);
 
 /// The data that a user passed with a request.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Data {
     /// The data up to the first NUL, with invalid UTF-8 replaced.

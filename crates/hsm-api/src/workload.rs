@@ -1,5 +1,6 @@
 //! API types for programs that submit requests, such as the policy engine.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Cookie, Counts, FidText};
@@ -8,7 +9,7 @@ use super::{Cookie, Counts, FidText};
 pub const MAX_QUERIED_FILES: usize = 1000;
 
 /// Whether the daemon can use more requests.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Workload {
     pub fsname: String,
@@ -20,12 +21,12 @@ pub struct Workload {
     pub running: Counts,
     /// The lowest `hsm.max_requests` of the MDTs whose settings the daemon has read.
     pub max_requests: Option<u64>,
-    /// The setting `history_size`, which limits [`FileActivity::last`].
+    /// The setting `history_size`, which limits how long a file's last request is known.
     pub history_size: u64,
 }
 
 /// The archive and remove requests of several files, at one instant.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileActivities {
     pub fsname: String,
     /// When this daemon became active, in nanoseconds since the epoch. Its history has no earlier results.
@@ -34,8 +35,10 @@ pub struct FileActivities {
     pub files: Vec<FileActivity>,
 }
 
+/// The archive and remove requests of one file.
+///
 /// The flags have no defaults, because a missing one must not make a release appear safe.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileActivity {
     pub fid: FidText,
     /// An archive request is queued or running.
@@ -48,7 +51,7 @@ pub struct FileActivity {
 }
 
 /// A file's latest archive or remove request in the history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LastRequest {
     /// `ARCHIVE` or `REMOVE`.
     pub action: String,

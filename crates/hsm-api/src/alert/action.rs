@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Prints the lists that a reconciliation needs. The administrator replaces `MDS`.
 const LIST_REQUESTS: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests'";
 
 /// What fixes the problem of an alert, or shows more about it. `Display` gives the command line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SuggestedAction {
     ListFailedRequests,
@@ -33,7 +34,7 @@ pub enum SuggestedAction {
 }
 
 /// A value of `ctool hsm reconcile --adopt`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AdoptOption {
     Own,

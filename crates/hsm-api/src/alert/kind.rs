@@ -1,9 +1,10 @@
 //! The kinds of HSM alerts.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The condition that an alert reports. The subject is empty unless a variant names one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
     /// The archive has no copy of released files.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 pub use action::{AdoptOption, SuggestedAction};
 use coordinatool_base::alert::{Alert, AlertId, Severity};
 pub use kind::AlertKind;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -61,8 +62,9 @@ impl StartTimes {
 }
 
 /// An alert as the API sends it: one JSON object with the common and the released fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
+#[schemars(rename = "HsmAlert", !from)]
 pub struct ApiAlert {
     #[serde(flatten)]
     pub common: HsmAlert,
