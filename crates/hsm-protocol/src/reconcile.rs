@@ -1,6 +1,7 @@
 //! Input and result of reconciliation, which compares the MDTs' request listings with the coordinator's
 //! requests.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::action::ActionItem;
@@ -72,7 +73,7 @@ pub enum ListedStatus {
 }
 
 /// The result of a reconciliation, as the API and the command line show it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Reconciled {
     /// Origin of the listing.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The daemon keeps at most this many unavailable destinations of one mover.
@@ -12,7 +13,7 @@ const MAX_TEXT_CHARS: usize = 1024;
 const MAX_USED_IDS: usize = 4096;
 
 /// A mover's own statistics. The counters start at zero when the mover starts.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MoverReport {
     /// File data copied to the archive, including that of running and failed requests.
@@ -31,7 +32,7 @@ pub struct MoverReport {
 }
 
 /// A directory or bucket that a mover cannot use.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct UnavailableDestination {
     pub location: String,
@@ -55,7 +56,7 @@ impl MoverReport {
 
 /// The archive ids that are known to have held copies. An empty directory is not adopted for one of them,
 /// because it is probably the mount point of an archive that is not mounted.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct UsedArchives(BTreeSet<u32>);
 
