@@ -58,7 +58,7 @@ pub fn records(data: &[u8]) {
                 _ => {}
             }
         }
-        election.status(now.mono).alerts();
+        election.status(now.mono).hsm_alerts();
         let _ = election.successor(now.mono, None);
     }
     panic!("the standby has not taken over");

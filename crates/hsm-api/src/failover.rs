@@ -5,7 +5,7 @@ use coordinatool_hsm_protocol::failover::Epoch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Alert, AlertKind, HsmAlert, alert};
+use crate::{AlertKind, HsmAlert, alert};
 
 /// Whether a daemon dispatches requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -118,11 +118,6 @@ impl Failover {
             alerts.push(alert::new(Severity::Warning, AlertKind::NoStandby, "", text.to_owned(), None));
         }
         alerts
-    }
-
-    /// Returns [`Self::hsm_alerts`] in the released format.
-    pub fn alerts(&self) -> Vec<Alert> {
-        self.hsm_alerts().iter().map(Alert::from).collect()
     }
 
     fn no_active_daemon_alert(&self) -> Option<HsmAlert> {

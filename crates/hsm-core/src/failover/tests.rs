@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::{Now, Wall};
+use coordinatool_hsm_api::AlertKind;
 
 use super::*;
 
@@ -171,8 +172,8 @@ impl Site {
         self.nodes[index].term.clone().unwrap()
     }
 
-    fn alerts(&self, index: usize) -> Vec<String> {
-        self.nodes[index].election.status(self.now).alerts().into_iter().map(|alert| alert.kind).collect()
+    fn alerts(&self, index: usize) -> Vec<AlertKind> {
+        self.nodes[index].election.status(self.now).hsm_alerts().into_iter().map(|alert| alert.kind).collect()
     }
 
     /// Promotes a copy of the first master, and returns its index.
@@ -239,7 +240,7 @@ fn the_lease_is_taken_back_if_the_chosen_standby_has_died() {
     site.finish(A, Finish::Clean { successor: Some("b".into()) });
     assert!(site.until(|site| site.acts(A)) >= DEFAULT_TIMEOUT);
     site.pass(DEFAULT_TIMEOUT);
-    assert_eq!(site.alerts(A), ["standby_unhealthy", "no_standby"]);
+    assert_eq!(site.alerts(A), [AlertKind::StandbyUnhealthy, AlertKind::NoStandby]);
     assert_eq!(site.nodes[A].election.successor(site.now, None), Err(SwitchoverError::NoStandby));
 }
 
@@ -262,7 +263,7 @@ fn after_a_redis_outage_the_daemon_with_the_requests_goes_first() {
         site.nodes.iter_mut().for_each(|node| node.redis = None);
         site.pass(DEFAULT_TIMEOUT * 3);
         assert!(!site.acts(A));
-        assert_eq!(site.alerts(B), ["no_active_daemon"]);
+        assert_eq!(site.alerts(B), [AlertKind::NoActiveDaemon]);
         let master = site.promote_replica();
         site.masters[1].lease.take_if(|_| !keeps_data);
         site.nodes.iter_mut().for_each(|node| node.redis = master);
@@ -313,7 +314,7 @@ fn a_daemon_that_leaves_releases_its_lease_and_deletes_its_record() {
     site.handle(A, Event::Leave);
     assert!(site.nodes[A].election.has_left());
     assert!(site.until(|site| site.acts(B)) <= Duration::from_millis(100));
-    assert_eq!(site.alerts(B), ["no_standby"]);
+    assert_eq!(site.alerts(B), [AlertKind::NoStandby]);
 }
 
 #[test]
