@@ -12,6 +12,10 @@ use coordinatool_hsm_protocol::action::Action;
 use crate::UnresponsiveMover;
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
+/// The subject of an alert that is not about one object.
+const WHOLE_DAEMON: &str = "";
+/// No command fixes the problem or shows more about it.
+const NO_ACTION: Option<SuggestedAction> = None;
 
 /// The input from which alerts are derived.
 #[derive(Debug, Clone, Copy)]
@@ -93,7 +97,7 @@ fn missing_copies(facts: &Facts<'_>) -> Option<HsmAlert> {
         plural(count, "released file"),
         files.join(", ")
     );
-    Some(alert::new(Critical, AlertKind::CopyMissing, "", text, Some(ListFailedRequests)))
+    Some(alert::new(Critical, AlertKind::CopyMissing, WHOLE_DAEMON, text, Some(ListFailedRequests)))
 }
 
 fn locked(facts: &Facts<'_>) -> Option<HsmAlert> {
@@ -110,7 +114,7 @@ fn locked(facts: &Facts<'_>) -> Option<HsmAlert> {
             "the coordinator is locked and will exit when the running requests have completed".to_owned()
         }
     };
-    Some(alert::new(Warning, AlertKind::Locked, "", text, Some(SuggestedAction::Unlock)))
+    Some(alert::new(Warning, AlertKind::Locked, WHOLE_DAEMON, text, Some(SuggestedAction::Unlock)))
 }
 
 fn add_store_load_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
@@ -119,12 +123,12 @@ fn add_store_load_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
         let text = format!(
             "the store is full: {lost} would be lost in a crash, and clients cannot queue new requests"
         );
-        alerts.push(alert::new(Critical, AlertKind::StoreFull, "", text, None));
+        alerts.push(alert::new(Critical, AlertKind::StoreFull, WHOLE_DAEMON, text, NO_ACTION));
     }
 
     if facts.store_behind {
         let text = "the store is too slow: messages from movers are not read until it catches up".to_owned();
-        alerts.push(alert::new(Critical, AlertKind::StoreBehind, "", text, None));
+        alerts.push(alert::new(Critical, AlertKind::StoreBehind, WHOLE_DAEMON, text, NO_ACTION));
     }
 }
 
@@ -195,11 +199,17 @@ fn paused_archive(paused: &PausedArchive, facts: &Facts<'_>) -> HsmAlert {
 /// Adds the alerts for MDT settings that may prevent the delivery of requests, for requests that wait at the
 /// MDTs, and for requests that an MDT may have forgotten.
 fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
-    for (severity, obstacle) in facts.obstacles {
+    for (severity, setting_problem) in facts.obstacles {
         // A low limit at the MDT may be deliberate, so warn only if requests are waiting there.
         let severity = Severity::from(*severity);
         if severity == Critical || facts.waiting_at_mdts > 0 {
-            alerts.push(alert::new(severity, AlertKind::MdtSettings, obstacle, obstacle.clone(), None));
+            alerts.push(alert::new(
+                severity,
+                AlertKind::MdtSettings,
+                setting_problem,
+                setting_problem.clone(),
+                NO_ACTION,
+            ));
         }
     }
 
@@ -208,15 +218,16 @@ fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
             "{} waiting at the MDTs and not yet delivered to the coordinator (as of the last reconciliation)",
             plural(facts.waiting_at_mdts, "request")
         );
-        alerts.push(alert::new(Warning, AlertKind::WaitingAtMdts, "", text, None));
+        alerts.push(alert::new(Warning, AlertKind::WaitingAtMdts, WHOLE_DAEMON, text, NO_ACTION));
     }
 
-    if facts.counters.doubtful > 0 {
+    let maybe_forgotten = facts.counters.doubtful;
+    if maybe_forgotten > 0 {
         let text = format!(
             "{} held back: an MDT may have lost its requests in a restart, or is not responding",
-            plural(facts.counters.doubtful, "request")
+            plural(maybe_forgotten, "request")
         );
-        alerts.push(alert::new(Warning, AlertKind::Doubtful, "", text, None));
+        alerts.push(alert::new(Warning, AlertKind::Doubtful, WHOLE_DAEMON, text, NO_ACTION));
     }
 }
 
@@ -225,7 +236,7 @@ fn refused_copytool(id: &str, peer: &str) -> HsmAlert {
         "the copytool at {peer} was refused because another copytool already uses the id {id}; \
          give each copytool on a host its own COORDINATOOL_CLIENT_ID"
     );
-    alert::new(Warning, AlertKind::Refused, id, text, None)
+    alert::new(Warning, AlertKind::Refused, id, text, NO_ACTION)
 }
 
 /// Adds the alerts for one mover: one for each destination that it reports as unavailable, and one each if it
@@ -236,7 +247,7 @@ fn add_mover_alerts(mover: &Mover, alerts: &mut Vec<HsmAlert>) {
     for destination in mover.report.iter().flat_map(|report| &report.unavailable) {
         let subject = format!("{id} {}", destination.location);
         let text = format!("mover {id}: {}", destination.reason);
-        alerts.push(alert::new(Critical, AlertKind::ArchiveUnavailable, &subject, text, None));
+        alerts.push(alert::new(Critical, AlertKind::ArchiveUnavailable, &subject, text, NO_ACTION));
     }
 
     let assigned = mover.running.sum();
@@ -281,7 +292,7 @@ fn failed_requests(facts: &Facts<'_>) -> Option<HsmAlert> {
             "; {unlisted} of them did not fit into the list of failed requests (see the dead_letters setting)"
         ));
     }
-    Some(alert::new(Warning, AlertKind::Failed, "", text, Some(ListFailedRequests)))
+    Some(alert::new(Warning, AlertKind::Failed, WHOLE_DAEMON, text, Some(ListFailedRequests)))
 }
 
 fn pending_completions(counters: &Counters) -> Option<HsmAlert> {
@@ -289,7 +300,7 @@ fn pending_completions(counters: &Counters) -> Option<HsmAlert> {
         return None;
     }
     let text = format!("{} waiting to be accepted by an MDT", plural(counters.ending, "request completion"));
-    Some(alert::new(Warning, AlertKind::PendingEnds, "", text, None))
+    Some(alert::new(Warning, AlertKind::PendingEnds, WHOLE_DAEMON, text, NO_ACTION))
 }
 
 /// Returns the alert for released files whose copies were not found while some movers could not be tried.
@@ -304,7 +315,7 @@ pub fn unconfirmed_copies(count: u64, files: &[String]) -> Option<HsmAlert> {
         plural(count, "released file"),
         files.join(", ")
     );
-    Some(alert::new(Warning, AlertKind::CopyNotFound, "", text, Some(ListMovers)))
+    Some(alert::new(Warning, AlertKind::CopyNotFound, WHOLE_DAEMON, text, Some(ListMovers)))
 }
 
 /// Returns the alert for a connected mover that has stopped renewing its lease.
@@ -323,22 +334,19 @@ pub fn unresponsive_mover(mover: &UnresponsiveMover) -> HsmAlert {
 /// Returns the alerts about the health and the settings of the store.
 pub fn from_store(store: &Store) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
+    // Redis does not accept changes.
     if let Some(trouble) = &store.trouble {
         let text = format!(
             "{trouble}; the missing changes are buffered on this node's disk ({} bytes)",
             store.spilled_bytes
         );
-        alerts.push(alert::new(Critical, AlertKind::StoreTrouble, "", text, None));
+        alerts.push(alert::new(Critical, AlertKind::StoreTrouble, WHOLE_DAEMON, text, NO_ACTION));
     }
 
     for warning in &store.warnings {
-        alerts.push(alert::new(
-            Warning,
-            AlertKind::StoreSettings,
-            warning,
-            format!("redis: {warning}"),
-            None,
-        ));
+        // The warning is also the subject, so that each setting has an alert of its own.
+        let text = format!("redis: {warning}");
+        alerts.push(alert::new(Warning, AlertKind::StoreSettings, warning, text, NO_ACTION));
     }
 
     if store.set_aside > 0 {
@@ -346,7 +354,7 @@ pub fn from_store(store: &Store) -> Vec<HsmAlert> {
             "{} in the store could not be read at startup and had to be set aside",
             plural(store.set_aside, "record")
         );
-        alerts.push(alert::new(Warning, AlertKind::StoreSetAside, "", text, None));
+        alerts.push(alert::new(Warning, AlertKind::StoreSetAside, WHOLE_DAEMON, text, NO_ACTION));
     }
     alerts
 }

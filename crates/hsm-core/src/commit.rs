@@ -25,13 +25,17 @@ impl<P: Peers> Route<P> for Effect {
     /// Puts an effect into its peer's outbox or into `gate`, where it waits until its commit is durable. Only
     /// a probe starts at once. Output for a peer that has disconnected is dropped. If that output is a
     /// `status` reply, its cursor is returned, so that the caller can release it.
+    ///
+    /// `commit` is the number of the commit that the effect's own step has written, and `fsname` is the name
+    /// that work lists carry.
     #[inline]
     fn route(self, gate: &mut Gate<Self>, commit: u64, fsname: &str, peers: &mut P) -> Option<StatusCursor> {
         match self {
             // Wait for the latest commit even if this `queue` stored nothing. It may have skipped duplicates
             // that another client has just sent, and those must be durable before they are acknowledged.
             Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
-                peers.post(conn, gate.last(), |outbox| outbox.push_queue(gate.last(), reply));
+                let latest_commit = gate.last();
+                peers.post(conn, latest_commit, |outbox| outbox.push_queue(latest_commit, reply));
             }
 
             // Other output for a peer waits for the commit of its own step.
@@ -42,7 +46,8 @@ impl<P: Peers> Route<P> for Effect {
                 peers.post(conn, commit, |outbox| outbox.push(commit, |out| write_work(&list, fsname, out)));
             }
             Effect::Status { conn, cursor } => {
-                if !peers.post(conn, commit, |outbox| outbox.push_status(commit, cursor)) {
+                let is_connected = peers.post(conn, commit, |outbox| outbox.push_status(commit, cursor));
+                if !is_connected {
                     return Some(cursor);
                 }
             }
@@ -50,6 +55,7 @@ impl<P: Peers> Route<P> for Effect {
                 peers.post(conn, commit, |outbox| outbox.push_close(commit, reason));
             }
 
+            // A probe tests whether a peer is alive. It reveals no state, so it need not wait.
             Effect::Probe { conn } => peers.probe(conn),
             other => gate.hold(commit, other),
         }

@@ -69,17 +69,17 @@ impl Context {
     }
 
     /// Requests an immediate tick, so that sliced work continues.
-    pub(crate) fn slice_later(&mut self) {
+    pub(crate) fn request_next_step(&mut self) {
         self.next_slice = Some(self.now.mono);
     }
 
-    /// Returns when [`Self::slice_later`] was last called, if its tick is still pending.
+    /// Returns when [`Self::request_next_step`] was last called, if its tick is still pending.
     pub(crate) fn next_slice(&self) -> Option<Mono> {
         self.next_slice
     }
 
-    /// Clears the pending tick that [`Self::slice_later`] requested.
-    pub(crate) fn begin_slice(&mut self) {
+    /// Clears the pending tick that [`Self::request_next_step`] requested.
+    pub(crate) fn clear_step_request(&mut self) {
         self.next_slice = None;
     }
 

@@ -1,5 +1,7 @@
 //! Linux `errno` values that the core needs in addition to those of the mover protocol crate.
 
+/// The status of a request or a call that has succeeded.
+pub(crate) const SUCCESS: i32 = 0;
 pub(crate) const EPERM: i32 = 1;
 pub(crate) const EIO: i32 = 5;
 pub(crate) const ENXIO: i32 = 6;

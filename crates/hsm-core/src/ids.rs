@@ -93,7 +93,7 @@ ids! {
 
 impl TapeId {
     /// Placeholder for requests that the locator has not located yet.
-    pub(crate) const PENDING: Self = Self::FIRST;
+    pub(crate) const AWAITING_LOCATOR: Self = Self::FIRST;
     /// Placeholder for a request whose location is outdated, for example after a configuration change.
-    pub(crate) const LAPSED: Self = Self(NIL - 1);
+    pub(crate) const OUTDATED: Self = Self(NIL - 1);
 }

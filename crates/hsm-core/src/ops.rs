@@ -18,7 +18,8 @@ pub use crate::released::{alerts, store_alerts};
 use crate::{NoEligibleMover, mover_views, views};
 
 impl From<&mover_views::MoverView> for Mover {
-    /// Converts a mover's view into the API's form, in which times are nanoseconds since the epoch.
+    /// Converts a mover's view into the API's form, in which times are nanoseconds since the epoch. The
+    /// fields have the same names and meanings in both types.
     fn from(view: &mover_views::MoverView) -> Self {
         let (away_since, away_until) = view.away.map(|(since, until)| (since.0, until.0)).unzip();
         let (recent_errors, recent_successes) = view.recent;
@@ -33,6 +34,7 @@ impl From<&mover_views::MoverView> for Mover {
             waiting: view.waiting,
             archive_ids: view.archive_ids.clone(),
             running: Counts::from(view.running.map(u64::from)),
+            // The limits that the mover itself has set. `limit` is the operator's.
             most: view.most,
             done: Counts::from(view.done),
             failed: view.failed,

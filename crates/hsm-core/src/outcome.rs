@@ -36,9 +36,18 @@ pub(super) enum UntriedMover {
     NoneLeft,
 }
 
+/// How the movers that can search for a missing copy have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MoverSetChange {
+    /// A mover has become available or unavailable. This never proves that a copy is lost.
+    Availability,
+    /// A mover was removed for good. If it was the last untried one, the copy counts as lost.
+    Removal,
+}
+
 /// Whether a mover's error is attributed to the archive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Blame {
+pub(super) enum ArchiveAtFault {
     /// The error is unrelated to the archive.
     No,
     /// The archive may be the cause.

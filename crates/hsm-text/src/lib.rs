@@ -115,9 +115,14 @@ fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
 
 /// Describes one request: its state, the reasons for it, and its details.
 ///
-/// `title` names the file. `now` is in nanoseconds since the epoch, and `moment` formats such a time. The end
-/// of a reason is shown only if it is in the future.
-fn explain(explanation: &Explanation, title: &str, now: i64, moment: fn(i64) -> String, out: &mut String) {
+/// `title` names the file. `now` is in nanoseconds since the epoch, and `format_time` formats such a time.
+fn explain(
+    explanation: &Explanation,
+    title: &str,
+    now: i64,
+    format_time: fn(i64) -> String,
+    out: &mut String,
+) {
     let request = &explanation.request;
     out.push_str(&format!(
         "{title}: {} for archive {}, cookie {}, {} for {}\n",
@@ -128,16 +133,7 @@ fn explain(explanation: &Explanation, title: &str, now: i64, moment: fn(i64) -> 
         milliseconds(request.age_ms)
     ));
 
-    // The first reason is the most important one.
-    let mut label = if request.state == "running" { "now" } else { "waiting" };
-    for reason in &explanation.reasons {
-        let until = match reason.until {
-            Some(until) if until > now => format!(" (until {})", moment(until)),
-            _ => String::new(),
-        };
-        out.push_str(&format!("  {label}: {}{until}\n", one_line(&reason.text)));
-        label = "also";
-    }
+    add_reasons(explanation, now, format_time, out);
 
     if let Some(position) = explanation.position {
         let about = if position.exact { "" } else { "about " };
@@ -153,6 +149,20 @@ fn explain(explanation: &Explanation, title: &str, now: i64, moment: fn(i64) -> 
     add_notes(explanation, out);
     for attempt in &explanation.attempts {
         out.push_str(&format!("  failed attempt: {}\n", attempt_line(attempt, now)));
+    }
+}
+
+/// Adds a line for each reason, with its end if that is in the future.
+fn add_reasons(explanation: &Explanation, now: i64, format_time: fn(i64) -> String, out: &mut String) {
+    // The first reason is the most important one.
+    let mut label = if explanation.request.state == "running" { "now" } else { "waiting" };
+    for reason in &explanation.reasons {
+        let until = match reason.until {
+            Some(until) if until > now => format!(" (until {})", format_time(until)),
+            _ => String::new(),
+        };
+        out.push_str(&format!("  {label}: {}{until}\n", one_line(&reason.text)));
+        label = "also";
     }
 }
 

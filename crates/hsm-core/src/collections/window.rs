@@ -44,6 +44,10 @@ impl Window {
         }
     }
 
+    pub(crate) fn add_error(&mut self, length: Duration, now: Mono) {
+        self.add(length, now, false);
+    }
+
     /// Returns the numbers of errors and successes in the window.
     pub(crate) fn counts(mut self, length: Duration, now: Mono) -> (u32, u32) {
         self.advance(length, now);

@@ -150,6 +150,7 @@ impl Default for HsmConfig {
             // Lustre.
             fsname: String::new(),
             archive_ids: Vec::new(),
+            // No checks before dispatch, because there may be no MDT to query.
             ask_lustre: false,
             store_used_archives: false,
             request_timeout: Duration::from_secs(3600),
@@ -159,6 +160,7 @@ impl Default for HsmConfig {
             // Movers.
             client_grace: Duration::from_secs(600),
             lease: Duration::from_secs(60),
+            // Recovered requests are dispatched at once, without time for movers to claim them.
             settle: Duration::ZERO,
             quarantine: QuarantineConfig::default(),
             archive_pause: Duration::from_secs(60),
@@ -175,6 +177,8 @@ impl Default for HsmConfig {
             limits: Limits::default(),
 
             // Requests that fail, or have no eligible mover.
+            // `dead_letters` is the length of the list of failed requests, and "stranded" ones have no
+            // eligible mover.
             dead_letters: 10_000,
             retry_limit: 0,
             retry_backoff: Duration::from_secs(60),

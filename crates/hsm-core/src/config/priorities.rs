@@ -47,7 +47,7 @@ impl Priority {
         by_priority.iter().copied()
     }
 
-    pub(crate) fn at(self) -> usize {
+    pub(crate) fn index(self) -> usize {
         self as usize
     }
 

@@ -9,7 +9,7 @@ use crate::effect::Effects;
 use crate::errno::{EINVAL, ENOSPC};
 use crate::event::ConnId;
 use crate::ids::Handle;
-use crate::table::{LISTED, RECOVERED, REDELIVERED, State};
+use crate::table::{MAY_PREDATE_DAEMON, NO_FLAGS, REDELIVERED, State, UNCONFIRMED_BY_MDT};
 use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
@@ -31,6 +31,15 @@ fn refusal(status: i32, error: &'static str) -> Reply {
     Reply::Queue { enqueued: 0, skipped: 0, status, error }
 }
 
+/// The timestamp of an item that is to get the present time when it is admitted.
+const NO_TIMESTAMP: i64 = 0;
+
+/// Returns whether a client may queue this item. Only the MDT may send cancels, and only a remove may lack an
+/// archive id.
+fn may_be_queued(item: &ActionItem) -> bool {
+    item.action != Action::Cancel && (item.archive_id != 0 || item.action == Action::Remove)
+}
+
 impl Coordinator {
     /// Handles a list from Lustre's kernel pipe (KUC). Its requests are accepted even when the store is full,
     /// because the MDT has no other coordinator to send them to.
@@ -40,15 +49,15 @@ impl Coordinator {
                 self.cancel(item, effects);
                 continue;
             }
-            item.timestamp = 0;
-            self.admit_and_queue(item, 0, effects);
+            item.timestamp = NO_TIMESTAMP;
+            self.admit_and_queue(item, NO_FLAGS, effects);
         }
     }
 
-    /// Handles a `queue` message. Valid items are admitted even if other items are invalid.
+    /// Handles a `queue` message, with which a client submits a saved list of requests. Valid items are
+    /// admitted even if other items are invalid, and a request that is already known counts as skipped.
     ///
-    /// The whole message is refused if it has no list of items, names another file system, or arrives while
-    /// the store is full. The reply counts a request that is already known as skipped.
+    /// The error replies are part of the C-compatible protocol, including the signs of their statuses.
     pub(super) fn handle_queue(&mut self, conn: ConnId, queue: Queue, effects: &mut Effects) {
         let Some(items) = queue.items else {
             return effects.reply(conn, refusal(EINVAL, "No hsm_action_items set"));
@@ -60,22 +69,26 @@ impl Coordinator {
             return effects.reply(conn, refusal(-ENOSPC, "No space left on device"));
         }
 
-        // Without Lustre, queued requests stand in for the MDT's deliveries, so they are not marked as coming
-        // from a list.
-        let marks = if self.cx.config.ask_lustre { RECOVERED | LISTED } else { RECOVERED };
+        // The list may be outdated, so the MDT must confirm each request before it runs. Without Lustre,
+        // nothing could confirm it.
+        let origin_flags = if self.cx.config.ask_lustre {
+            MAY_PREDATE_DAEMON | UNCONFIRMED_BY_MDT
+        } else {
+            MAY_PREDATE_DAEMON
+        };
         let mut invalid = queue.bad_items;
         let mut enqueued = 0;
         let mut skipped = 0;
         for mut item in items {
-            // Only the MDT may send cancels, and only a remove may lack an archive id.
-            if item.action == Action::Cancel || (item.archive_id == 0 && item.action != Action::Remove) {
+            if !may_be_queued(&item) {
                 invalid += 1;
                 continue;
             }
 
-            // Ignore the client's timestamp: `admit` then assigns the present time.
-            item.timestamp = 0;
-            if self.admit_and_queue(item, marks, effects) {
+            // The request's age counts from now, whatever timestamp the client has sent.
+            item.timestamp = NO_TIMESTAMP;
+            let is_new = self.admit_and_queue(item, origin_flags, effects);
+            if is_new {
                 enqueued += 1;
             } else {
                 skipped += 1;
@@ -89,22 +102,27 @@ impl Coordinator {
 
     /// Admits and queues a request, or handles it as a duplicate. Returns whether it was new.
     ///
-    /// `marks` gives its origin. It is 0 for a fresh delivery from the MDT, and includes [`RECOVERED`] if the
-    /// request may predate the daemon's start. [`LISTED`] means that it comes from a saved list, which may be
-    /// outdated, truncated or from another file system. Such an entry therefore does not count as a new
-    /// delivery of a known request.
-    pub(super) fn admit_and_queue(&mut self, item: ActionItem, marks: u16, effects: &mut Effects) -> bool {
+    /// `origin_flags` gives its origin. It is [`NO_FLAGS`] for a fresh delivery from the MDT, and includes
+    /// [`MAY_PREDATE_DAEMON`] if the request may predate the daemon's start. [`UNCONFIRMED_BY_MDT`] means
+    /// that it comes from a saved list, which may be outdated, truncated or from another file system. Such an
+    /// entry therefore does not count as a new delivery of a known request.
+    pub(super) fn admit_and_queue(
+        &mut self,
+        item: ActionItem,
+        origin_flags: u16,
+        effects: &mut Effects,
+    ) -> bool {
         let Some(known) = self.cx.table.find(item.key()) else {
             let earlier = self.cx.table.find_by_cookie(item.key());
-            let Some(new) = self.admit(item, marks, effects) else { return false };
-            self.claim_cookie(new, earlier, effects);
+            let Some(new) = self.admit(item, origin_flags, effects) else { return false };
+            self.take_over_cookie(new, earlier, effects);
             self.enqueue_admitted(new, effects);
             return true;
         };
 
         self.cx.counts.duplicates += 1;
         self.cx.table.add_alias(known, item.dfid);
-        if marks & LISTED == 0 {
+        if origin_flags & UNCONFIRMED_BY_MDT == 0 {
             self.delivered_again(known, item.dfid, effects);
         } else {
             tracing::info!(key = %item.key(), "skipping a request from a queued list: it is already known");
@@ -114,7 +132,7 @@ impl Coordinator {
 
     /// Queues a newly admitted request, or sets it aside if it cannot be dispatched yet.
     fn enqueue_admitted(&mut self, handle: Handle, effects: &mut Effects) {
-        self.report(handle, ReportLine::Assign, effects);
+        self.write_report_line(handle, ReportLine::Queued, effects);
         if self.mdt.hold_if_bound(&mut self.cx, handle) {
             return;
         }
@@ -137,7 +155,7 @@ impl Coordinator {
         let key = request.key();
         if request.state == State::Running {
             // The MDT expects the request to run again if the current attempt fails.
-            self.cx.table.set(handle, REDELIVERED, true);
+            self.cx.table.set_flags(handle, REDELIVERED);
             self.cx.counts.redeliveries += 1;
             tracing::info!(%key, "received a duplicate of a running request");
         } else {
@@ -149,12 +167,12 @@ impl Coordinator {
 
     /// Adds a new request to the table and the store, and leaves it detached. An existing timestamp is kept.
     ///
-    /// Returns `None` for a cancel or an invalid FID. The request must not be in the table yet. `marks` are
-    /// the flags that `admit_and_queue` describes.
+    /// Returns `None` for a cancel or an invalid FID. The request must not be in the table yet.
+    /// `origin_flags` are set on the request, and record whether it is a fresh delivery from the MDT.
     pub(super) fn admit(
         &mut self,
         mut item: ActionItem,
-        marks: u16,
+        origin_flags: u16,
         effects: &mut Effects,
     ) -> Option<Handle> {
         let kind = Kind::of(item.action)?;
@@ -165,15 +183,16 @@ impl Coordinator {
             return None;
         }
 
-        if item.timestamp <= 0 {
+        if item.timestamp <= NO_TIMESTAMP {
             item.timestamp = self.cx.next_timestamp();
         }
         let handle = self.insert(&item, kind);
-        self.cx.table.set(handle, marks, true);
+        self.cx.table.set_flags(handle, origin_flags);
         // A newer ARCHIVE supersedes the resubmitted REMOVEs of its file.
-        self.mdt.order_after_resubmission(&self.cx, handle, effects);
+        self.mdt.supersede_resubmitted_removes(&self.cx, handle, effects);
 
-        // A full store does not reject the request. `persist_slice` stores it once there is space.
+        // The MDT does not deliver the request again, so a full store must not reject it. It is stored once
+        // there is space.
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
             // Only `info`: the shell has already logged that the store is full, and the status counts these
@@ -183,8 +202,8 @@ impl Coordinator {
             self.store(handle, item, effects);
         }
 
-        self.views.request_changed(&self.cx, handle, None, RequestChange::Admitted);
-        self.report(handle, ReportLine::New, effects);
+        self.views.announce_request(&self.cx, handle, RequestChange::Admitted);
+        self.write_report_line(handle, ReportLine::New, effects);
         Some(handle)
     }
 

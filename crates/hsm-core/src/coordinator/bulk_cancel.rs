@@ -28,9 +28,9 @@ const SCANS_PER_SLICE_UNIT: usize = 8;
 #[derive(Debug)]
 pub(super) struct BulkCancel {
     select: Select,
-    examples: usize,
+    max_examples: usize,
     /// The timestamp of the newest request when the command arrived. Later requests are not cancelled.
-    up_to: i64,
+    newest_timestamp: i64,
     cursor: Cursor,
     report: CancelReport,
 }
@@ -54,8 +54,8 @@ impl BulkCancel {
         }
         Ok(Self {
             select,
-            examples: examples.min(MAX_EXAMPLES),
-            up_to: cx.last_timestamp(),
+            max_examples: examples.min(MAX_EXAMPLES),
+            newest_timestamp: cx.last_timestamp(),
             cursor: Cursor::default(),
             report: CancelReport { preview, ..CancelReport::default() },
         })
@@ -69,7 +69,7 @@ impl Coordinator {
     /// are in progress.
     pub(super) fn start_bulk_cancel(
         &mut self,
-        ask: OperatorCommandId,
+        command_id: OperatorCommandId,
         mut cancel: BulkCancel,
         effects: &mut Effects,
     ) -> Result<Option<OperatorReply>, CommandError> {
@@ -79,8 +79,8 @@ impl Coordinator {
 
         // A scan of all requests is too long for one step, so `bulk_cancel_slice` runs it and replies.
         if cancel.select.fids.is_empty() {
-            self.bulk_cancels.insert(ask, cancel);
-            self.cx.slice_later();
+            self.bulk_cancels.insert(command_id, cancel);
+            self.cx.request_next_step();
             return Ok(None);
         }
 
@@ -98,11 +98,11 @@ impl Coordinator {
         Ok(Some(OperatorReply::Cancel(cancel.report)))
     }
 
-    /// Continues the cancel commands in progress, one after another, within `budget`. Sends the reply to each
-    /// command that finishes.
+    /// Continues the operators' cancel commands, one after another. `budget` is the amount of background work
+    /// that is left for this step. Sends the reply to each command that finishes.
     pub(super) fn bulk_cancel_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
         while *budget > 0 {
-            let Some((ask, mut cancel)) = self.bulk_cancels.pop_first() else {
+            let Some((command_id, mut cancel)) = self.bulk_cancels.pop_first() else {
                 return;
             };
 
@@ -116,9 +116,8 @@ impl Coordinator {
 
             // The budget ran out before the end of the table, so the next slice continues the scan.
             if cancel.cursor.unless_finished(&self.cx.table).is_some() {
-                let scanned = u64::from(cancel.cursor.0) * u64::from(PROGRESS_COMPLETE);
-                cancel.report.progress = (scanned / u64::from(self.cx.table.capacity())) as u32;
-                self.bulk_cancels.insert(ask, cancel);
+                cancel.report.progress = cancel.cursor.progress(&self.cx.table, PROGRESS_COMPLETE);
+                self.bulk_cancels.insert(command_id, cancel);
                 continue;
             }
 
@@ -131,7 +130,9 @@ impl Coordinator {
                 preview = report.preview,
                 "operator's cancel command finished"
             );
-            effects.visible.push(Effect::Operator { ask, reply: OperatorReply::Cancel(cancel.report) });
+            effects
+                .visible
+                .push(Effect::Operator { ask: command_id, reply: OperatorReply::Cancel(cancel.report) });
         }
     }
 
@@ -139,14 +140,14 @@ impl Coordinator {
     /// is a preview. A request that arrived after the command is never selected.
     fn cancel_if_selected(&mut self, handle: Handle, cancel: &mut BulkCancel, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        if request.timestamp > cancel.up_to || !self.inspect().selected(handle, &cancel.select) {
+        if request.timestamp > cancel.newest_timestamp || !self.inspect().selected(handle, &cancel.select) {
             return;
         }
 
         let is_running = request.state == State::Running;
         let report = &mut cancel.report;
         report.selected += 1;
-        if report.examples.len() < cancel.examples {
+        if report.examples.len() < cancel.max_examples {
             report.examples.push(self.inspect().request_view(handle));
         }
         if is_running {
@@ -179,9 +180,9 @@ impl Coordinator {
             extra: Box::default(),
             ..self.cx.table.item(handle)
         };
-        let owner = self.cx.table.at(handle).owner;
+        let running_on = self.cx.table.at(handle).mover;
         tracing::info!(
-            key = %item.key(), mover = %self.dispatch.movers.at(owner).id,
+            key = %item.key(), mover = %self.dispatch.movers.at(running_on).id,
             "sending an operator's cancel to the mover"
         );
         self.dispatch.cancel(&mut self.cx, handle, item, CancelledBy::Operator);
@@ -191,12 +192,12 @@ impl Coordinator {
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
         let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "operator cancelled a waiting request");
-        self.report(handle, ReportLine::Cancel, effects);
+        self.write_report_line(handle, ReportLine::Cancel, effects);
         self.complete_cancelled_waiting(handle, item, CancelledBy::Operator, effects);
     }
 
     /// Returns the cancel commands in progress, with their results so far.
     pub fn orders(&self) -> Vec<(OperatorCommandId, CancelReport)> {
-        self.bulk_cancels.iter().map(|(&ask, cancel)| (ask, cancel.report.clone())).collect()
+        self.bulk_cancels.iter().map(|(&command_id, cancel)| (command_id, cancel.report.clone())).collect()
     }
 }

@@ -22,33 +22,38 @@ impl Coordinator {
     pub(super) fn cancel(&mut self, item: ActionItem, effects: &mut Effects) {
         let key = item.key();
         let table = &self.cx.table;
-        let known = table.find_any(key.cookie, key.fid).or_else(|| table.find_alias(key.cookie, item.dfid));
-        let Some(handle) = known else {
-            tracing::info!(%key, "received a cancel for an unknown request");
-            self.cx.counts.unknown_cancels += 1;
-            // The unknown request may be an ARCHIVE whose file has since been archived and released. Only
-            // EALREADY is safe then; see `harmless_error`.
-            let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
-            self.mdt.fail_at_mdt(&self.cx, item, errno, effects);
-            return;
+        let found = table.find_any(key.cookie, key.fid).or_else(|| table.find_alias(key.cookie, item.dfid));
+        let Some(handle) = found else {
+            return self.cancel_unknown_request(item, effects);
         };
 
         if self.cx.table.at(handle).has(CANCELLING) {
             tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
-        self.report(handle, ReportLine::Cancel, effects);
+        self.write_report_line(handle, ReportLine::Cancel, effects);
 
         // Only its mover can stop a running request, so the request stays until that mover sends `done`.
-        let Request { state, owner, .. } = *self.cx.table.at(handle);
+        let Request { state, mover, .. } = *self.cx.table.at(handle);
         if state == State::Running {
-            tracing::info!(%key, mover = %self.dispatch.movers.at(owner).id, "sending a cancel to the mover");
+            tracing::info!(%key, mover = %self.dispatch.movers.at(mover).id, "sending a cancel to the mover");
             self.dispatch.cancel(&mut self.cx, handle, item, CancelledBy::User);
             return;
         }
 
         tracing::info!(%key, "cancelled a waiting request");
         self.complete_cancelled_waiting(handle, item, CancelledBy::User, effects);
+    }
+
+    /// Completes a cancel at the MDT, which would otherwise keep the unknown request until its timeout.
+    fn cancel_unknown_request(&mut self, cancel: ActionItem, effects: &mut Effects) {
+        tracing::info!(key = %cancel.key(), "received a cancel for an unknown request");
+        self.cx.counts.unknown_cancels += 1;
+
+        // The request may be an ARCHIVE whose file has since been archived and released. Any error except
+        // EALREADY would mark that file dirty, and it could never be restored.
+        let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
+        self.mdt.fail_at_mdt(&self.cx, cancel, errno, effects);
     }
 
     /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
@@ -70,7 +75,7 @@ impl Coordinator {
         }
 
         let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
-        self.withdraw(handle);
+        self.take_from_queue(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
 
@@ -93,7 +98,7 @@ impl Coordinator {
         let cancelled_by = cancel.as_ref().map_or(CancelledBy::User, |cancel| cancel.cancelled_by);
         let item = cancel.map_or_else(|| self.cx.table.item(handle), |cancel| cancel.item);
         let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
-        self.stop(handle);
+        self.take_from_mover(handle);
         self.complete_cancelled(handle, item, errno, effects);
     }
 

@@ -10,8 +10,8 @@ use crate::config::{HostRule, HsmConfig};
 use crate::dispatch::movers::{Movers, Peer};
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
-use crate::mdt::{CopySearch, LostRequest, ReleasedFile};
-use crate::outcome::{Blame, Outcome, UntriedMover};
+use crate::mdt::{CopySearch, Investigation, ReleasedFile};
+use crate::outcome::{ArchiveAtFault, MoverSetChange, Outcome, UntriedMover};
 use crate::table::REDELIVERED;
 use crate::views::ReportLine;
 
@@ -22,16 +22,21 @@ fn untried<'a>(
     movers: &'a Movers,
 ) -> impl Fn(Target, &[String]) -> UntriedMover + use<'a> {
     let is_strict = config.locating.as_ref().is_some_and(|locating| locating.host == HostRule::Strict);
-    let is_bound = [Kind::Restore, Kind::Remove, Kind::Archive].map(|kind| is_strict && config.locates(kind));
+    let has_only_one_mover =
+        [Kind::Restore, Kind::Remove, Kind::Archive].map(|kind| is_strict && config.locates(kind));
     move |target, tried| {
-        if is_bound[target.1.at()] { UntriedMover::NoneLeft } else { movers.untried_for_copy(target, tried) }
+        if has_only_one_mover[target.1.at()] {
+            UntriedMover::NoneLeft
+        } else {
+            movers.untried_for_copy(target, tried)
+        }
     }
 }
 
 impl Coordinator {
     /// Returns the movers that have been tried for a running request, with its current mover last.
     pub(super) fn tried_movers(&self, handle: Handle) -> Vec<String> {
-        let present = &*self.dispatch.movers.at(self.cx.table.at(handle).owner).id;
+        let present = &*self.dispatch.movers.at(self.cx.table.at(handle).mover).id;
         let earlier = self.dispatch.tried_movers(handle).iter().map(String::as_str);
         earlier.filter(|name| *name != present).chain([present]).map(str::to_owned).collect()
     }
@@ -46,7 +51,7 @@ impl Coordinator {
         let tried = self.mdt.movers_without_copy(&self.cx, handle);
         if !tried.is_empty() && self.can_try_another(handle, tried) {
             self.dispatch.redirect(&self.cx, handle, tried.to_vec());
-            self.dispatch.renew_class(&mut self.cx, handle);
+            self.dispatch.recompute_class(&mut self.cx, handle);
         }
     }
 
@@ -79,8 +84,8 @@ impl Coordinator {
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         let tried = self.tried_movers(handle);
-        self.dispatch.movers.record_done(&mut self.cx, handle, false);
-        self.update_mover_health(handle, done.status, Blame::No);
+        self.dispatch.movers.record_done(&mut self.cx, handle, done.status);
+        self.update_mover_health(handle, done.status, ArchiveAtFault::No);
 
         // One miss proves nothing: the archive may only be unmounted on this mover.
         let search = CopySearch { handle, tried: &tried, status: done.status };
@@ -90,31 +95,31 @@ impl Coordinator {
                 "mover found no usable copy; trying another mover"
             );
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
-            // The request is directed away from the movers in `tried`.
             self.dispatch.redirect(&self.cx, handle, tried);
-            self.cx.table.set(handle, REDELIVERED, false);
+            // The next attempt also serves a second delivery of the request, so that needs no further one.
+            self.cx.table.clear_flags(handle, REDELIVERED);
             return self.requeue(handle, effects);
         }
 
         // No other mover can try now. The mover has not completed the restore at the MDT, so do that here.
-        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
+        self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
         self.mdt.fail_at_mdt(&self.cx, self.cx.table.item(handle), done.status, effects);
-        self.stop(handle);
+        self.take_from_mover(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
         // Record the failure, and query whether the file is still released. The reply continues the search.
-        self.mdt.check_missing_copy(&mut self.cx, search, effects);
+        self.mdt.search_on_if_copy_missing(&mut self.cx, search, effects);
         self.remove_request(handle, effects);
     }
 
     /// Prepares to resubmit a running REMOVE that found no copy. Returns `None` unless another mover may find
     /// the copy.
-    pub(super) fn remove_elsewhere(
+    pub(super) fn repeat_remove_on_other_mover(
         &mut self,
         handle: Handle,
         status: i32,
         effects: &mut Effects,
-    ) -> Option<LostRequest> {
+    ) -> Option<Investigation> {
         if self.cx.table.at(handle).kind != Kind::Remove || status != ENOENT || !self.cx.config.ask_lustre {
             return None;
         }
@@ -148,9 +153,9 @@ impl Coordinator {
     }
 
     /// Updates all searches after the set of available movers has changed.
-    pub(super) fn review_copy_searches(&mut self, mover_forgotten: bool, effects: &mut Effects) {
+    pub(super) fn review_copy_searches(&mut self, change: MoverSetChange, effects: &mut Effects) {
         self.dispatch.review_redirects(&mut self.cx);
         let untried = untried(&self.cx.config, &self.dispatch.movers);
-        self.mdt.review_missing_copies(&self.cx, untried, mover_forgotten, effects);
+        self.mdt.review_missing_copies(&self.cx, untried, change, effects);
     }
 }

@@ -9,9 +9,9 @@ use crate::context::SLICE_SIZE;
 use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::mdt::{CHECK_AHEAD_COUNT, Decision, LostRequest, MdtTimer};
+use crate::mdt::{CHECK_AHEAD_COUNT, Decision, Investigation, MdtTimer};
 use crate::outcome::Outcome;
-use crate::table::{RECOVERED, State};
+use crate::table::{MAY_PREDATE_DAEMON, State};
 use crate::views::ReportLine;
 
 impl Coordinator {
@@ -38,82 +38,89 @@ impl Coordinator {
     /// Applies a decision of the `mdt` part, which cannot move or complete requests itself.
     pub(super) fn apply_decision(&mut self, decision: Decision, effects: &mut Effects) {
         match decision {
-            Decision::Wait => {}
-            Decision::NoCopy(file) => self.copy_is_missing(file, effects),
+            Decision::NoAction => {}
+            Decision::CopyNotFound(file) => self.copy_is_missing(file, effects),
             Decision::Adopt { item, cancelled } => self.adopt(*item, cancelled, effects),
 
             // The request returns to its queue.
-            Decision::Dispatch(handle) => self.back_from_check(handle),
-            Decision::Requeue(handle) => {
-                self.unqueue(handle);
+            Decision::PassedCheck(handle) => self.requeue_after_check(handle),
+            Decision::RequeueAtFront(handle) => {
+                self.detach_waiting(handle);
                 self.queue_again(handle, QueuePosition::Front, effects);
-                self.mdt.arm_investigations(&self.cx);
+                // Its investigation has ended, which makes room for the query of another one.
+                self.mdt.schedule_investigations(&self.cx);
             }
-            Decision::RunAgain(handle) => self.requeue_unbound_restore(handle, effects),
+            Decision::RequeueUnbound(handle) => self.requeue_unbound_restore(handle, effects),
 
             // The MDT may have forgotten the request.
-            Decision::Lost(handle) => {
-                self.back_from_check(handle);
+            Decision::UnknownAtCheck(handle) => {
+                // The `mdt` part starts an investigation only for a request that is no longer being checked.
+                self.requeue_after_check(handle);
                 let decision = self.mdt.lost_before_dispatch(&mut self.cx, handle, effects);
                 self.apply_decision(decision, effects);
             }
-            Decision::Investigate(handle, lost) => self.investigate_waiting(handle, lost),
+            Decision::Investigate(handle, investigation) => self.investigate_waiting(handle, investigation),
 
             // The request leaves the table, and the MDT needs no completion.
             Decision::Drop(handle) => self.drop_waiting(handle, effects),
-            Decision::DropAs(handle, outcome, status) => {
+            Decision::DropWithOutcome(handle, outcome, status) => {
                 self.views.set_outcome(handle, outcome, status);
                 self.drop_waiting(handle, effects);
             }
-            Decision::ErrorIsFinal(handle, status) => {
-                let target = self.cx.table.target(handle);
-                self.views.set_outcome(handle, Outcome::Done, status);
-                self.drop_waiting(handle, effects);
-                // A retry that became due during the investigation took this request for a new attempt.
-                self.mdt.retry_was_not_started(&self.cx, target, effects);
-            }
+            Decision::ErrorIsFinal(handle, status) => self.end_with_mover_error(handle, status, effects),
 
             // The request must not run, and the MDT is waiting for its completion.
             Decision::Cancel(handle) => self.cancelled_at_mdt(handle, effects),
             Decision::Supersede(handle) => self.supersede(handle, effects),
             Decision::Fail(handle, errno) => {
-                self.report(handle, ReportLine::Done(self.cx.table.dfid(handle), errno), effects);
+                self.write_report_line(handle, ReportLine::Done(self.cx.table.dfid(handle), errno), effects);
                 self.fail_waiting(handle, errno, effects);
             }
         }
     }
 
+    /// Ends an investigated request with the error that its mover had reported.
+    fn end_with_mover_error(&mut self, handle: Handle, status: i32, effects: &mut Effects) {
+        let target = self.cx.table.target(handle);
+        self.views.set_outcome(handle, Outcome::Done, status);
+        self.drop_waiting(handle, effects);
+
+        // A retry that became due during the investigation found this request in the table, mistook it for a
+        // new attempt, and sent nothing.
+        self.mdt.retry_was_not_started(&self.cx, target, effects);
+    }
+
     /// Admits a request that only the MDT had, and cancels it if a user has done so at the MDT.
     fn adopt(&mut self, item: ActionItem, is_cancelled: bool, effects: &mut Effects) {
         let key = item.key();
-        self.admit_and_queue(item, RECOVERED, effects);
+        self.admit_and_queue(item, MAY_PREDATE_DAEMON, effects);
         if is_cancelled && let Some(handle) = self.cx.table.find(key) {
             self.cancelled_at_mdt(handle, effects);
         }
     }
 
     fn requeue_unbound_restore(&mut self, handle: Handle, effects: &mut Effects) {
-        self.unqueue(handle);
-        self.dispatch.renew_class(&mut self.cx, handle);
+        self.detach_waiting(handle);
+        self.dispatch.recompute_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
-        self.unassign(handle, effects);
+        self.delete_stored_assignment(handle, effects);
         self.queue_again(handle, QueuePosition::Back, effects);
     }
 
-    fn investigate_waiting(&mut self, handle: Handle, lost: LostRequest) {
+    fn investigate_waiting(&mut self, handle: Handle, investigation: Investigation) {
         let fid = self.cx.table.at(handle).fid;
-        self.withdraw(handle);
-        self.mdt.investigate(&mut self.cx, handle, lost);
+        self.take_from_queue(handle);
+        self.mdt.investigate(&mut self.cx, handle, investigation);
 
         // If it was this request's turn at its file, the turn passes to the next request.
-        if self.cx.table.clear_released(handle) {
-            self.dispatch.release_file(&mut self.cx, fid);
+        if self.cx.table.give_up_file_turn(handle) {
+            self.dispatch.requeue_file_waiters(&mut self.cx, fid);
         }
     }
 
-    fn back_from_check(&mut self, handle: Handle) {
+    fn requeue_after_check(&mut self, handle: Handle) {
         if self.cx.table.at(handle).state == State::Checking {
-            self.unqueue(handle);
+            self.detach_waiting(handle);
             self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::InOrder(CHECK_AHEAD_COUNT));
         }
     }
@@ -126,20 +133,22 @@ impl Coordinator {
         self.drop_waiting(handle, effects);
     }
 
-    pub(super) fn mdt_due(&mut self, timer: MdtTimer, effects: &mut Effects) {
+    pub(super) fn mdt_timer_expired(&mut self, timer: MdtTimer, effects: &mut Effects) {
         let now = self.cx.now.mono;
         for _ in 0..SLICE_SIZE {
             let is_alive = |mover| self.dispatch.movers.is_alive(mover, now);
-            let Some(decision) = self.mdt.due(&mut self.cx, timer, is_alive, effects) else { break };
+            let Some(decision) = self.mdt.timer_expired(&mut self.cx, timer, is_alive, effects) else {
+                break;
+            };
             self.apply_decision(decision, effects);
         }
     }
 
     /// Drops a waiting request that the MDT no longer has, or has only under a new cookie.
     fn drop_waiting(&mut self, handle: Handle, effects: &mut Effects) {
-        self.withdraw(handle);
+        self.take_from_queue(handle);
         self.views.set_unknown_at_mdt(handle);
         self.remove_request(handle, effects);
-        self.mdt.arm_investigations(&self.cx);
+        self.mdt.schedule_investigations(&self.cx);
     }
 }

@@ -7,10 +7,10 @@ use coordinatool_hsm_protocol::message::{Done, Reply};
 use super::Coordinator;
 use crate::dispatch::movers::{Peer, is_archive_error};
 use crate::effect::Effects;
-use crate::errno::ESTALE;
-use crate::ids::Handle;
-use crate::mdt::{Acknowledgement, AfterCompletion, Completion, CopySearch, LostRequest};
-use crate::outcome::{Blame, CancelledBy, Outcome};
+use crate::errno::{ESTALE, SUCCESS};
+use crate::ids::{Handle, MoverId};
+use crate::mdt::{Acknowledgement, AfterCompletion, Completion, CopySearch, Investigation};
+use crate::outcome::{ArchiveAtFault, Outcome};
 use crate::table::REDELIVERED;
 use crate::views::ReportLine;
 
@@ -44,7 +44,7 @@ impl Coordinator {
     ) {
         match self.cx.table.find_running(done.cookie, done.dfid, mover) {
             Some(handle) if at_mdt == CompletionAtMdt::Rejected && self.must_remember_success(handle) => {
-                self.removed_unacknowledged(handle, done, effects);
+                self.remove_succeeded_but_rejected(handle, done, effects);
             }
             Some(handle) => self.handle_result(handle, done, at_mdt, effects),
             None => {
@@ -66,31 +66,34 @@ impl Coordinator {
         self.cx.config.ask_lustre && self.cx.table.at(handle).kind == Kind::Remove
     }
 
-    /// Handles a REMOVE that succeeded but whose completion the MDT rejected. The request is kept until the
-    /// MDT accepts the completion. A pending cancel is dropped, because it is too late.
-    fn removed_unacknowledged(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
+    /// Handles a REMOVE that has deleted the copy, but whose completion the MDT rejected. The MDT still lists
+    /// the file as archived, so a release would destroy its only data. The request is therefore kept until
+    /// the MDT accepts a success.
+    fn remove_succeeded_but_rejected(&mut self, handle: Handle, done: Done, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
-        let mover = request.owner;
+        let mover = request.mover;
         tracing::info!(
             %key, status = done.status, mover = %self.dispatch.movers.at(mover).id,
             "copy was removed, but the MDT rejected the completion"
         );
 
-        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
+        self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
         // `done.status` is the MDT's error. For the mover, the request counts as a success.
-        self.dispatch.movers.record_done(&mut self.cx, handle, true);
-        self.update_mover_health(handle, 0, Blame::No);
-        self.cx.table.set(handle, REDELIVERED, false);
+        self.dispatch.movers.record_done(&mut self.cx, handle, SUCCESS);
+        self.update_mover_health(handle, SUCCESS, ArchiveAtFault::No);
+        // The copy is gone, so a second delivery of the request must not run on a mover either.
+        self.cx.table.clear_flags(handle, REDELIVERED);
 
         // If a newer ARCHIVE has run, it is unknown whether the file has a copy, so the removal cannot be
         // reported.
-        if self.mdt.was_overtaken(&self.cx, handle) {
+        if self.mdt.has_newer_archive_run(&self.cx, handle) {
             return self.fail_overtaken_remove(handle, done.status, effects);
         }
-        match self.mdt.unacknowledged_remove(&self.cx, handle, done.status, effects) {
-            Some(lost) => self.investigate_completion(handle, lost, effects),
-            // The pre-dispatch check will find that the copy is gone and complete the request.
+        match self.mdt.record_unacknowledged_remove(&self.cx, handle, done.status, effects) {
+            Some(investigation) => self.investigate_completion(handle, investigation, effects),
+            // Too many investigations are in progress. The pre-dispatch check will find that the copy is gone
+            // and complete the request.
             None => self.requeue(handle, effects),
         }
     }
@@ -111,7 +114,7 @@ impl Coordinator {
             self.mdt.fail_at_mdt(&self.cx, item, ESTALE, effects);
         }
 
-        self.stop(handle);
+        self.take_from_mover(handle);
         self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
         self.remove_request(handle, effects);
     }
@@ -125,7 +128,7 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        let mover = request.owner;
+        let mover = request.mover;
 
         // Read this first: `record_done` drops the cancel.
         let cancel = self.cancel_state(handle);
@@ -138,27 +141,30 @@ impl Coordinator {
         }
 
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
-        self.report(handle, ReportLine::Done(done.dfid, done.status), effects);
-        self.dispatch.movers.record_done(&mut self.cx, handle, done.status == 0);
+        self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
+        self.dispatch.movers.record_done(&mut self.cx, handle, done.status);
 
-        // A mover that could not be stopped may have written a copy after another mover removed the old one.
+        // The file may have a copy again, even if an earlier one is remembered as removed: a mover that could
+        // not be stopped may have written it after that removal.
         if kind == Kind::Archive {
-            self.mdt.forget_removed(key.fid, effects);
+            self.mdt.forget_removed_copy(key.fid, effects);
         }
 
         // A restarted MDT has given the request's cookie to the restore of another file, and may have applied
         // this completion to that restore.
         if let Some(taken) = self.mdt.taken_cookie(handle) {
-            if done.status == 0 {
+            // With a success, the MDT swaps the data of the two files.
+            if done.status == SUCCESS {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
             }
-            // The error of a restore says nothing about its copy, because the MDT no longer had the request.
+            // The error is not the request's own if the coordinator has stopped the mover, or if it is a
+            // restore that the MDT no longer had. The request may still be needed.
             if taken.is_interrupted || kind == Kind::Restore {
-                return self.investigate_completion(handle, LostRequest::forgotten(), effects);
+                return self.investigate_completion(handle, Investigation::forgotten(), effects);
             }
         }
 
-        if done.status == 0 {
+        if done.status == SUCCESS {
             self.archive_usage.mark_used(self.cx.table.archive_id(handle));
         }
 
@@ -171,12 +177,13 @@ impl Coordinator {
             return self.complete_running(handle, done.status, cancel, at_mdt, effects);
         }
 
-        match self.record_result(handle, done.status, at_mdt, effects) {
+        match self.record_result_and_decide(handle, done.status, at_mdt, effects) {
             AfterCompletion::Final => self.complete_running(handle, done.status, cancel, at_mdt, effects),
-            AfterCompletion::Investigate(lost) => self.investigate_completion(handle, lost, effects),
+            AfterCompletion::Investigate(investigation) => {
+                self.investigate_completion(handle, investigation, effects)
+            }
             AfterCompletion::Requeue => self.requeue(handle, effects),
-            // Fail the restore at its MDT and resubmit it.
-            AfterCompletion::Unbind => self.unbind(handle, effects),
+            AfterCompletion::FailAndResubmit => self.fail_and_resubmit_bound(handle, effects),
         }
     }
 
@@ -202,13 +209,13 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        let mover = request.owner;
+        let mover = request.mover;
 
-        // The list includes the request's present mover, which `stop` clears.
-        let tried = if status == 0 { Vec::new() } else { self.tried_movers(handle) };
-        self.stop(handle);
+        // Collect the movers that have failed first, because the list includes the request's present mover.
+        let tried = if status == SUCCESS { Vec::new() } else { self.tried_movers(handle) };
+        self.take_from_mover(handle);
 
-        if cancel == CancelState::Sent && status != 0 {
+        if cancel == CancelState::Sent && status != SUCCESS {
             self.views.set_outcome(handle, Outcome::Cancelled, status);
             self.cx.counts.done_cancel += 1;
         } else {
@@ -218,95 +225,107 @@ impl Coordinator {
 
         match (cancel, at_mdt) {
             (CancelState::NotCancelled, CompletionAtMdt::NoRejection) => {
-                // This has an effect only for a restore that found no copy.
                 let search = CopySearch { handle, tried: &tried, status };
-                self.mdt.check_missing_copy(&mut self.cx, search, effects);
+                self.mdt.search_on_if_copy_missing(&mut self.cx, search, effects);
             }
             // The MDT rejected the completion of a request that was being cancelled, so it may still be
             // waiting for one.
             (CancelState::Unsent | CancelState::Sent, CompletionAtMdt::Rejected)
                 if self.cx.config.ask_lustre =>
             {
-                let errno = self.mdt.cancel_error(&self.cx, handle, CancelledBy::Operator);
-                self.mdt.fail_at_mdt(&self.cx, self.cx.table.item(handle), errno, effects);
+                self.mdt.fail_without_cancel_record(&self.cx, handle, effects);
             }
             _ => {}
         }
 
         self.remove_request(handle, effects);
-        if kind == Kind::Remove && status == 0 {
-            // The file's older ARCHIVEs that are still waiting must not be resubmitted.
-            self.mdt.copy_removed(&mut self.cx, key);
+        if kind == Kind::Remove && status == SUCCESS {
+            // A resubmission of an older ARCHIVE would undo the removal.
+            self.mdt.mark_older_archives_as_duplicates(&mut self.cx, key);
         }
     }
 
     /// Records the result of a request that was not cancelled in the health of its mover and its archive, and
     /// in the list of failed requests. Returns the next step for the request, which is still on its mover.
-    fn record_result(
+    fn record_result_and_decide(
         &mut self,
         handle: Handle,
         status: i32,
         at_mdt: CompletionAtMdt,
         effects: &mut Effects,
     ) -> AfterCompletion {
-        let mover = self.cx.table.at(handle).owner;
+        let mover = self.cx.table.at(handle).mover;
         let was_rejected = at_mdt == CompletionAtMdt::Rejected;
-        // Only movers with our library support leases, and only they report rejections.
-        let acknowledgement = if was_rejected {
-            Acknowledgement::Rejected
-        } else if self.dispatch.movers.at(mover).features.lease {
-            Acknowledgement::NotRejected
-        } else {
-            Acknowledgement::Unknown
-        };
+        let acknowledgement = self.acknowledgement(mover, at_mdt);
 
-        // Check this before the redelivery flag: a restarted MDT has forgotten a request even if it delivered
-        // it twice before the restart.
-        let maybe_lost = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
-        // A REMOVE that found no copy is investigated too, so that it can be resubmitted for another mover.
-        if let Some(lost) = self.remove_elsewhere(handle, status, effects).or(maybe_lost) {
+        // An error is not final if it may have come from a restarted MDT, or if another mover may find the
+        // copy that a REMOVE did not. This applies even to a request that was delivered twice, because a
+        // restart makes the MDT forget both deliveries.
+        let for_mdt_error = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
+        let for_missing_copy = self.repeat_remove_on_other_mover(handle, status, effects);
+        if let Some(investigation) = for_missing_copy.or(for_mdt_error) {
             // A success that the MDT rejected does not count as an error of the mover.
             if !was_rejected {
                 if is_archive_error(status) {
                     self.update_archive_health(handle, status, effects);
                 }
-                self.update_mover_health(handle, status, Blame::No);
+                self.update_mover_health(handle, status, ArchiveAtFault::No);
             }
-            return AfterCompletion::Investigate(lost);
+            return AfterCompletion::Investigate(investigation);
         }
 
         // An error that the archive has caused counts neither against the mover nor against `retry_limit`.
-        let blame =
-            if was_rejected { Blame::No } else { self.update_archive_health(handle, status, effects) };
-        self.update_mover_health(handle, status, blame);
-        if status == 0 {
+        let archive_at_fault = if was_rejected {
+            ArchiveAtFault::No
+        } else {
+            self.update_archive_health(handle, status, effects)
+        };
+        self.update_mover_health(handle, status, archive_at_fault);
+        if status == SUCCESS {
             // The copy exists, so this counts against the other movers that did not find it, if there were
             // any.
             self.blame_for_missed_copy(handle, mover);
         }
 
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
-        let mut next = self.mdt.completed_by_mover(&mut self.cx, completion, blame, effects);
-        if let AfterCompletion::Investigate(lost) = &mut next {
-            lost.was_rejected = was_rejected && NO_COPY.contains(&status);
+        let mut next = self.mdt.completed_by_mover(&mut self.cx, completion, archive_at_fault, effects);
+        if let AfterCompletion::Investigate(investigation) = &mut next {
+            // If the MDT did not know the restore, its ENOENT only looks like a missing copy.
+            investigation.was_rejected = was_rejected && NO_COPY.contains(&status);
         }
         next
     }
 
+    /// Interprets a mover's report about the MDT's reply. Only movers with our library report rejections.
+    fn acknowledgement(&self, mover: MoverId, at_mdt: CompletionAtMdt) -> Acknowledgement {
+        if at_mdt == CompletionAtMdt::Rejected {
+            Acknowledgement::Rejected
+        } else if self.dispatch.movers.at(mover).has_our_library() {
+            Acknowledgement::NotRejected
+        } else {
+            Acknowledgement::Unknown
+        }
+    }
+
     /// Takes a finished request from its mover and starts to investigate its state at the MDT.
-    fn investigate_completion(&mut self, handle: Handle, lost: LostRequest, effects: &mut Effects) {
+    fn investigate_completion(
+        &mut self,
+        handle: Handle,
+        investigation: Investigation,
+        effects: &mut Effects,
+    ) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
         let kind = request.kind;
-        let mover = request.owner;
+        let mover = request.mover;
 
-        self.cx.table.set(handle, REDELIVERED, false);
-        self.stop(handle);
-        self.dispatch.renew_class(&mut self.cx, handle);
-        self.unassign(handle, effects);
+        self.cx.table.clear_flags(handle, REDELIVERED);
+        self.take_from_mover(handle);
+        self.dispatch.recompute_class(&mut self.cx, handle);
+        self.delete_stored_assignment(handle, effects);
         self.dispatch.movers.count_done(&mut self.cx, mover, kind);
 
-        self.mdt.investigate(&mut self.cx, handle, lost);
-        self.dispatch.release_file(&mut self.cx, fid);
+        self.mdt.investigate(&mut self.cx, handle, investigation);
+        self.dispatch.requeue_file_waiters(&mut self.cx, fid);
     }
 }

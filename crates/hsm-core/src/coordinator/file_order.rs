@@ -16,11 +16,11 @@ impl Coordinator {
         // Calls to the MDTs are discarded while the store is being read. The check before dispatch comes
         // later.
         let may_ask = self.store_recovery.is_none();
-        if may_ask && self.mdt.check_if_superseded(&mut self.cx, handle, effects) {
+        if may_ask && self.mdt.set_aside_if_superseded(&mut self.cx, handle, effects) {
             return true;
         }
         if !self.cx.table.must_wait_for_file(handle) {
-            return self.mdt.check_if_copy_gone(&mut self.cx, handle, effects);
+            return self.mdt.set_aside_if_copy_gone(&mut self.cx, handle, effects);
         }
 
         self.wait_for_file(handle);
@@ -39,8 +39,8 @@ impl Coordinator {
             let is_waiting =
                 matches!(state, State::Queued | State::Oversized | State::Limited | State::WaitsForFile);
             if is_waiting && self.mdt.can_check_superseded(&self.cx, remove) {
-                self.withdraw(remove);
-                self.mdt.check_first(&mut self.cx, remove, effects);
+                self.take_from_queue(remove);
+                self.mdt.set_aside_for_check(&mut self.cx, remove, effects);
             }
         }
     }
@@ -53,7 +53,7 @@ impl Coordinator {
         // ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.
         self.mdt.fail_at_mdt(&self.cx, item, ENOSYS, effects);
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
-        self.withdraw(handle);
+        self.take_from_queue(handle);
         self.remove_request(handle, effects);
     }
 }

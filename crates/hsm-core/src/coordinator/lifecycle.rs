@@ -4,23 +4,24 @@ use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::Coordinator;
-use crate::dispatch::{DispatchTimer, DueStep, Overdue, QueuePosition};
+use crate::dispatch::{DispatchTimer, Overdue, QueuePosition, TimerProgress};
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
-use crate::table::{LOST_AT_MDT, MOVED, STORED, State};
+use crate::mdt::Investigation;
+use crate::table::{RAN_ON_OTHER_MOVER, STORED, State, UNKNOWN_TO_MDT};
 use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
 impl Coordinator {
     /// Starts a detached request on a mover.
-    pub(super) fn start(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
+    pub(super) fn start_on_mover(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
         let kind = self.cx.table.at(handle).kind.at();
         self.dispatch.start(&mut self.cx, handle, mover);
         self.mdt.started(&self.cx, handle, effects);
         self.views.started(&self.cx, handle);
         self.cx.counts.pending[kind] -= 1;
         self.cx.counts.running[kind] += 1;
-        self.assign(handle, effects);
+        self.store_assignment(handle, effects);
 
         // A mover with the C library can claim such a request.
         self.interrupt_if_cookie_is_taken(handle, effects);
@@ -28,7 +29,7 @@ impl Coordinator {
 
     /// Takes a running request from its mover, leaving it detached and counted as pending. The caller must
     /// release the requests that wait for the same file.
-    pub(super) fn stop(&mut self, handle: Handle) {
+    pub(super) fn take_from_mover(&mut self, handle: Handle) {
         let kind = self.cx.table.at(handle).kind;
         self.views.stopped(&self.cx, &self.dispatch.movers, handle);
         self.dispatch.stop(&mut self.cx, handle);
@@ -37,43 +38,46 @@ impl Coordinator {
         self.cx.counts.pending[kind.at()] += 1;
     }
 
-    /// Moves a running request back to the end of its queue.
-    ///
-    /// The request is set aside instead if it was recovered and movers may still claim it, if the MDT has
-    /// reported it as unknown, or if it is a REMOVE that a newer ARCHIVE supersedes. Requests that were
-    /// waiting for its file may return to their queues too.
+    /// Takes a request from its mover and queues it again. The requests that were waiting for its file may
+    /// return to their queues too.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
-        let lost_at_mdt = request.has(LOST_AT_MDT);
-        let mover = self.dispatch.movers.at(request.owner).id.clone();
+        // Taking the request from its mover clears this flag and the mover, so read both first.
+        let is_unknown_to_mdt = request.has(UNKNOWN_TO_MDT);
+        let mover = self.dispatch.movers.at(request.mover).id.clone();
 
-        self.cx.table.set(handle, MOVED, true);
-        self.stop(handle);
+        // A restore may be bound to this mover at the MDT. The flag helps to interpret the next mover's
+        // error.
+        self.cx.table.set_flags(handle, RAN_ON_OTHER_MOVER);
+        self.take_from_mover(handle);
         // A running request keeps its class, so the class may be outdated by now.
-        self.dispatch.renew_class(&mut self.cx, handle);
+        self.dispatch.recompute_class(&mut self.cx, handle);
         self.cx.counts.requeued += 1;
-        self.unassign(handle, effects);
+        self.delete_stored_assignment(handle, effects);
         self.views.request_changed(&self.cx, handle, Some(&mover), RequestChange::Requeued);
 
         if self.must_hold_for_claims(handle) {
+            // The store may have lost an assignment, so another mover may be running the request.
             self.cx.table.hold_for_claims(handle);
+        } else if is_unknown_to_mdt && self.mdt.has_room_for_investigation() {
+            // Most likely the request has completed, and its `done` was lost with the mover.
+            self.mdt.investigate(&mut self.cx, handle, Investigation::forgotten());
+        } else if self.mdt.can_check_superseded(&self.cx, handle) {
+            // A newer ARCHIVE supersedes this REMOVE, so its check will cancel it without a mover.
+            self.mdt.set_aside_for_check(&mut self.cx, handle, effects);
         } else {
-            let is_set_aside = (lost_at_mdt && self.mdt.investigate_requeued(&mut self.cx, handle))
-                || self.mdt.check_if_superseded(&mut self.cx, handle, effects);
-            if !is_set_aside {
-                self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);
-            }
+            self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);
         }
 
-        self.report(handle, ReportLine::Assign, effects);
-        self.dispatch.release_file(&mut self.cx, fid);
+        self.write_report_line(handle, ReportLine::Queued, effects);
+        self.dispatch.requeue_file_waiters(&mut self.cx, fid);
     }
 
     /// Removes a completed, detached request from all state and from the store, and releases the requests
     /// that wait for the same file.
     pub(super) fn remove_request(&mut self, handle: Handle, effects: &mut Effects) {
-        self.cx.table.clear_released(handle);
+        self.cx.table.give_up_file_turn(handle);
         self.views.completed(&self.cx, &self.dispatch, self.mdt.view(), handle);
 
         let request = self.cx.table.at(handle);
@@ -93,26 +97,26 @@ impl Coordinator {
         if kind == Kind::Remove {
             self.mdt.remove_completed(&self.cx, key, effects);
         }
-        self.dispatch.release_file(&mut self.cx, key.fid);
+        self.dispatch.requeue_file_waiters(&mut self.cx, key.fid);
     }
 
     /// Fails a running restore at its MDT and resubmits it.
-    pub(super) fn unbind(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn fail_and_resubmit_bound(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let fid = request.fid;
         tracing::warn!(
             %key,
-            mover = %self.dispatch.movers.at(request.owner).id,
+            mover = %self.dispatch.movers.at(request.mover).id,
             "restore is bound to a mover that is gone; failing it at the MDT and resubmitting it"
         );
-        let mover = self.dispatch.movers.at(request.owner).id.to_string();
-        self.stop(handle);
-        self.mdt.unbind(&mut self.cx, handle, mover, effects);
-        self.dispatch.release_file(&mut self.cx, fid);
+        let mover = self.dispatch.movers.at(request.mover).id.to_string();
+        self.take_from_mover(handle);
+        self.mdt.fail_and_resubmit_bound(&mut self.cx, handle, mover, effects);
+        self.dispatch.requeue_file_waiters(&mut self.cx, fid);
     }
 
-    pub(super) fn report(&mut self, handle: Handle, line: ReportLine, effects: &mut Effects) {
+    pub(super) fn write_report_line(&mut self, handle: Handle, line: ReportLine, effects: &mut Effects) {
         self.views.report(&self.cx, &self.dispatch, handle, line, effects);
     }
 
@@ -125,23 +129,25 @@ impl Coordinator {
     }
 
     /// Detaches a waiting request from its queue, or from the set in which it waits.
-    pub(super) fn unqueue(&mut self, handle: Handle) {
+    pub(super) fn detach_waiting(&mut self, handle: Handle) {
         match self.cx.table.at(handle).state {
             State::Queued | State::Oversized | State::Limited => self.dispatch.take_out(&mut self.cx, handle),
-            State::Checking | State::Lost | State::Bound => self.mdt.take_out(&mut self.cx, handle),
+            State::Checking | State::Investigating | State::BoundToLostMover => {
+                self.mdt.take_out(&mut self.cx, handle)
+            }
             _ => self.cx.table.leave(handle),
         }
     }
 
     /// Detaches a waiting request and updates its class's position, in case it was the first of the class.
-    pub(super) fn withdraw(&mut self, handle: Handle) {
-        self.unqueue(handle);
-        self.dispatch.refresh_class(&self.cx, self.cx.table.at(handle).class);
+    pub(super) fn take_from_queue(&mut self, handle: Handle) {
+        self.detach_waiting(handle);
+        self.dispatch.resort_class(&self.cx, self.cx.table.at(handle).class);
     }
 
-    pub(super) fn dispatch_due(&mut self, timer: DispatchTimer, effects: &mut Effects) {
-        let mut step = DueStep::default();
-        while let Some(due) = self.dispatch.due(&mut self.cx, timer, &mut step) {
+    pub(super) fn dispatch_timer_expired(&mut self, timer: DispatchTimer, effects: &mut Effects) {
+        let mut step = TimerProgress::default();
+        while let Some(due) = self.dispatch.timer_expired(&mut self.cx, timer, &mut step) {
             match due {
                 Overdue::Unlocated(handle, rank) => self.reclassify(handle, rank, effects),
                 Overdue::NoEligibleMover(handle, errno) => {
@@ -155,7 +161,7 @@ impl Coordinator {
     /// Puts an already admitted, detached request into its queue, or sets it aside if it cannot be dispatched
     /// yet.
     pub(super) fn queue_again(&mut self, handle: Handle, at: QueuePosition, effects: &mut Effects) {
-        self.report(handle, ReportLine::Assign, effects);
+        self.write_report_line(handle, ReportLine::Queued, effects);
         if self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }

@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use archive_usage::ArchiveUsage;
 use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_hsm_protocol::message::{Message, Reply};
+use coordinatool_hsm_protocol::message::{Message, Recv, Reply};
 use done::CompletionAtMdt;
 use startup::StoreRecovery;
 use takeover::ListedMovers;
@@ -40,11 +40,13 @@ use crate::collections::Deadlines;
 use crate::config::HsmConfig;
 use crate::context::{Context, SLICE_SIZE};
 use crate::dispatch::Dispatch;
+use crate::dispatch::movers::Peer;
 use crate::effect::Effects;
 use crate::errno::EINVAL;
 use crate::event::{ConnId, Event};
 use crate::mdt::Mdt;
 use crate::operator::OperatorCommandId;
+use crate::outcome::MoverSetChange;
 use crate::views::Views;
 
 /// The HSM coordinator: decides which request goes to which mover, and when.
@@ -94,6 +96,7 @@ impl Coordinator {
     /// waiting movers. None of that happens for the events that arrive while the store is being read.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.cx.now = now;
+        // While the store is being read, most events are handled separately or deferred.
         let event = if self.store_recovery.is_none() {
             event
         } else {
@@ -103,40 +106,46 @@ impl Coordinator {
 
         // Timers go first, so that the event sees the state that a punctual tick would have left.
         if self.first_deadline().is_some_and(|due| due <= now.mono) {
-            self.expire(effects);
+            self.run_expired_timers(effects);
         }
 
         let is_from_store = matches!(event, Event::Recovered { .. } | Event::RecoveredNotes(_));
         self.route(event, effects);
         if std::mem::take(&mut self.availability_changed) {
-            // `false` means that no mover was removed, so this does not declare a copy lost.
-            self.review_copy_searches(false, effects);
+            self.review_copy_searches(MoverSetChange::Availability, effects);
         }
         self.work_slice(effects);
 
-        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
-        // start the trial request of a paused archive. Both need another review.
-        self.dispatch.review(&mut self.cx);
-        self.dispatch(effects);
-        if self.dispatch.review(&mut self.cx) {
-            self.dispatch(effects);
-        }
+        self.serve_movers(effects);
 
         // The shell does not carry out lookups while it reads the store, so they are postponed.
         if self.dispatch.has_lookups() {
             if is_from_store {
-                self.cx.slice_later();
+                self.cx.request_next_step();
             } else {
-                self.look_up(effects);
+                self.send_lookups(effects);
             }
         }
-        if self.dispatch.has_reviews() {
-            self.cx.slice_later();
-        }
 
+        // Store the quarantines, the archive pauses and the used archive ids that this step has changed.
         self.dispatch.movers.persist(&self.cx, effects);
         self.archive_usage.persist(&self.cx, effects);
         self.quit_if_idle(effects);
+    }
+
+    /// Sends work to the waiting movers, with up-to-date states of the tapes and the paused archives.
+    fn serve_movers(&mut self, effects: &mut Effects) {
+        self.dispatch.review_tapes_and_pauses(&mut self.cx);
+        self.dispatch_round(effects);
+
+        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
+        // start the trial request of a paused archive. Both need another review.
+        if self.dispatch.review_tapes_and_pauses(&mut self.cx) {
+            self.dispatch_round(effects);
+        }
+        if self.dispatch.has_tapes_to_review() {
+            self.cx.request_next_step();
+        }
     }
 
     /// Passes an event to its handler.
@@ -150,27 +159,35 @@ impl Coordinator {
 
             // Lustre.
             Event::Lustre { items } => self.handle_delivery(items, effects),
+            // The MDT has replied to a completion that the coordinator itself has sent.
             Event::LustreEnded { key, errno } => {
                 let decision = self.mdt.completion_answered(&mut self.cx, key, errno, effects);
                 self.apply_decision(decision, effects);
             }
             Event::LustreAnswered(answer) => self.handle_mdt_reply(answer, effects),
-            Event::Reconcile { ask, step } => self.mdt.reconcile(&self.cx, ask, step, effects),
+            Event::Reconcile { ask: command_id, step } => {
+                self.mdt.read_listing(&self.cx, command_id, step, effects)
+            }
             Event::RequestTimeout(timeout) => self.mdt.set_lustre_timeout(&mut self.cx, timeout),
-            Event::LookedUp(found) => self.looked_up(found, effects),
+            Event::LookedUp(attributes) => self.apply_file_attributes(attributes, effects),
             Event::SpaceUsed(percent) => self.dispatch.space_used(&self.cx, percent),
 
             // The store.
-            // `suspect` means that movers may be running requests that the store lists as unassigned.
-            Event::Recovered { requests, suspect } => self.recovered(requests, suspect, effects),
+            Event::Recovered { requests, suspect: may_lack_assignments } => {
+                self.recover_requests(requests, may_lack_assignments, effects)
+            }
             Event::RecoveredNotes(records) => self.recovered_records(records),
             Event::StoreFull(full) => self.set_store_full(full),
 
-            Event::Operator { ask, who, order } => self.handle_command(ask, &who, order, effects),
+            // Operators, the failover election and the tape locator.
+            Event::Operator { ask: command_id, who, order: command } => {
+                self.handle_command(command_id, &who, command, effects)
+            }
             Event::AllowRemoves(allowed) => self.allow_removes(allowed),
-            Event::Located(found) => self.located(found, effects),
+            Event::Located(locations) => self.apply_locations(locations, effects),
             Event::Reconfigured(config) => self.reconfigure(*config),
-            // `handle` does all the work for these events.
+
+            // These events only start a step, in which timers run and requests are dispatched.
             Event::RecoveryEnded | Event::Tick => {}
         }
     }
@@ -195,21 +212,14 @@ impl Coordinator {
         }
 
         match message {
+            // A peer introduces itself with `ehlo`, and a mover asks for work with `recv`.
             Message::Ehlo(ehlo) => {
                 if let Some(accepted) = self.dispatch.movers.ehlo(&self.cx, peer, ehlo, effects) {
                     self.finish_ehlo(accepted, effects);
                 }
             }
             Message::EhloBadArchiveId => self.dispatch.movers.ehlo_bad_archive_id(peer, effects),
-            Message::Recv(recv) => {
-                let is_first_recv = self.dispatch.recv(&mut self.cx, peer, recv, effects);
-                if is_first_recv {
-                    self.availability_changed = true;
-                    // With failover, the store records each mover, so that the next term waits for its
-                    // claims.
-                    self.list_mover(peer.mover, effects);
-                }
-            }
+            Message::Recv(recv) => self.handle_recv(peer, recv, effects),
 
             // The results of requests and of cancels.
             Message::Done(done) => self.handle_done(peer, done, CompletionAtMdt::NoRejection, effects),
@@ -217,6 +227,7 @@ impl Coordinator {
             Message::Unheard(done) => self.handle_done(peer, done, CompletionAtMdt::Rejected, effects),
             // A restore found no copy, and the mover has not reported that to the MDT.
             Message::Withheld(done) => self.handle_withheld(peer, done, effects),
+            // The mover has received a cancel, and continues the request.
             Message::GoesOn => {
                 tracing::info!(
                     mover = %self.dispatch.movers.at(peer.mover).id,
@@ -224,6 +235,7 @@ impl Coordinator {
                 );
                 effects.reply(conn, Reply::Done);
             }
+            // A `done` that does not identify its request.
             Message::DoneIncomplete => {
                 let error = "cookie or fid not set -- old client?";
                 effects.refuse(conn, "done", EINVAL, error);
@@ -235,17 +247,30 @@ impl Coordinator {
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
 
             // Only movers with our library send these.
-            Message::Lease { serial } => {
-                self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
-                // A mover that had missed a renewal may get requests again.
-                if self.dispatch.movers.end_silence(peer.mover) {
-                    self.liveness_changed(peer.mover);
-                }
-            }
+            Message::Lease { serial } => self.handle_lease_renewal(peer, serial, effects),
+            // The reply to a mover's statistics lists the archive ids that have ever held a copy.
             Message::Report(report) => {
                 self.dispatch.movers.set_report(peer.mover, report);
                 effects.reply(conn, Reply::Report(self.archive_usage.used()));
             }
+        }
+    }
+
+    fn handle_recv(&mut self, peer: Peer, recv: Recv, effects: &mut Effects) {
+        let is_first_recv = self.dispatch.recv(&mut self.cx, peer, recv, effects);
+        if is_first_recv {
+            self.availability_changed = true;
+            // With failover, the store records each mover, so that the next term waits for its claims.
+            self.list_mover(peer.mover, effects);
+        }
+    }
+
+    fn handle_lease_renewal(&mut self, peer: Peer, serial: u64, effects: &mut Effects) {
+        self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
+
+        // A mover that had missed a renewal may get requests again.
+        if self.dispatch.movers.end_silence(peer.mover) {
+            self.liveness_changed(peer.mover);
         }
     }
 
@@ -259,8 +284,8 @@ impl Coordinator {
     /// Runs one slice of the background work that is too large for a single step.
     fn work_slice(&mut self, effects: &mut Effects) {
         let mut budget = SLICE_SIZE;
-        self.retire_slice(&mut budget, effects);
-        self.settle_slice(&mut budget, effects);
+        self.reclaim_requests_slice(&mut budget, effects);
+        self.queue_unclaimed_slice(&mut budget, effects);
         self.reclassify_slice(&mut budget, effects);
         self.bulk_cancel_slice(&mut budget, effects);
         self.dispatch.limits_slice(&mut self.cx, &mut budget);
@@ -268,7 +293,7 @@ impl Coordinator {
         self.views.report_slice(&mut self.cx, &self.dispatch, &mut budget, effects);
         self.mdt.reconcile_slice(&mut self.cx, &mut budget, effects);
         if budget == 0 {
-            self.cx.slice_later();
+            self.cx.request_next_step();
         }
     }
 }

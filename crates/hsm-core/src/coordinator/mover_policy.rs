@@ -3,10 +3,10 @@
 use coordinatool_hsm_protocol::errno::ENOENT;
 
 use super::Coordinator;
-use crate::dispatch::movers::{ArchiveHealth, MoverChange, MoverDue, MoverTimer};
+use crate::dispatch::movers::{ArchiveHealth, MoverChange, MoverTimer, MoverTimerResult};
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
-use crate::outcome::Blame;
+use crate::outcome::ArchiveAtFault;
 
 impl Coordinator {
     pub(super) fn policy_changed(&mut self, name: &str, change: Option<MoverChange>) {
@@ -17,13 +17,13 @@ impl Coordinator {
         self.dispatch.policy_changed(&mut self.cx, name);
     }
 
-    pub(super) fn movers_due(&mut self, timer: MoverTimer, effects: &mut Effects) {
-        while let Some(due) = self.dispatch.movers.due(&mut self.cx, timer, effects) {
+    pub(super) fn mover_timer_expired(&mut self, timer: MoverTimer, effects: &mut Effects) {
+        while let Some(due) = self.dispatch.movers.timer_expired(&mut self.cx, timer, effects) {
             match due {
-                MoverDue::Policy(name, change) => self.policy_changed(&name, change),
-                MoverDue::Quarantines => return self.review_quarantines(),
-                MoverDue::Unresponsive(mover) => return self.liveness_changed(mover),
-                MoverDue::GraceEnded(mover) => return self.grace_ended(mover, effects),
+                MoverTimerResult::Policy(name, change) => self.policy_changed(&name, change),
+                MoverTimerResult::Quarantines => return self.review_quarantines(),
+                MoverTimerResult::Unresponsive(mover) => return self.liveness_changed(mover),
+                MoverTimerResult::GraceEnded(mover) => return self.grace_ended(mover, effects),
             }
         }
     }
@@ -46,9 +46,15 @@ impl Coordinator {
     }
 
     /// Updates a mover's error statistics and quarantine with the result of a request that was not cancelled.
-    pub(super) fn update_mover_health(&mut self, handle: Handle, errno: i32, blame: Blame) {
-        let mover = self.cx.table.at(handle).owner;
-        if let Some(change) = self.dispatch.update_mover_health(&mut self.cx, handle, errno, blame) {
+    pub(super) fn update_mover_health(
+        &mut self,
+        handle: Handle,
+        errno: i32,
+        archive_at_fault: ArchiveAtFault,
+    ) {
+        let mover = self.cx.table.at(handle).mover;
+        if let Some(change) = self.dispatch.update_mover_health(&mut self.cx, handle, errno, archive_at_fault)
+        {
             self.policy_changed(&self.dispatch.movers.at(mover).id.clone(), Some(change));
         }
     }
@@ -60,21 +66,21 @@ impl Coordinator {
         handle: Handle,
         errno: i32,
         effects: &mut Effects,
-    ) -> Blame {
+    ) -> ArchiveAtFault {
         // ENOENT can mean that the file was deleted. It counts against the archive only if the MDT could be
         // queried to rule that out.
         if errno == ENOENT && !self.mdt.can_investigate(&self.cx) {
-            return Blame::No;
+            return ArchiveAtFault::No;
         }
         match self.dispatch.movers.update_archive_health(&mut self.cx, handle, errno) {
-            ArchiveHealth::Unchanged(blame) => blame,
-            ArchiveHealth::Failed(requests) => {
+            ArchiveHealth::Unchanged(archive_at_fault) => archive_at_fault,
+            ArchiveHealth::Paused(requests) => {
                 self.mdt.retry_given_up(&self.cx, &requests, effects);
-                Blame::Yes
+                ArchiveAtFault::Yes
             }
-            ArchiveHealth::Back(movers) => {
+            ArchiveHealth::Resumed(movers) => {
                 self.dispatch.capacities_changed(&mut self.cx, movers);
-                Blame::No
+                ArchiveAtFault::No
             }
         }
     }

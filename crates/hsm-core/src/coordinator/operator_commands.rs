@@ -1,5 +1,6 @@
 //! Executes operator commands.
 
+use coordinatool_hsm_api::views::Select;
 use coordinatool_hsm_protocol::message::{Lock, Reply};
 
 use super::Coordinator;
@@ -13,36 +14,47 @@ use crate::operator::{CommandError, OperatorCommand, OperatorCommandId, Operator
 /// The name of the store record that exists while dispatch is locked.
 pub(super) const LOCKED: &str = "locked";
 
+/// Rejects the criteria that cannot select failed requests: these are neither waiting nor running, and their
+/// owners are not recorded.
+fn check_filter_for_failed(select: &Select) -> Result<(), CommandError> {
+    if select.running.is_some() {
+        return Err(CommandError::FailedByState);
+    }
+    if select.user.is_some() {
+        return Err(CommandError::FailedByUser);
+    }
+    Ok(())
+}
+
 impl Coordinator {
     pub(super) fn handle_command(
         &mut self,
-        ask: OperatorCommandId,
+        command_id: OperatorCommandId,
         who: &str,
-        order: OperatorCommand,
+        command: OperatorCommand,
         effects: &mut Effects,
     ) {
-        if matches!(&order, OperatorCommand::Hold { name, .. } if self.holds.contains_key(name)) {
-            tracing::debug!(who, ?order, "renewing a hold");
+        if matches!(&command, OperatorCommand::Hold { name, .. } if self.holds.contains_key(name)) {
+            tracing::debug!(who, order = ?command, "renewing a hold");
         } else {
-            tracing::info!(who, ?order, "received an operator command");
+            tracing::info!(who, order = ?command, "received an operator command");
         }
-        if let Some(reply) = self.execute_command(ask, order, effects).transpose() {
+        if let Some(reply) = self.execute_command(command_id, command, effects).transpose() {
             let reply = reply.unwrap_or_else(OperatorReply::from);
-            effects.visible.push(Effect::Operator { ask, reply });
+            effects.visible.push(Effect::Operator { ask: command_id, reply });
         }
     }
 
     /// Executes a command. Returns its reply, or `None` if the reply is sent later.
     fn execute_command(
         &mut self,
-        ask: OperatorCommandId,
-        order: OperatorCommand,
+        command_id: OperatorCommandId,
+        command: OperatorCommand,
         effects: &mut Effects,
     ) -> Result<Option<OperatorReply>, CommandError> {
         let mut reply = OperatorReply::Done;
-        match order {
-            // The lock and the holds.
-            // A hold is a named suspension of dispatch. Unlocking also ends all holds.
+        match command {
+            // Dispatch is suspended by the operator's lock, and by holds, which have a name and can expire.
             OperatorCommand::Lock(lock) => self.set_lock_to(lock, effects),
             OperatorCommand::Hold { name, reason, duration } => self.hold(name, reason, duration, effects)?,
             OperatorCommand::EndHold { name } => self.end_holds(|other| other == name, effects),
@@ -50,41 +62,32 @@ impl Coordinator {
             // Requests.
             OperatorCommand::Cancel { select, preview, examples } => {
                 let cancel = BulkCancel::new(&self.cx, select, preview, examples)?;
-                return self.start_bulk_cancel(ask, cancel, effects);
+                return self.start_bulk_cancel(command_id, cancel, effects);
             }
 
-            // Failed requests. They are neither waiting nor running, and their owners are not recorded.
-            OperatorCommand::Retry { select } | OperatorCommand::Forget { select }
-                if select.running.is_some() =>
-            {
-                return Err(CommandError::FailedByState);
-            }
-            OperatorCommand::Retry { select } | OperatorCommand::Forget { select }
-                if select.user.is_some() =>
-            {
-                return Err(CommandError::FailedByUser);
-            }
+            // Failed requests. `Letters` is the reply with the number of selected ones.
             OperatorCommand::Retry { select } => {
-                // `Letters` is the number of failed requests that the command has selected.
-                reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects))
+                check_filter_for_failed(&select)?;
+                reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects));
             }
             OperatorCommand::Forget { select } => {
-                reply = OperatorReply::Letters(self.mdt.forget_failed(&self.cx, &select, effects))
+                check_filter_for_failed(&select)?;
+                reply = OperatorReply::Letters(self.mdt.forget_failed(&self.cx, &select, effects));
             }
 
             // Movers and archives.
-            OperatorCommand::Drain { mover, on } => {
-                self.change_mover_policy(&mover, MoverChange::Drained(on), effects)?
+            OperatorCommand::Drain { mover, on: is_drained } => {
+                self.change_mover_policy(&mover, MoverChange::Drained(is_drained), effects)?
             }
-            OperatorCommand::Limit { mover, most } => {
-                self.change_mover_policy(&mover, MoverChange::Limited(most), effects)?
+            OperatorCommand::Limit { mover, most: max_requests } => {
+                self.change_mover_policy(&mover, MoverChange::Limited(max_requests), effects)?
             }
             // This ends the mover's quarantine.
             OperatorCommand::Release { mover } => {
                 self.change_mover_policy(&mover, MoverChange::Released, effects)?
             }
             OperatorCommand::Resume { archive_id } => {
-                self.dispatch.resume(&mut self.cx, archive_id)?;
+                self.dispatch.resume_archive(&mut self.cx, archive_id)?;
                 self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
             }
         }

@@ -6,18 +6,18 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 use super::Coordinator;
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
-use crate::table::{ASSIGNED, Cursor, LISTED, STORED, State};
+use crate::table::{ASSIGNMENT_STORED, Cursor, STORED, State, UNCONFIRMED_BY_MDT};
 
 /// The maximum number of table entries that one call of `stored_slice` scans.
 const MAX_SCANNED_ENTRIES: usize = 8192;
 
 /// A JSON field that marks a stored request which came from a saved list and which its MDT has not confirmed
 /// yet.
-const FROM_LIST: &str = "\"hai_from_list\":true";
+const UNCONFIRMED_MARK: &str = "\"hai_from_list\":true";
 
-/// Removes the [`FROM_LIST`] field from an item. Returns whether it was present.
-pub(super) fn take_from_list(item: &mut ActionItem) -> bool {
-    let Some(before) = item.extra.strip_suffix(FROM_LIST) else { return false };
+/// Removes the [`UNCONFIRMED_MARK`] field from an item. Returns whether it was present.
+pub(super) fn take_unconfirmed_mark(item: &mut ActionItem) -> bool {
+    let Some(before) = item.extra.strip_suffix(UNCONFIRMED_MARK) else { return false };
     item.extra = before.trim_end_matches(',').into();
     true
 }
@@ -51,37 +51,37 @@ impl Coordinator {
         if !request.has(STORED) {
             return;
         }
-        let mover = match request.owner {
-            _ if !request.has(ASSIGNED) => None,
+        let mover = match request.mover {
+            _ if !request.has(ASSIGNMENT_STORED) => None,
             MoverId::NONE => self.mdt.mover_of_bound(handle),
-            owner => Some(self.dispatch.movers.at(owner).id.to_string()),
+            running_on => Some(self.dispatch.movers.at(running_on).id.to_string()),
         };
         out.push((self.cx.table.item(handle), mover));
     }
 
     /// Writes a request to the store.
     pub(super) fn store(&mut self, handle: Handle, mut item: ActionItem, effects: &mut Effects) {
-        self.cx.table.set(handle, STORED, true);
-        if self.cx.table.at(handle).has(LISTED) {
+        self.cx.table.set_flags(handle, STORED);
+        if self.cx.table.at(handle).has(UNCONFIRMED_BY_MDT) {
             let comma = if item.extra.is_empty() { "" } else { "," };
-            item.extra = format!("{}{comma}{FROM_LIST}", item.extra).into();
+            item.extra = format!("{}{comma}{UNCONFIRMED_MARK}", item.extra).into();
         }
         effects.store.push(StoreOp::Put(item));
     }
 
     /// Removes a request's mover assignment from the store.
-    pub(super) fn unassign(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn delete_stored_assignment(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
-        if request.has(ASSIGNED) {
+        if request.has(ASSIGNMENT_STORED) {
             effects.store.push(StoreOp::Unassign { key: request.key() });
-            self.cx.table.set(handle, ASSIGNED, false);
+            self.cx.table.clear_flags(handle, ASSIGNMENT_STORED);
         }
     }
 
     pub(super) fn set_store_full(&mut self, full: bool) {
         self.cx.store_full = full;
         if !full && self.cx.table.has_unpersisted() {
-            self.cx.slice_later();
+            self.cx.request_next_step();
         }
     }
 
@@ -93,21 +93,21 @@ impl Coordinator {
         {
             *budget -= 1;
             self.store(handle, self.cx.table.item(handle), effects);
-            self.assign(handle, effects);
+            self.store_assignment(handle, effects);
         }
     }
 
     /// Stores the mover assignment of a stored request. Anonymous movers are skipped, because they cannot be
     /// recognized when they reconnect.
-    pub(super) fn assign(&mut self, handle: Handle, effects: &mut Effects) {
+    pub(super) fn store_assignment(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         if request.state == State::Running
             && request.has(STORED)
-            && self.dispatch.movers.at(request.owner).host.is_some()
+            && self.dispatch.movers.at(request.mover).host.is_some()
         {
-            let mover = String::from(&*self.dispatch.movers.at(request.owner).id);
+            let mover = String::from(&*self.dispatch.movers.at(request.mover).id);
             effects.store.push(StoreOp::Assign { key: request.key(), mover });
-            self.cx.table.set(handle, ASSIGNED, true);
+            self.cx.table.set_flags(handle, ASSIGNMENT_STORED);
         }
     }
 }

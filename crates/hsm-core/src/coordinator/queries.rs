@@ -209,7 +209,7 @@ impl Coordinator {
             mdt: self.mdt.view(),
             views: &self.views,
             read_so_far: self.read_so_far(),
-            settle_until: self.timers.at(&CoordinatorTimer::Settle),
+            claim_period_end: self.timers.at(&CoordinatorTimer::ClaimPeriod),
         }
     }
 

@@ -7,11 +7,12 @@ use crate::dispatch::{QueuePosition, Rank};
 use crate::effect::{Effect, Effects};
 use crate::ids::Handle;
 use crate::lookup::{Attributes, Located};
-use crate::table::{Request, State};
+use crate::table::{HostFilter, Request, State};
 use crate::views::ReportLine;
 
 impl Coordinator {
-    /// Moves a request into the class that matches `rank`.
+    /// Moves a request into the class (the queue) for its new priority, share, tape and eligible hosts, which
+    /// are in `rank`.
     ///
     /// Does nothing if the request is running or is already in that class. A queued request goes to the front
     /// of its new queue if it is older than the first request there, and otherwise to the back.
@@ -20,13 +21,13 @@ impl Coordinator {
         let Request { state, fid, .. } = *self.cx.table.at(handle);
 
         // These requests are in no queue, so only their class changes.
-        if matches!(state, State::Lost | State::Bound) {
+        if matches!(state, State::Investigating | State::BoundToLostMover) {
             return self.dispatch.set_class(&mut self.cx, handle, new_class);
         }
 
-        let old_place = self.dispatch.key_of(&self.cx, handle).place;
-        self.withdraw(handle);
-        let was_next_for_file = self.cx.table.clear_released(handle);
+        let old_host_filter = self.dispatch.key_of(&self.cx, handle).host_filter;
+        self.take_from_queue(handle);
+        let was_next_for_file = self.cx.table.give_up_file_turn(handle);
         self.dispatch.set_class(&mut self.cx, handle, new_class);
 
         // Return the request to the kind of wait in which it was.
@@ -34,23 +35,32 @@ impl Coordinator {
             State::WaitsForFile => {
                 self.wait_for_file(handle);
                 // The request may have been blocked only by its predecessor in the old class.
-                self.dispatch.release_file(&mut self.cx, fid);
+                self.dispatch.requeue_file_waiters(&mut self.cx, fid);
             }
-            State::Settling => self.cx.table.hold_for_claims(handle),
-            State::Checking => self.mdt.check_first(&mut self.cx, handle, effects),
-            State::Limited if self.dispatch.set_aside_if_limited(&mut self.cx, handle) => {}
-            // The request was queued or oversized, or its limit is no longer reached.
+            State::AwaitingClaim => self.cx.table.hold_for_claims(handle),
+            State::Checking => self.mdt.set_aside_for_check(&mut self.cx, handle, effects),
             _ => {
-                self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::ByAge);
-                if self.dispatch.key_of(&self.cx, handle).place != old_place {
-                    self.report(handle, ReportLine::Assign, effects);
+                let is_still_limited =
+                    state == State::Limited && self.dispatch.set_aside_if_limited(&mut self.cx, handle);
+                if !is_still_limited {
+                    self.enqueue_in_new_class(handle, old_host_filter, effects);
                 }
             }
         }
 
-        // The request has given up its turn at its file, so pass the turn on.
+        // Only one request per file and class is queued at a time. If this was that request, the next one of
+        // its old class may follow now.
         if was_next_for_file {
-            self.dispatch.release_file(&mut self.cx, fid);
+            self.dispatch.requeue_file_waiters(&mut self.cx, fid);
+        }
+    }
+
+    /// Queues a detached request by its age. Its user's reporting file gets a line if it now waits for
+    /// another host.
+    fn enqueue_in_new_class(&mut self, handle: Handle, old_host_filter: HostFilter, effects: &mut Effects) {
+        self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::ByAge);
+        if self.dispatch.key_of(&self.cx, handle).host_filter != old_host_filter {
+            self.write_report_line(handle, ReportLine::Queued, effects);
         }
     }
 
@@ -65,26 +75,30 @@ impl Coordinator {
     }
 
     /// Emits the next owner lookups and locator queries.
-    pub(super) fn look_up(&mut self, effects: &mut Effects) {
-        if let Some((keys, wanted)) = self.dispatch.look_up(&mut self.cx) {
+    pub(super) fn send_lookups(&mut self, effects: &mut Effects) {
+        if let Some((keys, wanted)) = self.dispatch.take_due_lookups(&mut self.cx) {
             effects.visible.push(Effect::LookUp { keys, wanted });
         }
-        effects.visible.extend(self.dispatch.locate(&mut self.cx).map(Effect::Locate));
+        effects.visible.extend(self.dispatch.take_locator_queries(&mut self.cx).map(Effect::Locate));
     }
 
-    pub(super) fn looked_up(&mut self, found: Vec<(RequestKey, Option<Attributes>)>, effects: &mut Effects) {
+    pub(super) fn apply_file_attributes(
+        &mut self,
+        found: Vec<(RequestKey, Option<Attributes>)>,
+        effects: &mut Effects,
+    ) {
         tracing::debug!(files = found.len(), "received file owners");
         for (key, attributes) in found {
-            if let Some((handle, rank)) = self.dispatch.looked_up(&self.cx, key, attributes) {
+            if let Some((handle, rank)) = self.dispatch.lookup_answered(&self.cx, key, attributes) {
                 self.reclassify(handle, rank, effects);
             }
         }
     }
 
-    pub(super) fn located(&mut self, found: Vec<(RequestKey, Located)>, effects: &mut Effects) {
+    pub(super) fn apply_locations(&mut self, found: Vec<(RequestKey, Located)>, effects: &mut Effects) {
         tracing::debug!(requests = found.len(), "located");
         for (key, located) in found {
-            if let Some((handle, rank)) = self.dispatch.located(&self.cx, key, located) {
+            if let Some((handle, rank)) = self.dispatch.locator_answered(&self.cx, key, located) {
                 self.reclassify(handle, rank, effects);
                 self.dispatch.review_tape_later(rank.tape);
             }

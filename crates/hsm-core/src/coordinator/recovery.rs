@@ -6,12 +6,12 @@ use coordinatool_hsm_protocol::store_op::{SETTLING, StoreOp};
 
 use super::Coordinator;
 use super::operator_commands::LOCKED;
-use super::persistence::take_from_list;
+use super::persistence::take_unconfirmed_mark;
 use super::timers::CoordinatorTimer;
 use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::table::{ASSIGNED, CLAIMED, LISTED, RECOVERED, STORED};
+use crate::table::{ASSIGNMENT_STORED, CLAIMED_BY_MOVER, MAY_PREDATE_DAEMON, STORED, UNCONFIRMED_BY_MDT};
 
 impl Coordinator {
     /// Admits requests from the store. An assigned request stays with its mover, which gets a full grace
@@ -20,7 +20,7 @@ impl Coordinator {
     /// `may_be_outdated` means that movers may be running requests that the store lists as unassigned. Those
     /// requests are then held back for `settle_ms` instead of being queued, so that their movers can claim
     /// them.
-    pub(super) fn recovered(
+    pub(super) fn recover_requests(
         &mut self,
         requests: Vec<(ActionItem, Option<String>)>,
         may_be_outdated: bool,
@@ -33,7 +33,7 @@ impl Coordinator {
         // were dispatched before its mover has had time to claim it.
         let must_await_claims = may_be_outdated && !self.cx.config.settle.is_zero();
         if must_await_claims && !requests.is_empty() {
-            self.start_settling(effects);
+            self.begin_claim_period(effects);
         }
 
         for (item, mover) in requests {
@@ -52,7 +52,7 @@ impl Coordinator {
         }
     }
 
-    /// Adds a request from the store to the table and leaves it detached. Returns `None` for a cancel or a
+    /// Adds a request from the store to the table, without queuing it. Returns `None` for a cancel or a
     /// duplicate.
     ///
     /// A cancel is also deleted from the store.
@@ -69,26 +69,29 @@ impl Coordinator {
             return None;
         }
 
+        // Keep the stored time of admission if there is one. New requests must get later timestamps.
         if item.timestamp <= 0 {
             item.timestamp = self.cx.next_timestamp();
         }
         self.cx.recovered_timestamp(item.timestamp);
-        let is_from_list = take_from_list(&mut item);
+        let is_unconfirmed = take_unconfirmed_mark(&mut item);
 
         // Look for another request with this cookie now, because `insert` makes the new one the latest.
         let earlier = self.cx.table.find_by_cookie(key);
         let handle = self.insert(&item, kind);
-        self.cx.table.set(handle, STORED | RECOVERED, true);
-        self.cx.table.set(handle, LISTED, is_from_list);
-        // If this is a restore, `earlier` loses the cookie and is stopped on its mover.
-        self.claim_cookie(handle, earlier, effects);
+        self.cx.table.set_flags(handle, STORED | MAY_PREDATE_DAEMON);
+        self.cx.table.assign_flags(handle, UNCONFIRMED_BY_MDT, is_unconfirmed);
+
+        // A restarted MDT may have given the cookie of `earlier` to this request. If this is a restore, a
+        // completion of `earlier` would then swap the data of the two files.
+        self.take_over_cookie(handle, earlier, effects);
         Some(handle)
     }
 
     /// Starts the period in which movers can claim recovered requests, unless it is running or disabled.
-    pub(super) fn start_settling(&mut self, effects: &mut Effects) {
-        if !self.cx.config.settle.is_zero() && !self.timers.is_set(&CoordinatorTimer::Settle) {
-            self.timers.set(CoordinatorTimer::Settle, self.cx.now.mono + self.cx.config.settle);
+    pub(super) fn begin_claim_period(&mut self, effects: &mut Effects) {
+        if !self.cx.config.settle.is_zero() && !self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
+            self.timers.set(CoordinatorTimer::ClaimPeriod, self.cx.now.mono + self.cx.config.settle);
             effects.record(SETTLING.to_owned(), Some("1".to_owned()));
         }
     }
@@ -96,34 +99,34 @@ impl Coordinator {
     fn recovered_running(&mut self, handle: Handle, name: &str) {
         let mover = self.dispatch.await_named(&mut self.cx, name);
         // Discard the effects: the store already has this assignment.
-        self.start(handle, mover, &mut Effects::default());
-        self.cx.table.set(handle, ASSIGNED, true);
+        self.start_on_mover(handle, mover, &mut Effects::default());
+        self.cx.table.set_flags(handle, ASSIGNMENT_STORED);
         // The previous run dispatched the request, so exempt it from the check of the dispatch rules.
-        self.cx.table.set(handle, CLAIMED, true);
+        self.cx.table.set_flags(handle, CLAIMED_BY_MOVER);
     }
 
     /// Returns whether a recovered request must be held back, because the store's assignments are unreliable
     /// and a mover may still claim it.
     pub(super) fn must_hold_for_claims(&self, handle: Handle) -> bool {
-        self.timers.is_set(&CoordinatorTimer::Settle) && self.cx.table.at(handle).has(RECOVERED)
+        self.timers.is_set(&CoordinatorTimer::ClaimPeriod) && self.cx.table.at(handle).has(MAY_PREDATE_DAEMON)
     }
 
     /// Ends the period in which movers can claim recovered requests.
-    pub(super) fn settle(&mut self, effects: &mut Effects) {
+    pub(super) fn end_claim_period(&mut self, effects: &mut Effects) {
         effects.record(SETTLING.to_owned(), None);
-        self.cx.slice_later();
+        self.cx.request_next_step();
     }
 
     /// Queues the recovered requests that were held back. Each goes to the front, newest first, so that they
     /// keep their order and precede later arrivals.
-    pub(super) fn settle_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
-        if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::Settle) {
+    pub(super) fn queue_unclaimed_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
+        if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
             return;
         }
         while *budget > 0 && !self.cx.table.settling().is_empty() {
             *budget -= 1;
             let handle = self.cx.table.settling().tail;
-            self.unqueue(handle);
+            self.detach_waiting(handle);
             self.queue_again(handle, QueuePosition::Front, effects);
         }
     }

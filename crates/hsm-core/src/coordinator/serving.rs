@@ -6,13 +6,15 @@ use coordinatool_hsm_protocol::message::{Lock, WorkList};
 use super::Coordinator;
 use crate::context::Context;
 use crate::dispatch::movers::RecvReply;
-use crate::dispatch::{Blocked, WorkListDraft};
+use crate::dispatch::{Blocked, WorkListDraft, WorkListStart};
 use crate::effect::{Effect, Effects};
 use crate::ids::{Handle, MoverId};
 use crate::mdt::Mdt;
-use crate::table::Request;
 use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
+
+/// The most items for which a new work list reserves memory.
+const TYPICAL_LIST_LENGTH: u32 = 16;
 
 /// Returns a predicate for requests that must stay queued: remove requests while they are held, and requests
 /// that need a pre-dispatch check while no further check can start.
@@ -24,7 +26,7 @@ fn blocked(mdt: &Mdt) -> impl Blocked {
 
 impl Coordinator {
     /// Dispatches requests to waiting movers.
-    pub(super) fn dispatch(&mut self, effects: &mut Effects) {
+    pub(super) fn dispatch_round(&mut self, effects: &mut Effects) {
         let mut round = self.dispatch.begin_round();
         while let Some(mover) = self.dispatch.next_mover(&self.cx, &mut round) {
             if !self.serve(mover, effects) {
@@ -40,21 +42,22 @@ impl Coordinator {
     fn serve(&mut self, mover: MoverId, effects: &mut Effects) -> bool {
         // Clear the waiting state first. Otherwise every dispatched request would re-sort the mover among the
         // waiting ones.
-        let Some(answer) = self.dispatch.movers.stop_waiting(&mut self.cx, mover) else { return false };
-        let RecvReply { conn, max_bytes, since, cancels: mut items } = answer;
-        // Each mover that is served gets a new budget of pre-dispatch checks.
-        self.mdt.allow_checks();
+        let Some(reply) = self.dispatch.movers.begin_recv_reply(&mut self.cx, mover) else { return false };
+        let RecvReply { conn, max_bytes, waiting_since, cancels } = reply;
+        self.mdt.reset_check_budget();
 
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
         // own, so that the mover does not process new requests before them.
-        if items.is_empty() && self.cx.effective_lock() == Lock::Unlocked {
-            items = self.draft_work(mover, max_bytes, effects);
-        }
+        let items = if cancels.is_empty() && self.cx.effective_lock() == Lock::Unlocked {
+            self.draft_work(mover, max_bytes, effects)
+        } else {
+            cancels
+        };
 
         // All items have the same archive id and flags. Without an item, the mover keeps waiting.
         let Some(&ActionItem { archive_id, flags, .. }) = items.first() else {
-            self.dispatch.movers.keep_waiting(mover, since);
-            self.dispatch.refresh_mover(&mut self.cx, mover);
+            self.dispatch.movers.keep_waiting(mover, waiting_since);
+            self.dispatch.reindex_mover(&mut self.cx, mover);
             return false;
         };
 
@@ -62,7 +65,7 @@ impl Coordinator {
         if !binary_data {
             self.warn_about_binary_data(mover, &items);
         }
-        self.dispatch.refresh_mover(&mut self.cx, mover);
+        self.dispatch.reindex_mover(&mut self.cx, mover);
         let list = WorkList { archive_id, flags, items, binary_data };
         effects.visible.push(Effect::Work { conn, list });
         true
@@ -79,8 +82,8 @@ impl Coordinator {
         }
     }
 
-    /// Builds a work list whose requests share one archive id and the same flags. The kind that is due first
-    /// leads, followed by restores, removes and archives.
+    /// Builds a work list for a mover. The most urgent request determines the archive id and the flags, which
+    /// all requests of a list share. Its kind leads, and the other kinds fill the rest of the list.
     ///
     /// The returned requests already count as running on the mover, so the caller must send them. Candidates
     /// that cannot run yet are set aside, and the list may be empty.
@@ -91,9 +94,10 @@ impl Coordinator {
         // If all candidates for one archive id and flags are set aside, try those that are due next.
         while items.is_empty() {
             let progress_before = draft.progress();
-            let first = self.dispatch.first_for(&mut self.cx, &mut draft, &blocked(&self.mdt));
-            let Some((first_kind, oversized)) = first else { break };
+            let start = self.dispatch.begin_work_list(&mut self.cx, &mut draft, &blocked(&self.mdt));
+            let Some(WorkListStart { first_kind, oversized }) = start else { break };
 
+            // A request that was too large for another mover is in no queue, so the loop below would miss it.
             if let Some(handle) = oversized {
                 self.add_to_work_list(handle, &mut draft, &mut items, effects);
             }
@@ -126,7 +130,7 @@ impl Coordinator {
         effects: &mut Effects,
     ) {
         loop {
-            let next = self.dispatch.next_for(&mut self.cx, draft, kind, &blocked(&self.mdt));
+            let next = self.dispatch.take_next_request(&mut self.cx, draft, kind, &blocked(&self.mdt));
             let Some(handle) = next else { break };
             self.add_to_work_list(handle, draft, items, effects);
         }
@@ -148,15 +152,15 @@ impl Coordinator {
         items: &mut Vec<ActionItem>,
         effects: &mut Effects,
     ) {
-        let Request { fid, kind, .. } = *self.cx.table.at(handle);
+        let fid = self.cx.table.at(handle).fid;
 
         // Requests for one file must keep their order, and most must not run at the same time.
         if self.cx.table.must_wait_for_file(handle) {
-            let was_next_for_file = self.cx.table.clear_released(handle);
+            let was_next_for_file = self.cx.table.give_up_file_turn(handle);
             self.wait_for_file(handle);
             // An older request of the same class may have been waiting behind this one.
             if was_next_for_file {
-                self.dispatch.release_file(&mut self.cx, fid);
+                self.dispatch.requeue_file_waiters(&mut self.cx, fid);
             }
             return draft.set_aside();
         }
@@ -165,30 +169,37 @@ impl Coordinator {
             return draft.set_aside();
         }
 
-        // The request may have become harmful while it waited; see `mdt/dispatch_rules.rs`.
+        // The request may have become harmful while it waited, such as the REMOVE of a file that has been
+        // released since. The MDT is queried first.
         if !self.mdt.may_dispatch(&self.cx, handle) {
-            self.mdt.check_first(&mut self.cx, handle, effects);
+            self.mdt.set_aside_for_check(&mut self.cx, handle, effects);
             return draft.set_aside();
         }
 
-        let mover = draft.mover();
         self.dispatch.account_dispatch(&self.cx, draft, handle);
-        self.report(handle, ReportLine::Sent(mover), effects);
-        self.start(handle, mover, effects);
+        self.start_and_list(handle, draft.mover(), items, effects);
+    }
+
+    /// Starts a detached request on a mover, and appends it to the items of that mover's work list.
+    fn start_and_list(
+        &mut self,
+        handle: Handle,
+        mover: MoverId,
+        items: &mut Vec<ActionItem>,
+        effects: &mut Effects,
+    ) {
+        self.write_report_line(handle, ReportLine::Sent(mover), effects);
+        self.start_on_mover(handle, mover, effects);
         // If the mover has failed to write to this archive before, this ARCHIVE tests whether it can again.
         self.dispatch.movers.mark_if_trial(&self.cx, handle, mover);
-        let item = self.cx.table.item_for_mover(handle);
-        self.views.request_changed(
-            &self.cx,
-            handle,
-            Some(&self.dispatch.movers.at(mover).id),
-            RequestChange::Sent,
-        );
+
+        let entry = self.dispatch.movers.at(mover);
+        self.views.request_changed(&self.cx, handle, Some(&entry.id), RequestChange::Sent);
 
         if items.is_empty() {
-            // Reserve capacity for a typical list.
-            items.reserve_exact(1 + self.dispatch.movers.at(mover).room(kind.at()).min(15) as usize);
+            let room = entry.room(self.cx.table.at(handle).kind.at());
+            items.reserve_exact(TYPICAL_LIST_LENGTH.min(room.saturating_add(1)) as usize);
         }
-        items.push(item);
+        items.push(self.cx.table.item_for_mover(handle));
     }
 }

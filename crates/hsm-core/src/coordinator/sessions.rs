@@ -4,11 +4,15 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 
 use super::Coordinator;
 use crate::context::SLICE_SIZE;
+use crate::dispatch::ExpiredMover;
 use crate::dispatch::movers::{AcceptedEhlo, Cleanup, MoverChange};
 use crate::effect::Effects;
 use crate::event::ConnId;
 use crate::ids::{Handle, MoverId};
-use crate::table::{CANCELLING, CLAIMED, LISTED, RECOVERED, Request, State};
+use crate::outcome::MoverSetChange;
+use crate::table::{
+    CANCELLING, CLAIMED_BY_MOVER, MAY_PREDATE_DAEMON, NO_FLAGS, Request, State, UNCONFIRMED_BY_MDT,
+};
 use crate::views::feed::RequestChange;
 
 /// Why a mover may not continue a known request.
@@ -44,39 +48,41 @@ impl Coordinator {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Connected);
         }
 
-        // Each claimed request gets a later sequence number than this one. The mover's other requests are
-        // requeued.
-        let before = self.cx.table.sequence();
+        // An accepted claim gives its request a new sequence number. The mover's requests that still have an
+        // older one afterwards were not claimed, and are requeued.
+        let sequence_before_claims = self.cx.table.sequence();
         for item in std::mem::take(&mut accepted.running) {
             let key = item.key();
-            if !self.claim_one(mover, item, effects) {
+            if !self.handle_claim(mover, item, effects) {
                 accepted.refused.push(key);
             }
         }
 
-        self.dispatch.movers.finish_ehlo(&self.cx, accepted, before, effects);
+        self.dispatch.movers.finish_ehlo(&self.cx, accepted, sequence_before_claims, effects);
+        // An anonymous peer may be only a client. It becomes a mover with its first `recv`.
         if is_named {
             // Make the mover available, and give its free batch slots to waiting tags.
-            self.dispatch.place_mover(&mut self.cx, mover);
+            self.dispatch.update_mover_availability(&mut self.cx, mover);
             // After a takeover, the claims of the last awaited mover end the wait of the recovered requests.
             self.mover_has_claimed(mover, effects);
         }
     }
 
     /// Handles one request that a mover claims to be running. Returns whether the mover may continue it.
-    fn claim_one(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
+    fn handle_claim(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let table = &self.cx.table;
-        let known = table.find_any(item.cookie, item.fid).or_else(|| table.find_any(item.cookie, item.dfid));
-        match known {
-            Some(handle) => self.claim_known(mover, handle, &item, effects),
-            None => self.claim_unknown(mover, item, effects),
+        let found = table.find_any(item.cookie, item.fid).or_else(|| table.find_any(item.cookie, item.dfid));
+        match found {
+            Some(handle) => self.claim_tracked_request(mover, handle, &item, effects),
+            None => self.claim_untracked_request(mover, item, effects),
         }
     }
 
     /// Handles the claim to a request that is in the table. Returns whether the mover may continue it.
     ///
-    /// A request that was waiting starts on this mover, without a pre-dispatch check.
-    fn claim_known(
+    /// A request that was waiting starts on this mover. It gets no pre-dispatch check, because the mover is
+    /// already running it.
+    fn claim_tracked_request(
         &mut self,
         mover: MoverId,
         handle: Handle,
@@ -90,6 +96,8 @@ impl Coordinator {
         }
 
         let Request { state, kind, .. } = *self.cx.table.at(handle);
+        // While the mover was away, another request for the file may have started. They must not run
+        // together.
         if state != State::Running && self.reject_if_file_is_busy(mover, key, kind) {
             return false;
         }
@@ -98,28 +106,28 @@ impl Coordinator {
         self.cx.table.add_alias(handle, item.dfid);
         if state == State::Running {
             // `check_claim` has shown that it runs on this mover. Keep it from being requeued as unclaimed.
-            self.dispatch.movers.relink_active(&mut self.cx, handle, mover);
+            self.dispatch.movers.confirm_still_running(&mut self.cx, handle, mover);
         } else {
-            self.withdraw(handle);
+            self.take_from_queue(handle);
             self.start_claimed(handle, mover, effects);
         }
         true
     }
 
     fn check_claim(&self, mover: MoverId, handle: Handle, action: Action) -> Result<(), ClaimRejection> {
-        let Request { state, owner, kind, .. } = *self.cx.table.at(handle);
+        let Request { state, mover: running_on, kind, .. } = *self.cx.table.at(handle);
         if Kind::of(action) != Some(kind) {
             return Err(ClaimRejection::OtherAction);
         }
 
         // A mover without lease support does not learn of a rejection. It gets a cancel instead.
-        if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).features.lease {
+        if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).has_our_library() {
             return Err(ClaimRejection::CookieTaken);
         }
-        if state == State::Bound && !self.mdt.may_be_claimed(handle) {
+        if state == State::BoundToLostMover && !self.mdt.may_be_claimed(handle) {
             return Err(ClaimRejection::BeingResubmitted);
         }
-        if state == State::Running && owner != mover {
+        if state == State::Running && running_on != mover {
             return Err(ClaimRejection::OtherMover);
         }
         Ok(())
@@ -130,7 +138,7 @@ impl Coordinator {
     ///
     /// If the claim is accepted, the request is admitted and started on this mover. An invalid request is not
     /// admitted, but the mover may still continue it.
-    fn claim_unknown(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
+    fn claim_untracked_request(&mut self, mover: MoverId, item: ActionItem, effects: &mut Effects) -> bool {
         let key = item.key();
         if self.mdt.has_completed(key) {
             tracing::info!(
@@ -139,6 +147,9 @@ impl Coordinator {
             );
             return false;
         }
+
+        // Only a REMOVE may lack an archive id. The mover may finish any other such request, but it is not
+        // tracked.
         if item.archive_id == 0 && item.action != Action::Remove {
             tracing::warn!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
@@ -149,27 +160,32 @@ impl Coordinator {
 
         // A mover that was frozen can claim a REMOVE that another mover completed long ago. A resubmission
         // would then delete a newer copy, so the MDT must confirm the request first.
-        let marks = if item.action == Action::Remove && self.cx.config.ask_lustre { LISTED } else { 0 };
+        let origin_flags = if item.action == Action::Remove && self.cx.config.ask_lustre {
+            UNCONFIRMED_BY_MDT
+        } else {
+            NO_FLAGS
+        };
 
-        // The mover abandons the request, but the MDT may still be waiting for it, so it is queued.
+        // If another request for the file is running, the mover must abandon this one. The MDT may still be
+        // waiting for it, so it is queued.
         if Kind::of(item.action).is_some_and(|kind| self.reject_if_file_is_busy(mover, key, kind)) {
-            self.admit_and_queue(item, marks | RECOVERED, effects);
+            self.admit_and_queue(item, origin_flags | MAY_PREDATE_DAEMON, effects);
             return false;
         }
 
-        if let Some(handle) = self.admit(item, marks, effects) {
+        if let Some(handle) = self.admit(item, origin_flags, effects) {
             self.start_claimed(handle, mover, effects);
         }
         true
     }
 
     fn start_claimed(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
-        self.start(handle, mover, effects);
-        self.cx.table.set(handle, CLAIMED, true);
+        self.start_on_mover(handle, mover, effects);
+        self.cx.table.set_flags(handle, CLAIMED_BY_MOVER);
         // A mover runs the request, which proves that it is real even if it also came from a saved list.
         // A REMOVE also needs proof that it is not outdated.
         if self.cx.table.at(handle).kind != Kind::Remove {
-            self.cx.table.set(handle, LISTED, false);
+            self.cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
         }
         self.views.request_changed(
             &self.cx,
@@ -182,8 +198,8 @@ impl Coordinator {
     /// Logs the rejection of a claim if another request for the file was dispatched after the mover's lease
     /// expired. Returns whether it did. A mover without lease support cannot be stopped.
     fn reject_if_file_is_busy(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
-        let is_rejected =
-            self.dispatch.movers.at(mover).features.lease && self.cx.table.is_blocked_by_file(key.fid, kind);
+        let is_rejected = self.dispatch.movers.at(mover).has_our_library()
+            && self.cx.table.is_blocked_by_file(key.fid, kind);
         if is_rejected {
             tracing::warn!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
@@ -216,11 +232,11 @@ impl Coordinator {
         if self.dispatch.movers.at(mover).is_connected() {
             return;
         }
-        if self.dispatch.movers.retire(mover, self.cx.table.sequence()) {
+        if self.dispatch.movers.mark_for_reclaim(mover, self.cx.table.sequence()) {
             let mut budget = SLICE_SIZE;
-            self.retire_slice(&mut budget, effects);
+            self.reclaim_requests_slice(&mut budget, effects);
             if budget == 0 {
-                self.cx.slice_later();
+                self.cx.request_next_step();
             }
         } else {
             self.remove_expired_mover(mover, effects);
@@ -230,7 +246,7 @@ impl Coordinator {
     /// Removes a disconnected mover that runs no requests. If requests are queued for this mover alone, it is
     /// kept for another grace period.
     fn remove_expired_mover(&mut self, mover: MoverId, effects: &mut Effects) {
-        if self.dispatch.mover_expired(&mut self.cx, mover) {
+        if self.dispatch.mover_expired(&mut self.cx, mover) == ExpiredMover::StillAwaited {
             return self.dispatch.movers.renew_grace(&self.cx, mover);
         }
 
@@ -243,31 +259,31 @@ impl Coordinator {
         let has_worked = self.dispatch.movers.at(mover).last_recv.is_some();
         self.dispatch.forget_mover(mover, effects);
         if has_worked {
-            self.review_copy_searches(true, effects);
+            self.review_copy_searches(MoverSetChange::Removal, effects);
         }
     }
 
     /// Requeues the requests of movers that are gone or that reconnected without claiming them.
-    pub(super) fn retire_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
+    pub(super) fn reclaim_requests_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
         while *budget > 0 {
             match self.dispatch.movers.next_cleanup(&self.cx) {
                 None => return,
                 Some(Cleanup::Mover(mover)) => self.remove_expired_mover(mover, effects),
                 Some(Cleanup::Request(handle)) => {
                     *budget -= 1;
-                    self.retire(handle, effects);
+                    self.reclaim_request(handle, effects);
                 }
             }
         }
     }
 
-    fn retire(&mut self, handle: Handle, effects: &mut Effects) {
+    fn reclaim_request(&mut self, handle: Handle, effects: &mut Effects) {
         if self.cx.table.at(handle).has(CANCELLING) {
             self.complete_cancelled_running(handle, effects);
         } else if self.dispatch.movers.may_be_bound(&self.cx, handle)
             && self.mdt.taken_cookie(handle).is_none()
         {
-            self.unbind(handle, effects);
+            self.fail_and_resubmit_bound(handle, effects);
         } else {
             self.requeue(handle, effects);
         }

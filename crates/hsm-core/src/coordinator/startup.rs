@@ -101,17 +101,17 @@ impl Coordinator {
     /// `RecoveryEnded` ends this phase: the deferred messages are handled, and the event is returned.
     pub(super) fn handle_during_recovery(&mut self, event: Event, effects: &mut Effects) -> Option<Event> {
         match event {
-            Event::Recovered { requests, suspect } => {
+            Event::Recovered { requests, suspect: may_lack_assignments } => {
                 if let Some(store_recovery) = &mut self.store_recovery {
                     store_recovery.requests += requests.len() as u64;
                 }
                 let effects_before = effects.visible.len();
-                // `suspect` means that movers may be running requests that the store lists as unassigned.
-                self.recovered(requests, suspect, effects);
+                self.recover_requests(requests, may_lack_assignments, effects);
                 // Discard the visible effects: timers repeat the calls to the MDTs, and the previous run
                 // already wrote the report lines.
                 effects.visible.truncate(effects_before);
             }
+            // The store's other records, such as locks, quarantines and failed requests.
             Event::RecoveredNotes(records) => self.recovered_records(records),
 
             // Peers can connect, but most of their messages are deferred.
@@ -135,10 +135,11 @@ impl Coordinator {
             Event::RecoveryEnded => {
                 // Give the movers of the previous failover term time to reconnect and claim their requests.
                 self.await_listed_movers(effects);
-                self.process_deferred_messages(effects);
+                self.finish_recovery(effects);
                 return Some(Event::RecoveryEnded);
             }
 
+            // The shell holds all other events back until the store has been read.
             other => {
                 tracing::error!(
                     "internal error: received an event that is not expected before the store has been \
@@ -176,8 +177,8 @@ impl Coordinator {
         }
     }
 
-    /// Processes the deferred messages in order, after the store has been read.
-    fn process_deferred_messages(&mut self, effects: &mut Effects) {
+    /// Leaves the phase in which the store is being read, and processes the deferred messages in order.
+    fn finish_recovery(&mut self, effects: &mut Effects) {
         let Some(store_recovery) = self.store_recovery.take() else { return };
         for DeferredMessage { conn, message, answered } in store_recovery.deferred {
             let effects_before = effects.visible.len();

@@ -11,14 +11,14 @@ use crate::errno::ESTALE;
 use crate::ids::Handle;
 use crate::mdt::TakenCookie;
 use crate::outcome::{CancelledBy, Outcome};
-use crate::table::{CANCELLING, LISTED, State};
+use crate::table::{CANCELLING, State, UNCONFIRMED_BY_MDT};
 
 impl Coordinator {
     /// Takes the cookie of a newly admitted request away from `earlier`, the request that had it before.
-    pub(super) fn claim_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
+    pub(super) fn take_over_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
         // A saved list can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);
-        if request.kind != Kind::Restore || request.has(LISTED) || !self.cx.config.ask_lustre {
+        if request.kind != Kind::Restore || request.has(UNCONFIRMED_BY_MDT) || !self.cx.config.ask_lustre {
             return;
         }
         let restored_file = request.fid;
@@ -33,9 +33,10 @@ impl Coordinator {
         self.interrupt_if_cookie_is_taken(old, effects);
     }
 
-    /// Stops a request on its mover, before the mover can report a success under the cookie of the restore.
+    /// Stops a running request whose cookie a restarted MDT has given to the restore of another file. The MDT
+    /// would take the request's success for that of the restore, and swap the data of the two files.
     ///
-    /// Does nothing unless the request is running and a restore has taken its cookie. A mover with our
+    /// Does nothing for any other request. A mover with our
     /// library is disconnected, and its claim is rejected when it reconnects. Any other mover is sent a
     /// cancel. In both cases, the request still counts as running when this returns.
     pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle, effects: &mut Effects) {
@@ -45,9 +46,9 @@ impl Coordinator {
             return;
         }
 
-        // Only the reply to an `ehlo` can make a mover abandon a request without a word to the MDT.
-        let mover = self.dispatch.movers.at(request.owner);
-        if mover.features.lease {
+        // Only the reply to an `ehlo` can make a mover abandon a request without reporting to the MDT.
+        let mover = self.dispatch.movers.at(request.mover);
+        if mover.has_our_library() {
             if let Some(conn) = mover.conn {
                 effects
                     .visible
@@ -56,7 +57,8 @@ impl Coordinator {
             return;
         }
 
-        // The C library knows only cancels. Its answer to the MDT ends the restore too, but swaps no data.
+        // A mover with the C library can only be cancelled. Its error ends the restore too, but swaps no
+        // data.
         if request.has(CANCELLING) {
             return;
         }
@@ -67,6 +69,7 @@ impl Coordinator {
             extra: Box::default(),
             ..self.cx.table.item(handle)
         };
+        // The MDT has no record of this cancel, as with that of an operator.
         self.dispatch.cancel(&mut self.cx, handle, cancel, CancelledBy::Operator);
     }
 
@@ -91,7 +94,7 @@ impl Coordinator {
         );
         self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 
-        self.stop(handle);
+        self.take_from_mover(handle);
         self.views.set_outcome(handle, Outcome::Dropped, ESTALE);
         self.remove_request(handle, effects);
     }

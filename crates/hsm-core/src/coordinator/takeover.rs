@@ -71,7 +71,7 @@ impl Coordinator {
     pub(super) fn await_listed_movers(&mut self, effects: &mut Effects) {
         // The store may have lost whole requests too. They must be held when they are adopted from a listing.
         if self.listed_movers.store_is_suspect {
-            self.start_settling(effects);
+            self.begin_claim_period(effects);
         }
         if !self.listed_movers.awaited.is_empty() {
             self.timers.set(CoordinatorTimer::ListedMovers, self.cx.now.mono + self.cx.config.settle);
@@ -83,9 +83,9 @@ impl Coordinator {
         let awaited = &mut self.listed_movers.awaited;
         let was_last = awaited.remove(&self.dispatch.movers.at(mover).id) && awaited.is_empty();
         // A daemon without failover does not maintain the list, so it may be incomplete.
-        if was_last && self.cx.leadership.is_some() && self.timers.is_set(&CoordinatorTimer::Settle) {
-            self.timers.clear(&CoordinatorTimer::Settle);
-            self.settle(effects);
+        if was_last && self.cx.leadership.is_some() && self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
+            self.timers.clear(&CoordinatorTimer::ClaimPeriod);
+            self.end_claim_period(effects);
         }
     }
 

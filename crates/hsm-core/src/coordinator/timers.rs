@@ -18,7 +18,7 @@ const MAX_TIMERS_PER_EVENT: usize = 4096;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CoordinatorTimer {
     /// Movers have had enough time to claim recovered requests.
-    Settle,
+    ClaimPeriod,
     /// The movers of the previous failover term have had enough time to reconnect.
     ListedMovers,
     /// The next hold expires.
@@ -38,22 +38,25 @@ enum Timer {
 }
 
 impl Timer {
-    /// Of timers with equal deadlines, the lowest rank fires first. The ranks of one part must ascend in the
-    /// order of its enum, because only the first timer of each part is compared.
+    /// Orders timers with equal deadlines: the lowest rank fires first. The order is fixed , so that the same
+    /// events always have the same effects.
+    ///
+    /// The ranks of one part must ascend in the order of its enum, because each part offers only its first
+    /// timer for this comparison.
     fn rank(self) -> u8 {
         match self {
             Self::Slice => 0,
             Self::Movers(MoverTimer::Grace(_)) => 1,
             Self::Movers(MoverTimer::Probe(_)) => 2,
             Self::Dispatch(DispatchTimer::Slot(..)) => 3,
-            Self::Coordinator(CoordinatorTimer::Settle) => 4,
+            Self::Coordinator(CoordinatorTimer::ClaimPeriod) => 4,
             Self::Coordinator(CoordinatorTimer::ListedMovers) => 5,
             Self::Views(ViewTimer::Report) => 6,
             Self::Mdt(MdtTimer::PendingCompletion) => 7,
             Self::Mdt(MdtTimer::Checks) => 8,
             Self::Mdt(MdtTimer::Bound) => 9,
             Self::Mdt(MdtTimer::KeepAlive) => 10,
-            Self::Mdt(MdtTimer::LostRequest) => 11,
+            Self::Mdt(MdtTimer::Investigation) => 11,
             Self::Dispatch(DispatchTimer::NoEligibleMover) => 12,
             Self::Mdt(MdtTimer::Retry) => 13,
             Self::Movers(MoverTimer::Policy) => 14,
@@ -97,30 +100,30 @@ impl Coordinator {
 
     /// Passes the expired timers to their parts, the earliest first. It stops after `MAX_TIMERS_PER_EVENT`
     /// timers, and the next event handles the rest.
-    pub(super) fn expire(&mut self, effects: &mut Effects) {
+    pub(super) fn run_expired_timers(&mut self, effects: &mut Effects) {
         for _ in 0..MAX_TIMERS_PER_EVENT {
             let Some(timer) = self.first_expired() else { return };
 
             // A timer is disarmed before its handler runs, because the handler may set it again.
             match timer {
-                // This only clears the timer. The slice itself runs later in the step, in `work_slice`.
-                Timer::Slice => self.cx.begin_slice(),
+                // This timer only starts a step. Every step runs a slice of background work after its event.
+                Timer::Slice => self.cx.clear_step_request(),
                 Timer::Coordinator(timer) => self.own_timer_expired(timer, effects),
                 Timer::Movers(timer) => {
                     self.dispatch.movers.disarm(timer);
-                    self.movers_due(timer, effects);
+                    self.mover_timer_expired(timer, effects);
                 }
                 Timer::Dispatch(timer) => {
                     self.dispatch.disarm(timer);
-                    self.dispatch_due(timer, effects);
+                    self.dispatch_timer_expired(timer, effects);
                 }
                 Timer::Mdt(timer) => {
                     self.mdt.disarm(timer);
-                    self.mdt_due(timer, effects);
+                    self.mdt_timer_expired(timer, effects);
                 }
                 Timer::Views(timer) => {
                     self.views.disarm(timer);
-                    self.views.due(&self.cx, &self.dispatch, timer, effects);
+                    self.views.timer_expired(&self.cx, &self.dispatch, timer, effects);
                 }
             }
         }
@@ -129,7 +132,7 @@ impl Coordinator {
     fn own_timer_expired(&mut self, timer: CoordinatorTimer, effects: &mut Effects) {
         self.timers.clear(&timer);
         match timer {
-            CoordinatorTimer::Settle => self.settle(effects),
+            CoordinatorTimer::ClaimPeriod => self.end_claim_period(effects),
             CoordinatorTimer::ListedMovers => self.listed_movers.forget_awaited(effects),
             CoordinatorTimer::Holds => self.expire_holds(effects),
         }
@@ -175,7 +178,7 @@ mod tests {
                 MdtTimer::Checks,
                 MdtTimer::Bound,
                 MdtTimer::KeepAlive,
-                MdtTimer::LostRequest,
+                MdtTimer::Investigation,
                 MdtTimer::Retry,
             ],
             Timer::Mdt,

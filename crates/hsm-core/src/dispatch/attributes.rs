@@ -10,6 +10,7 @@ use rustc_hash::FxHashMap;
 
 use super::Dispatch;
 use super::fair_share::Owner;
+use super::locations::RequestLocation;
 use super::priorities::Rank;
 use super::queues::ClassKey;
 use crate::config::ShareBy;
@@ -30,7 +31,8 @@ pub(crate) struct Lookups {
     /// Requests that need a lookup as (handle, generation), oldest first.
     pub(super) waiting: VecDeque<(Handle, u32)>,
     in_progress: usize,
-    turn: usize,
+    /// The number of entries that were taken from `waiting`.
+    taken: usize,
     /// The results, kept only if a limit or `count_bytes` needs them.
     pub(super) files: FxHashMap<Handle, FileInfo>,
 }
@@ -51,9 +53,12 @@ impl Dispatch {
 
     /// Returns the next requests whose files should be looked up, and the attributes that are needed.
     ///
-    /// The requests leave the waiting list, and count as in progress until `looked_up` gets their results. At
-    /// most `MAX_LOOKUPS_IN_PROGRESS` are in progress at a time.
-    pub(crate) fn look_up(&mut self, cx: &mut Context) -> Option<(Vec<RequestKey>, WantedAttributes)> {
+    /// The requests leave the waiting list, and count as in progress until `lookup_answered` gets their
+    /// results. At most `MAX_LOOKUPS_IN_PROGRESS` are in progress at a time.
+    pub(crate) fn take_due_lookups(
+        &mut self,
+        cx: &mut Context,
+    ) -> Option<(Vec<RequestKey>, WantedAttributes)> {
         if self.lookups.waiting.is_empty() {
             return None;
         }
@@ -62,9 +67,9 @@ impl Dispatch {
         let mut budget = SLICE_SIZE;
         while self.lookups.in_progress + keys.len() < MAX_LOOKUPS_IN_PROGRESS && budget > 0 {
             budget -= 1;
-            self.lookups.turn += 1;
+            self.lookups.taken += 1;
             // Some lookups are for the newest request, so that a new user does not wait for a whole backlog.
-            let takes_newest = self.lookups.turn.is_multiple_of(NEWEST_EVERY);
+            let takes_newest = self.lookups.taken.is_multiple_of(NEWEST_EVERY);
             let waiting = &mut self.lookups.waiting;
             let next = if takes_newest { waiting.pop_back() } else { waiting.pop_front() };
             let Some((handle, generation)) = next else {
@@ -79,11 +84,13 @@ impl Dispatch {
             }
         }
 
+        // The budget keeps a step short even if most entries are for completed requests.
         if budget == 0 {
-            cx.slice_later();
+            cx.request_next_step();
         }
         self.lookups.in_progress += keys.len();
 
+        // The project and the job are expensive to look up, and only fair share uses them.
         let share_by = cx.config.fair_share.as_ref();
         let wanted = WantedAttributes {
             project: share_by == Some(&ShareBy::Project),
@@ -92,10 +99,11 @@ impl Dispatch {
         (!keys.is_empty()).then_some((keys, wanted))
     }
 
-    /// Applies the result of a lookup. Returns the request's new rank if it may have to change its class.
+    /// Applies the owner and size of a request's file. Returns the request's new rank (priority, share and
+    /// location) if it may have to move to another queue.
     ///
     /// `attributes` is `None` if the lookup failed. The request then keeps its share.
-    pub(crate) fn looked_up(
+    pub(crate) fn lookup_answered(
         &mut self,
         cx: &Context,
         key: RequestKey,
@@ -109,7 +117,8 @@ impl Dispatch {
             self.lookups.files.insert(handle, FileInfo { user: attributes.uid, size: attributes.size });
         }
 
-        // The request has been in the share `unknown` so far.
+        // Until its owner is known, a request takes its turns in the share `unknown`. Only such a request
+        // moves.
         if !self.lacks_share(cx, handle) {
             return None;
         }
@@ -126,14 +135,15 @@ impl Dispatch {
         if request.state == State::Running {
             // The request is already running, so charge that turn to its real share.
             self.charge_share(&ClassKey { share, ..class });
+            // The request keeps its class, so nothing may refer to that share yet.
             self.shares.mark_idle_if_unused(share);
             return None;
         }
 
         // The share can change the priority: many restores of one owner count as bulk.
         let priority = self.priority_of(cx, class.list_key(), request.data, share);
-        let (tape, place) = self.recompute_location(cx, &class, handle);
-        Some((handle, Rank { priority, share, tape, place }))
+        let RequestLocation { tape, host_filter } = self.recompute_location(cx, &class, handle);
+        Some((handle, Rank { priority, share, tape, host_filter }))
     }
 
     /// Returns whether the request still needs a lookup of its file.

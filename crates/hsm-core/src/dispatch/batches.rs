@@ -16,7 +16,7 @@ use super::DispatchTimer;
 use super::queues::{ListKey, RunQueue, set_member};
 use crate::context::Context;
 use crate::ids::{ClassId, DataId, Id, MoverId, TagId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The maximum number of tags or movers that one search examines.
 const MAX_SEARCH_CANDIDATES: usize = 64;
@@ -27,7 +27,7 @@ pub(crate) struct TagKey {
     /// The interned data as movers receive it, without trailing NULs.
     pub label: DataId,
     pub archive_id: u32,
-    pub place: Place,
+    pub host_filter: HostFilter,
 }
 
 /// The state of one batch.
@@ -47,9 +47,8 @@ pub(crate) struct Tag {
     /// The sequence number at which the tag started to wait for a slot.
     pub waiting: Option<u64>,
     /// The sequence number at which `slots` last changed.
-    pub moved: u64,
-    /// Whether the tag may hold several slots.
-    pub spread: bool,
+    pub slots_changed_at: u64,
+    pub may_hold_several_slots: bool,
 }
 
 impl Tag {
@@ -61,7 +60,7 @@ impl Tag {
     /// Returns whether the tag has enough queued requests to need another slot.
     pub(super) fn wants_slot(&self) -> bool {
         let slots = self.slots.len() as u64;
-        if self.spread { self.queued > slots } else { self.queued > 0 && slots == 0 }
+        if self.may_hold_several_slots { self.queued > slots } else { self.queued > 0 && slots == 0 }
     }
 }
 
@@ -71,16 +70,17 @@ pub(crate) struct Slot {
     /// The tag that holds the slot, or `NONE`.
     pub tag: TagId,
     /// The tag has exceeded its idle time. The status still shows it, but any other tag may take the slot.
-    pub lapsed: bool,
-    pub idle_at: Mono,
-    pub max_at: Option<Mono>,
+    pub has_idled_out: bool,
+    pub idle_deadline: Mono,
+    pub yield_deadline: Option<Mono>,
 }
 
 impl Slot {
-    pub(super) const FREE: Slot = Slot { tag: TagId::NONE, lapsed: false, idle_at: Mono(0), max_at: None };
+    pub(super) const FREE: Slot =
+        Slot { tag: TagId::NONE, has_idled_out: false, idle_deadline: Mono(0), yield_deadline: None };
 
     pub(super) fn is_free(&self) -> bool {
-        self.tag.is_none() || self.lapsed
+        self.tag.is_none() || self.has_idled_out
     }
 }
 
@@ -95,19 +95,22 @@ impl Dispatch {
         &mut self,
         cx: &mut Context,
         (kind, archive_id, _): ListKey,
-        place: Place,
+        host_filter: HostFilter,
         data: DataId,
     ) -> TagId {
         if kind != Kind::Archive || cx.config.batching().is_none() {
             return TagId::NONE;
         }
         let label = cx.table.label(data);
-        let key = TagKey { label, archive_id, place };
+        let key = TagKey { label, archive_id, host_filter };
         if let Some(tag) = self.tags.find(&key) {
             return tag;
         }
-        cx.table.data.hold(label);
-        self.tags.insert(key, Tag { key, spread: cx.table.data.at(label).bytes.is_empty(), ..Tag::default() })
+        cx.table.data.add_reference(label);
+        self.tags.insert(
+            key,
+            Tag { key, may_hold_several_slots: cx.table.data.at(label).bytes.is_empty(), ..Tag::default() },
+        )
     }
 
     pub(super) fn forget_tag_if_unused(&mut self, cx: &mut Context, tag: TagId) {
@@ -131,9 +134,9 @@ impl Dispatch {
         if change > 0 {
             // The tag has new work, so restart the idle timers of its slots.
             for (mover, slot) in entry.first_slots() {
-                self.refresh_slot(cx, mover, slot);
+                self.restart_idle_timer(cx, mover, slot);
             }
-            self.place_tag(cx, tag);
+            self.find_slots_for_tag(cx, tag);
             return;
         }
         let idle = entry.queued == 0 && entry.running == 0;
@@ -144,7 +147,7 @@ impl Dispatch {
     }
 
     /// Restarts the idle timer of a slot whose tag has work.
-    pub(super) fn refresh_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
+    pub(super) fn restart_idle_timer(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let Some(batch) = cx.config.batching() else {
             return;
         };
@@ -152,21 +155,21 @@ impl Dispatch {
         let Some(entry) = self.capacities.at_mut(mover).slots.get_mut(slot) else {
             return;
         };
-        entry.idle_at = now + batch.idle;
-        if entry.lapsed {
-            entry.lapsed = false;
-            entry.max_at = batch.max.map(|max| now + max);
-            self.arm_slot(cx, mover, slot);
-            self.refresh_mover(cx, mover);
+        entry.idle_deadline = now + batch.idle;
+        if entry.has_idled_out {
+            entry.has_idled_out = false;
+            entry.yield_deadline = batch.max.map(|max| now + max);
+            self.schedule_slot_timer(cx, mover, slot);
+            self.reindex_mover(cx, mover);
         }
     }
 
-    fn arm_slot(&mut self, cx: &Context, mover: MoverId, slot: usize) {
+    fn schedule_slot_timer(&mut self, cx: &Context, mover: MoverId, slot: usize) {
         let entry = self.capacities.at(mover).slots[slot];
         let idle = cx.config.batching().map_or(Mono::MAX, |batch| cx.now.mono + batch.idle);
         // If the slot is still busy after its idle deadline, check it again one idle time later.
-        let idle = if entry.idle_at > cx.now.mono { entry.idle_at } else { idle };
-        let at = entry.max_at.map_or(idle, |max| idle.min(max));
+        let idle = if entry.idle_deadline > cx.now.mono { entry.idle_deadline } else { idle };
+        let at = entry.yield_deadline.map_or(idle, |max| idle.min(max));
         self.timers.set(DispatchTimer::Slot(mover, slot as u32), at);
     }
 
@@ -181,12 +184,12 @@ impl Dispatch {
         }
         let since = waiting.unwrap_or_else(|| cx.table.next_sequence());
         self.tags.at_mut(tag).waiting = wants.then_some(since);
-        let queues = self.queues_mut(key.place);
+        let queues = self.queues_mut(key.host_filter);
         queues.update(key.archive_id, |run_queue| set_member(&mut run_queue.tags, (since, tag), wants));
     }
 
     /// Assigns free slots to the tag while it needs them.
-    fn place_tag(&mut self, cx: &mut Context, tag: TagId) {
+    fn find_slots_for_tag(&mut self, cx: &mut Context, tag: TagId) {
         self.update_waiting(cx, tag);
         while self.tags.at(tag).waiting.is_some() {
             let Some(mover) = self.mover_for_tag(tag) else {
@@ -205,22 +208,20 @@ impl Dispatch {
         self.capacities.at(mover).slots.iter().any(Slot::is_free) && !self.movers.is_out_of_service(mover)
     }
 
-    /// Returns the mover with the fewest slots in use among those with a free slot for the tag. Ties go to
-    /// the most recently connected mover, as in the C coordinatool.
+    /// Returns the mover that should give a batch slot to the tag: of those with a free slot, the one with
+    /// the fewest slots in use. Ties go to the most recently connected mover, as in the C coordinatool.
     ///
-    /// It skips a mover on which the tag already holds a slot, and one that is drained, in quarantine or
-    /// unresponsive. It also skips a connected mover that does not serve the tag's archive, or for which that
-    /// archive is paused while other movers can write to it. For a tag that may go to any host, it examines
-    /// only the first `MAX_SEARCH_CANDIDATES` movers of each index, so it can return `None` although a
+    /// A tag holds at most one slot per mover. The search is bounded, so it can return `None` although a
     /// suitable mover exists.
     fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
         let Tag { key, slots, .. } = self.tags.at(tag);
-        match key.place {
-            // The indexes are already in the wanted order, so take the first suitable mover of each.
-            Place::Any => {
-                let sets = self.available.for_archive(key.archive_id).into_iter().flatten();
-                let firsts = sets.filter_map(|set| {
-                    set.free.iter().take(MAX_SEARCH_CANDIDATES).find(|&&(_, _, mover)| {
+        match key.host_filter {
+            // There is one index for the movers of all archives, and one for those of this archive. Both are
+            // already in the wanted order, so compare the first suitable mover of each.
+            HostFilter::Any => {
+                let indexes = self.available.for_archive(key.archive_id).into_iter().flatten();
+                let firsts = indexes.filter_map(|index| {
+                    index.with_free_slot.iter().take(MAX_SEARCH_CANDIDATES).find(|&&(_, _, mover)| {
                         !slots.contains_key(&mover)
                             && !self.movers.should_yield_batches(mover, key.archive_id)
                     })
@@ -229,7 +230,7 @@ impl Dispatch {
             }
 
             // No other mover may take the batch, so it gets a slot even while this one is disconnected.
-            Place::Host(host) => {
+            HostFilter::Host(host) => {
                 let mover = self.movers.host(host).mover;
                 let is_suitable = mover.is_some()
                     && !slots.contains_key(&mover)
@@ -239,7 +240,7 @@ impl Dispatch {
             }
 
             // Only the connected hosts of the mapping are candidates.
-            Place::Set(set) => {
+            HostFilter::Set(set) => {
                 let suitable = self.movers.connected_of(&self.sets[set.index()].hosts).filter(|&mover| {
                     !slots.contains_key(&mover)
                         && self.has_free_slot(mover)
@@ -252,38 +253,44 @@ impl Dispatch {
 
     /// Assigns a free slot of the mover to a tag.
     ///
-    /// A slot is free if it is empty or has lapsed, which means that its tag has exceeded the idle time. That
-    /// tag then loses the slot. Does nothing if batching is off or no slot is free.
+    /// A slot is free if it is empty, or if its tag has exceeded the idle time. That tag then loses the slot.
+    /// Does nothing if batching is off or no slot is free.
     fn give_slot(&mut self, cx: &mut Context, mover: MoverId, tag: TagId) {
         let Some(batch) = cx.config.batching() else {
             return;
         };
 
-        // Prefer an empty slot, because a lapsed one still serves its tag if more requests arrive.
+        // Prefer an empty slot, because an idle one still serves its tag if more requests arrive.
         let slots = &self.capacities.at(mover).slots;
         let empty = slots.iter().position(|slot| slot.tag.is_none());
-        let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.lapsed)) else {
+        let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.has_idled_out)) else {
             return;
         };
-        // Take the slot away from the tag that has lapsed in it, if there is one.
-        self.take_slot(cx, mover, slot);
+        self.vacate_slot(cx, mover, slot);
 
         let now = cx.now.mono;
-        self.capacities.at_mut(mover).slots[slot] =
-            Slot { tag, lapsed: false, idle_at: now + batch.idle, max_at: batch.max.map(|max| now + max) };
-        let moved = cx.table.next_sequence();
+        self.capacities.at_mut(mover).slots[slot] = Slot {
+            tag,
+            has_idled_out: false,
+            idle_deadline: now + batch.idle,
+            yield_deadline: batch.max.map(|max| now + max),
+        };
+        let sequence = cx.table.next_sequence();
         let entry = self.tags.at_mut(tag);
         entry.slots.insert(mover, slot as u32);
-        entry.moved = moved;
+        entry.slots_changed_at = sequence;
         let classes = entry.classes.clone();
 
         // Oversized requests are in no class's queue, so no class wakes the mover for them.
-        if !entry.run_queue.oversized[Kind::Archive.at()].by_cost.is_empty() {
+        if !entry.run_queue.oversized[Kind::Archive.at()].by_size.is_empty() {
             self.changed_movers.insert(mover);
         }
+
+        // The tag may need no further slot, the mover has one less, and the tag's requests can now be
+        // dispatched.
         self.update_waiting(cx, tag);
-        self.arm_slot(cx, mover, slot);
-        self.refresh_mover(cx, mover);
+        self.schedule_slot_timer(cx, mover, slot);
+        self.reindex_mover(cx, mover);
         self.changed_classes.extend(classes);
 
         let label =
@@ -295,20 +302,20 @@ impl Dispatch {
     }
 
     /// Frees a slot if a tag holds it.
-    fn take_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
+    fn vacate_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let tag = self.capacities.at(mover).slots[slot].tag;
         if tag.is_none() {
             return;
         }
         self.capacities.at_mut(mover).slots[slot] = Slot::FREE;
         self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
-        let moved = cx.table.next_sequence();
+        let sequence = cx.table.next_sequence();
         let entry = self.tags.at_mut(tag);
         entry.slots.remove(&mover);
-        entry.moved = moved;
+        entry.slots_changed_at = sequence;
         self.update_waiting(cx, tag);
         self.forget_tag_if_unused(cx, tag);
-        self.refresh_mover(cx, mover);
+        self.reindex_mover(cx, mover);
     }
 
     /// Returns the tag that has waited longest for a slot and can use this mover.
@@ -333,7 +340,8 @@ impl Dispatch {
         }
     }
 
-    /// Re-evaluates a slot after its timer has expired or its tag's requests have changed.
+    /// Applies the idle time and the maximum time to a mover's batch slot, after its timer has expired or its
+    /// tag's requests have changed.
     ///
     /// The slot may go to another tag. Does nothing for a slot that is already free.
     pub(super) fn slot_expired(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
@@ -347,34 +355,36 @@ impl Dispatch {
 
         // An idle tag loses its right to the slot, but stays in it until another tag needs it.
         let is_running = self.capacities.at(mover).tag_running.contains_key(&entry.tag);
-        if !is_running && self.tags.at(entry.tag).queued == 0 && entry.idle_at <= now {
-            self.capacities.at_mut(mover).slots[slot].lapsed = true;
+        if !is_running && self.tags.at(entry.tag).queued == 0 && entry.idle_deadline <= now {
+            self.capacities.at_mut(mover).slots[slot].has_idled_out = true;
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
-            self.refresh_mover(cx, mover);
+            self.reindex_mover(cx, mover);
             self.fill_slots(cx, mover);
             return;
         }
 
         // A busy tag yields after its maximum time, but only if another tag is waiting.
-        if entry.max_at.is_some_and(|max| max <= now) {
-            let connected = self.movers.at(mover).is_connected();
-            if connected && let Some(rival) = self.tag_for_mover(mover) {
+        if entry.yield_deadline.is_some_and(|max| max <= now) {
+            // A disconnected mover could not run the other tag's requests.
+            if self.movers.at(mover).is_connected()
+                && let Some(rival) = self.tag_for_mover(mover)
+            {
                 // The evicted tag goes to the end of the waiting list.
-                self.take_slot(cx, mover, slot);
+                self.vacate_slot(cx, mover, slot);
                 self.give_slot(cx, mover, rival);
-                self.place_tag_if_used(cx, entry.tag);
+                self.find_slots_if_queued(cx, entry.tag);
                 return;
             }
             // There is no handover, so the tag keeps the slot for another maximum time.
             let max = cx.config.batching().and_then(|batch| batch.max);
-            self.capacities.at_mut(mover).slots[slot].max_at = max.map(|max| now + max);
+            self.capacities.at_mut(mover).slots[slot].yield_deadline = max.map(|max| now + max);
         }
-        self.arm_slot(cx, mover, slot);
+        self.schedule_slot_timer(cx, mover, slot);
     }
 
-    fn place_tag_if_used(&mut self, cx: &mut Context, tag: TagId) {
+    fn find_slots_if_queued(&mut self, cx: &mut Context, tag: TagId) {
         if self.tags.in_use(tag) && self.tags.at(tag).queued > 0 {
-            self.place_tag(cx, tag);
+            self.find_slots_for_tag(cx, tag);
         }
     }
 
@@ -382,7 +392,7 @@ impl Dispatch {
     pub(super) fn review_tag(&mut self, cx: &mut Context, tag: TagId) {
         for (mover, slot) in self.tags.at(tag).first_slots() {
             let entry = self.capacities.at(mover).slots[slot];
-            if entry.tag == tag && entry.idle_at <= cx.now.mono {
+            if entry.tag == tag && entry.idle_deadline <= cx.now.mono {
                 self.slot_expired(cx, mover, slot);
             }
         }
@@ -396,29 +406,29 @@ impl Dispatch {
     }
 
     /// Frees the slots of tags that the mover cannot serve. A disconnected mover loses all its slots, except
-    /// that with `keep_own` it keeps those of tags that are mapped to its host.
-    pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keep_own: bool) {
+    /// that with `keeps_own_tags` it keeps those of tags that are mapped to its host.
+    pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keeps_own_tags: bool) {
         let mut evicted = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {
             let tag = self.capacities.at(mover).slots[slot].tag;
-            if tag.is_some() && !self.may_keep_slot(mover, tag, keep_own) {
-                self.take_slot(cx, mover, slot);
+            if tag.is_some() && !self.may_keep_slot(mover, tag, keeps_own_tags) {
+                self.vacate_slot(cx, mover, slot);
                 evicted.push(tag);
             }
         }
 
         for tag in evicted {
-            self.place_tag_if_used(cx, tag);
+            self.find_slots_if_queued(cx, tag);
         }
     }
 
-    fn may_keep_slot(&self, mover: MoverId, tag: TagId, keep_own: bool) -> bool {
+    fn may_keep_slot(&self, mover: MoverId, tag: TagId, keeps_own_tags: bool) -> bool {
         let entry = self.movers.at(mover);
         let key = self.tags.at(tag).key;
-        let is_only_mover = entry.host.is_some() && key.place == Place::Host(entry.host);
+        let is_only_mover = entry.host.is_some() && key.host_filter == HostFilter::Host(entry.host);
 
         if !entry.is_connected() {
-            keep_own && is_only_mover
+            keeps_own_tags && is_only_mover
         } else if self.movers.is_out_of_service(mover) {
             is_only_mover
         } else {
@@ -430,11 +440,11 @@ impl Dispatch {
     pub(super) fn reset_slots(&mut self, cx: &mut Context) {
         for mover in self.movers.everyone() {
             for slot in 0..self.capacities.at(mover).slots.len() {
-                self.take_slot(cx, mover, slot);
+                self.vacate_slot(cx, mover, slot);
             }
             let slots = self.new_slots(cx);
             self.capacities.at_mut(mover).slots = slots;
-            self.refresh_mover(cx, mover);
+            self.reindex_mover(cx, mover);
         }
         for mover in self.movers.everyone() {
             if self.movers.at(mover).is_present() {

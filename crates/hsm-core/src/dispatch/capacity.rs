@@ -12,6 +12,15 @@ use super::movers::Mover;
 use crate::context::Context;
 use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 
+/// Whether a mover whose grace period has expired can be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExpiredMover {
+    /// Requests are still queued for it.
+    StillAwaited,
+    /// The scheduler no longer refers to it.
+    Unused,
+}
+
 /// The batch slots and tapes of a mover.
 #[derive(Debug, Default)]
 pub(crate) struct Capacity {
@@ -49,7 +58,7 @@ pub(crate) struct MoverSet {
     /// For each kind of request, the movers that are waiting in `recv` and have capacity for it.
     pub waiting: [BTreeSet<(u64, u64, MoverId)>; 3],
     /// The movers with a free batch slot, ordered by the number of slots in use.
-    pub free: BTreeSet<(u64, u64, MoverId)>,
+    pub with_free_slot: BTreeSet<(u64, u64, MoverId)>,
 }
 
 impl MoverSet {
@@ -60,11 +69,11 @@ impl MoverSet {
         for kind in 0..KINDS.len() {
             move_mover(&mut self.waiting[kind], mover, old.waiting[kind], new.waiting[kind]);
         }
-        move_mover(&mut self.free, mover, old.free, new.free);
+        move_mover(&mut self.with_free_slot, mover, old.free, new.free);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.free.is_empty()
+        self.connected == 0 && self.waiting.iter().all(BTreeSet::is_empty) && self.with_free_slot.is_empty()
     }
 }
 
@@ -147,22 +156,24 @@ impl Dispatch {
     }
 
     /// Updates a mover's allowance, availability and batch slots from its archive ids and its policy.
-    pub(crate) fn place_mover(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn update_mover_availability(&mut self, cx: &mut Context, mover: MoverId) {
         self.review_allowance(cx, mover);
         if self.movers.at(mover).is_present() {
-            self.give_up_slots(cx, mover, true);
+            let keeps_own_tags = true;
+            self.give_up_slots(cx, mover, keeps_own_tags);
             self.fill_slots(cx, mover);
         }
     }
 
-    /// Calls [`Self::place_mover`] for each changed mover, reviews its tapes and schedules it to be served.
+    /// Calls [`Self::update_mover_availability`] for each changed mover, reviews its tapes and schedules it
+    /// to be served.
     pub(crate) fn capacities_changed(
         &mut self,
         cx: &mut Context,
         changed: impl IntoIterator<Item = MoverId>,
     ) {
         for mover in changed {
-            self.place_mover(cx, mover);
+            self.update_mover_availability(cx, mover);
             self.review_tapes_of(mover);
             self.wake_mover(mover);
         }
@@ -184,7 +195,7 @@ impl Dispatch {
     pub(super) fn review_allowance(&mut self, cx: &mut Context, mover: MoverId) {
         self.movers.refresh_allowance(cx, mover);
         self.review_if_exhausted(mover);
-        self.refresh_mover(cx, mover);
+        self.reindex_mover(cx, mover);
     }
 
     /// Reviews the tapes of a mover whose allowance is zero, so that it does not keep them from other movers.
@@ -194,14 +205,13 @@ impl Dispatch {
         }
     }
 
-    /// Handles a mover whose grace period has expired and that runs no requests. Returns `true` if requests
-    /// are still queued for it. Otherwise, all scheduling references to it have been removed.
+    /// Handles a disconnected mover whose grace period has expired and that runs no requests.
     ///
-    /// In both cases, the mover loses its batch slots, except those of the tags that only its host may serve
-    /// while requests are queued for it.
-    pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+    /// The mover loses its batch slots. While requests are queued for it, it keeps those of the tags that
+    /// only its host may serve.
+    pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> ExpiredMover {
         let host = self.movers.at(mover).host;
-        // This includes the requests of a host mapping that the status shows under this host.
+        // The status lists queued requests under a mover, so a mapping without connected hosts needs one too.
         let has_queued_requests = self.shows_requests(host);
         self.give_up_slots(cx, mover, has_queued_requests);
 
@@ -210,10 +220,15 @@ impl Dispatch {
                 // Locate its requests again, because other movers may be able to run them now.
                 self.reclassify_all(cx);
             }
-            return true;
+            return ExpiredMover::StillAwaited;
         }
 
-        // The mover's id will be reused, so nothing may refer to it afterwards.
+        self.drop_references_to(cx, mover, host);
+        ExpiredMover::Unused
+    }
+
+    /// Removes all scheduling state that refers to a mover, because its id will be reused.
+    fn drop_references_to(&mut self, cx: &Context, mover: MoverId, host: HostId) {
         for slot in 0..self.capacities.at(mover).slots.len() {
             self.timers.clear(&DispatchTimer::Slot(mover, slot as u32));
         }
@@ -228,7 +243,6 @@ impl Dispatch {
                 set.shown_at = HostId::NONE;
             }
         }
-        false
     }
 
     /// Returns the mover's sort key among the movers with a free slot.
@@ -238,7 +252,7 @@ impl Dispatch {
     }
 
     /// Updates the mover's entries in the availability indexes.
-    pub(crate) fn refresh_mover(&mut self, cx: &mut Context, mover: MoverId) {
+    pub(crate) fn reindex_mover(&mut self, cx: &mut Context, mover: MoverId) {
         let old = self.capacities.at(mover).listed;
         let new = self.availability(mover);
         if old == new {
@@ -283,19 +297,19 @@ impl Dispatch {
     fn count_in_sets(&mut self, cx: &mut Context, mover: MoverId, connected: bool) {
         let host = self.movers.at(mover).host;
         for set in self.hosts.at(host).sets.clone() {
-            let moved = cx.table.next_sequence();
+            let sequence = cx.table.next_sequence();
             let entry = &mut self.sets[set.index()];
             if connected {
                 entry.connected += 1;
                 if entry.shown_at.is_some() {
                     entry.shown_at = HostId::NONE;
-                    entry.moved = moved;
+                    entry.shown_at_changed = sequence;
                 }
             } else {
                 entry.connected -= 1;
                 if entry.connected == 0 && entry.queued > 0 {
                     entry.shown_at = host;
-                    entry.moved = moved;
+                    entry.shown_at_changed = sequence;
                 }
             }
         }

@@ -1,18 +1,25 @@
 //! Chooses the next request among all that a mover may take.
+//!
+//! The choice has two stages. The most urgent request of all determines the archive id and the flags of the
+//! mover's work list. The list is then filled from the *sources* that have requests with these values.
 
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
 
 use super::Dispatch;
-use super::priorities::Candidates;
-use super::queues::{ByPriority, ClassKey, PriorityQueue, RunQueue, RunQueues, SortKey};
+use super::priorities::{CandidateOrder, Candidates, NO_TURN};
+use super::queues::{ByPriority, ClassKey, ListKey, PriorityQueue, RunQueue, RunQueues, SortKey};
 use super::tapes::TapeState;
-use crate::config::{PRIORITIES, Priority};
+use crate::config::Priority;
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, Id, MoverId, TagId, TapeId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The maximum number of classes that one search examines.
 const MAX_SEARCH_CLASSES: usize = 64;
+
+/// The quota of a source from which one mover may take all requests. This applies to tapes, because only one
+/// mover can read a tape.
+const NO_QUOTA: u32 = u32::MAX;
 
 /// A predicate that reports whether a request must stay queued for a reason outside the scheduler.
 pub(crate) trait Blocked: Fn(&Context, Handle) -> bool {}
@@ -26,26 +33,34 @@ pub(crate) enum FirstPick {
     Oversized(Handle),
 }
 
-/// The type of a [`Source`].
+/// The queues that a [`Source`] consists of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SourceKind {
     /// A plain class, which has the default priority and no share or tape.
-    Plain(ClassId),
-    /// The group of classes with priorities and shares.
-    Group,
-    /// Tapes that are ready to be mounted.
-    Ready,
+    PlainClass(ClassId),
+    /// The classes that differ from a plain class only in their priority or share.
+    ClassGroup,
+    /// The classes of the tapes that are waiting for a mover.
+    UnmountedTapes,
     /// A tape that the mover holds.
-    Tape(TapeId),
+    MountedTape(TapeId),
 }
 
-/// A source from which a mover may take requests with one kind, archive id and set of flags.
+/// Queues from which a mover may take requests with one kind, archive id and set of flags.
 pub(crate) struct Source {
     /// The key of the plain class.
     pub key: ClassKey,
-    pub what: SourceKind,
+    pub queues: SourceKind,
     /// How many more requests the mover may take from this source.
-    pub left: u32,
+    pub quota: u32,
+}
+
+/// A class whose next request a mover may take.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ClassOffer {
+    /// The index of the source that offers the class.
+    pub source: usize,
+    pub class: ClassId,
 }
 
 impl Dispatch {
@@ -74,30 +89,28 @@ impl Dispatch {
     }
 
     /// Returns the tags that hold a slot on this mover and are below their concurrency limit there.
-    fn open_tags(&self, mover: MoverId) -> Vec<TagId> {
+    fn tags_below_limit(&self, mover: MoverId) -> Vec<TagId> {
         let capacity = self.capacities.at(mover);
         let limit = self.slot_limit(mover);
         let tags = capacity.slots.iter().map(|slot| slot.tag);
         tags.filter(|&tag| tag.is_some() && capacity.running_of(tag) < limit).collect()
     }
 
-    /// Returns the most urgent work that the mover may take and has capacity for, and which priority classes
-    /// had candidates.
+    /// Returns the candidates for the start of a mover's next work list: the most urgent work of each
+    /// priority that the mover may take and has capacity for.
     ///
-    /// It skips a class whose next request is `blocked`, the ARCHIVEs of archives that are paused for the
-    /// mover, and batches that are at their limit on the mover. In each queue, it examines only the first
-    /// `MAX_SEARCH_CLASSES` classes of each priority.
-    pub(super) fn first_pick(
+    /// `blocked` returns whether a request must stay queued for a reason outside the scheduler.
+    pub(super) fn first_candidates(
         &self,
         cx: &Context,
         mover: MoverId,
         blocked: &impl Blocked,
-    ) -> (Option<FirstPick>, [bool; PRIORITIES]) {
+    ) -> Candidates<FirstPick> {
         let entry = self.movers.at(mover);
         let max_bytes = entry.recv.map_or(0, |recv| recv.max_bytes);
-        let tags = self.open_tags(mover);
+        let tags = self.tags_below_limit(mover);
         let mut run_queues = self.run_queues_with_tags(mover, &tags, &[]);
-        let tapes = self.tape_queues(cx, mover, &run_queues);
+        let tape_queues = self.tape_queues(cx, mover, &run_queues);
         let paused_archives = self.movers.paused_archives_for(mover);
 
         let mut candidates = Candidates::new();
@@ -105,49 +118,55 @@ impl Dispatch {
             if entry.room(kind.at()) == 0 {
                 continue;
             }
-            // A pause affects only ARCHIVEs, which are the last kind.
+            // The mover gets no ARCHIVEs for an archive that it cannot write to. They are the last kind, so
+            // the restores and removes of that archive have already been considered.
             if kind == Kind::Archive && !paused_archives.is_empty() {
                 run_queues = self.run_queues_with_tags(mover, &tags, &paused_archives);
             }
 
-            // Each queue offers its first class of each priority.
-            let queues =
-                run_queues.iter().map(|run_queue| &run_queue.by_priority).chain(tapes.iter().copied());
-            for by_priority in queues {
-                for priority in Priority::all_of(kind) {
-                    let queue = &by_priority[priority.at()];
-                    if let Some((sort_key, class)) = self.first_open(cx, queue, blocked)
-                        && let Some(due) = queue.due()
-                    {
-                        candidates.add(
-                            priority,
-                            due,
-                            (sort_key.turn, sort_key.due, 0),
-                            FirstPick::Class(class),
-                        );
-                    }
-                }
+            let queues = run_queues.iter().map(|run_queue| &run_queue.by_priority);
+            for by_priority in queues.chain(tape_queues.iter().copied()) {
+                self.add_first_classes(cx, by_priority, kind, blocked, &mut candidates);
             }
 
-            // Requests that were too large for another mover may fit into this one's buffer. They get turn 0,
-            // because they have already reached the head of their queue once.
+            // Requests that were too large for another mover may fit into this one's buffer.
             for run_queue in &run_queues {
                 if let Some(handle) = run_queue.oversized[kind.at()].first_within(max_bytes)
                     && !blocked(cx, handle)
                 {
-                    let due = cx.table.due(handle);
-                    candidates.add(
-                        self.key_of(cx, handle).priority,
-                        due,
-                        (0, due, 0),
-                        FirstPick::Oversized(handle),
-                    );
+                    self.add_oversized(cx, handle, &mut candidates);
                 }
             }
         }
+        candidates
+    }
 
-        let waiting = candidates.waiting();
-        (candidates.best(cx, self), waiting)
+    /// Adds the first class of each priority that requests of `kind` can have.
+    fn add_first_classes(
+        &self,
+        cx: &Context,
+        by_priority: &ByPriority,
+        kind: Kind,
+        blocked: &impl Blocked,
+        candidates: &mut Candidates<FirstPick>,
+    ) {
+        for priority in Priority::all_of(kind) {
+            let queue = &by_priority[priority.index()];
+            if let Some((SortKey { turn, waiting_since }, class)) = self.first_unblocked(cx, queue, blocked)
+                && let Some(oldest_in_queue) = queue.oldest_since()
+            {
+                let order = CandidateOrder::without_timestamp(turn, waiting_since);
+                candidates.add(priority, oldest_in_queue, order, FirstPick::Class(class));
+            }
+        }
+    }
+
+    /// Adds an oversized request. It does not wait for its share's turn, because it has already reached the
+    /// head of its queue once.
+    fn add_oversized(&self, cx: &Context, handle: Handle, candidates: &mut Candidates<FirstPick>) {
+        let waiting_since = cx.table.waiting_since(handle);
+        let order = CandidateOrder::without_timestamp(NO_TURN, waiting_since);
+        candidates.add(self.key_of(cx, handle).priority, waiting_since, order, FirstPick::Oversized(handle));
     }
 
     /// Returns the mover's run queues and those of `tags`, excluding the archive ids in `without`.
@@ -180,8 +199,9 @@ impl Dispatch {
         queues
     }
 
-    /// Returns the first class in `queue` whose next request is not blocked.
-    fn first_open(
+    /// Returns the first class in `queue` whose next request is not blocked, among the first
+    /// `MAX_SEARCH_CLASSES`.
+    fn first_unblocked(
         &self,
         cx: &Context,
         queue: &PriorityQueue,
@@ -202,61 +222,53 @@ impl Dispatch {
 
     /// Returns how many movers could take the requests of this class; at least 1.
     fn eligible_movers(&self, key: &ClassKey) -> u32 {
-        let eligible_movers = match key.place {
+        let eligible_movers = match key.host_filter {
             _ if key.tag.is_some() => self.tags.at(key.tag).slots.len() as u32,
-            Place::Any => self.available.serving(key.archive_id),
-            Place::Host(_) => 1,
-            Place::Set(set) => self.sets[set.index()].connected,
+            HostFilter::Any => self.available.serving(key.archive_id),
+            HostFilter::Host(_) => 1,
+            HostFilter::Set(set) => self.sets[set.index()].connected,
         };
         eligible_movers.max(1)
     }
 
-    /// Returns the sources from which the mover may take requests with this kind, archive id and flags.
+    /// Returns the queues from which the mover may take requests with this kind, archive id and flags, each
+    /// with the number of requests that it may take there.
     ///
-    /// Each source carries the number of requests that this mover may take from it. The caller must check
-    /// that the mover serves the archive, and that the archive is not paused for it.
-    pub(super) fn sources(
-        &self,
-        cx: &Context,
-        mover: MoverId,
-        kind: Kind,
-        (archive_id, flags): (u32, u64),
-    ) -> Vec<Source> {
-        let list_key = (kind, archive_id, flags);
+    /// The caller must check that the mover serves the archive, and that the archive is not paused for it.
+    pub(super) fn sources(&self, cx: &Context, mover: MoverId, list_key: ListKey) -> Vec<Source> {
         let mut sources = Vec::with_capacity(4);
-        self.add_sources(cx, mover, ClassKey::new(list_key, Place::Any, TagId::NONE), &mut sources);
 
-        // Requests that are restricted to the mover's host, or to a set of hosts that includes it.
+        // Requests that any mover may take.
+        self.add_sources(cx, mover, ClassKey::unbatched(list_key, HostFilter::Any), &mut sources);
+
+        // Requests that are restricted to the mover's host, or to a set of hosts that includes it. An
+        // anonymous mover has no host.
         let host = self.movers.at(mover).host;
         if host.is_some() {
-            self.add_sources(
-                cx,
-                mover,
-                ClassKey::new(list_key, Place::Host(host), TagId::NONE),
-                &mut sources,
-            );
+            self.add_sources(cx, mover, ClassKey::unbatched(list_key, HostFilter::Host(host)), &mut sources);
             for &set in &self.hosts.at(host).sets {
                 self.add_sources(
                     cx,
                     mover,
-                    ClassKey::new(list_key, Place::Set(set), TagId::NONE),
+                    ClassKey::unbatched(list_key, HostFilter::Set(set)),
                     &mut sources,
                 );
             }
         }
 
-        // The batches that hold its slots.
+        // The batches that hold its slots. Only ARCHIVEs are batched.
+        let (kind, _, _) = list_key;
         if kind == Kind::Archive {
-            for tag in self.open_tags(mover) {
-                let place = self.tags.at(tag).key.place;
-                self.add_sources(cx, mover, ClassKey::new(list_key, place, tag), &mut sources);
+            for tag in self.tags_below_limit(mover) {
+                let host_filter = self.tags.at(tag).key.host_filter;
+                self.add_sources(cx, mover, ClassKey::new(list_key, host_filter, tag), &mut sources);
             }
         }
 
         // The tapes that it holds and is not about to release.
         for &tape in &self.capacities.at(mover).tapes {
             if matches!(self.tapes.at(tape).state, TapeState::Mounted { .. }) {
-                sources.push(tape_source(tape, kind, archive_id, flags));
+                sources.push(tape_source(tape, list_key));
             }
         }
         sources
@@ -269,116 +281,140 @@ impl Dispatch {
         if let Some(class) = self.classes.find(&key)
             && !self.classes.at(class).list.is_empty()
         {
-            let left = self.classes.at(class).list.len.div_ceil(eligible_movers);
-            sources.push(Source { key, what: SourceKind::Plain(class), left });
+            let quota = self.classes.at(class).list.len.div_ceil(eligible_movers);
+            sources.push(Source { key, queues: SourceKind::PlainClass(class), quota });
         }
 
         let Some(group) = self.groups.get(&key) else { return };
         if group.queued > 0 {
-            sources.push(Source {
-                key,
-                what: SourceKind::Group,
-                left: group.queued.div_ceil(eligible_movers),
-            });
+            let quota = group.queued.div_ceil(eligible_movers);
+            sources.push(Source { key, queues: SourceKind::ClassGroup, quota });
         }
         if self.has_room_for_tape(cx, mover) {
-            sources.push(Source { key, what: SourceKind::Ready, left: u32::MAX });
+            sources.push(Source { key, queues: SourceKind::UnmountedTapes, quota: NO_QUOTA });
         }
     }
 
-    /// Returns the class that goes next, and the index of its source in `sources`.
-    pub(super) fn next_of(
+    /// Returns the class that goes next among all that the sources offer.
+    pub(super) fn best_offer(
         &self,
         cx: &Context,
         mover: MoverId,
         sources: &[Source],
         blocked: &impl Blocked,
-    ) -> Option<(usize, ClassId)> {
+    ) -> Option<ClassOffer> {
         let slot_limit = self.slot_limit(mover);
         let mut candidates = Candidates::new();
 
         for (index, source) in sources.iter().enumerate() {
             let tag = source.key.tag;
             let is_batch_full = tag.is_some() && self.capacities.at(mover).running_of(tag) >= slot_limit;
-            if source.left > 0 && !is_batch_full {
-                self.add_candidates(cx, index, source, blocked, &mut candidates);
+            if source.quota == 0 || is_batch_full {
+                continue;
+            }
+
+            match source.queues {
+                SourceKind::PlainClass(class) => {
+                    self.offer_plain_class(cx, ClassOffer { source: index, class }, blocked, &mut candidates);
+                }
+                SourceKind::MountedTape(tape) => {
+                    if let Some(next) = self.tapes.next(tape, source.key.list_key())
+                        && !blocked(cx, next)
+                    {
+                        self.offer_next_on_tape(cx, index, tape, next, &mut candidates);
+                    }
+                }
+                SourceKind::ClassGroup | SourceKind::UnmountedTapes => {
+                    self.offer_group(cx, index, source, blocked, &mut candidates);
+                }
             }
         }
         candidates.best(cx, self)
     }
 
-    /// Adds the classes whose requests are next in one source, each together with the source's `index`.
-    ///
-    /// A class whose next request is `blocked` is left out. A group then offers a later class instead, from
-    /// among its first `MAX_SEARCH_CLASSES`. A plain class or a mounted tape offers nothing.
-    fn add_candidates(
+    /// Adds a class without a share to the candidates, unless it is empty or its first request is blocked.
+    fn offer_plain_class(
+        &self,
+        cx: &Context,
+        offer: ClassOffer,
+        blocked: &impl Blocked,
+        candidates: &mut Candidates<ClassOffer>,
+    ) {
+        let class = self.classes.at(offer.class);
+        let head = class.list.head;
+        if head.is_none() || blocked(cx, head) {
+            return;
+        }
+
+        let waiting_since = cx.table.waiting_since(head);
+        let order = CandidateOrder { turn: NO_TURN, waiting_since, timestamp: cx.table.at(head).timestamp };
+        candidates.add(class.key.priority, waiting_since, order, offer);
+    }
+
+    /// Adds the class of the request that comes next on a mounted tape. The tape offers no other class,
+    /// because it is read in the order of its positions.
+    fn offer_next_on_tape(
+        &self,
+        cx: &Context,
+        source: usize,
+        tape: TapeId,
+        next: Handle,
+        candidates: &mut Candidates<ClassOffer>,
+    ) {
+        let request = cx.table.at(next);
+        let key = self.classes.at(request.class).key;
+
+        // A tape that has been unmounted before goes behind the tapes that were waiting then.
+        let waiting_since = cx.table.waiting_since(next).max(self.tapes.at(tape).unmounted_at);
+        let turn = self.shares.turn(key.share, key.priority);
+        let order = CandidateOrder { turn, waiting_since, timestamp: request.timestamp };
+        candidates.add(key.priority, waiting_since, order, ClassOffer { source, class: request.class });
+    }
+
+    /// Adds the first class of each priority of a source that has many classes. `index` is that of the
+    /// source.
+    fn offer_group(
         &self,
         cx: &Context,
         index: usize,
         source: &Source,
         blocked: &impl Blocked,
-        candidates: &mut Candidates<(usize, ClassId)>,
+        candidates: &mut Candidates<ClassOffer>,
     ) {
-        match source.what {
-            // A plain class has no share, so its turn is 0.
-            SourceKind::Plain(class) => {
-                let head = self.classes.at(class).list.head;
-                if head.is_some() && !blocked(cx, head) {
-                    let due = cx.table.due(head);
-                    let order = (0, due, cx.table.at(head).timestamp);
-                    candidates.add(source.key.priority, due, order, (index, class));
-                }
-            }
+        let Some(group) = self.groups.get(&source.key) else { return };
+        let by_priority =
+            if source.queues == SourceKind::UnmountedTapes { &group.tapes } else { &group.by_priority };
 
-            // A mounted tape offers only the request at its next position, whatever its class.
-            SourceKind::Tape(tape) => {
-                if let Some(next) = self.tapes.next(tape, source.key.list_key())
-                    && !blocked(cx, next)
-                {
-                    let class = cx.table.at(next).class;
-                    let key = self.classes.at(class).key;
-                    // `floor` puts a tape that has been unmounted before behind the tapes that were waiting
-                    // then.
-                    let due = cx.table.due(next).max(self.tapes.at(tape).floor);
-                    let order = (self.shares.turn(key.share, key.priority), due, cx.table.at(next).timestamp);
-                    candidates.add(key.priority, due, order, (index, class));
-                }
-            }
-
-            // A group offers its first class of each priority.
-            SourceKind::Group | SourceKind::Ready => {
-                let Some(group) = self.groups.get(&source.key) else { return };
-                // `Ready` stands for the group's classes whose tapes are waiting to be mounted.
-                let by_priority =
-                    if source.what == SourceKind::Group { &group.by_priority } else { &group.tapes };
-                for priority in Priority::all_of(source.key.kind) {
-                    let queue = &by_priority[priority.at()];
-                    if let Some((sort_key, class)) = self.first_open(cx, queue, blocked)
-                        && let Some(due) = queue.due()
-                    {
-                        let head = self.classes.at(class).list.head;
-                        let order = (sort_key.turn, sort_key.due, cx.table.at(head).timestamp);
-                        candidates.add(priority, due, order, (index, class));
-                    }
-                }
+        for priority in Priority::all_of(source.key.kind) {
+            let queue = &by_priority[priority.index()];
+            if let Some((SortKey { turn, waiting_since }, class)) = self.first_unblocked(cx, queue, blocked)
+                && let Some(oldest_in_queue) = queue.oldest_since()
+            {
+                let timestamp = cx.table.at(self.classes.at(class).list.head).timestamp;
+                let order = CandidateOrder { turn, waiting_since, timestamp };
+                candidates.add(priority, oldest_in_queue, order, ClassOffer { source: index, class });
             }
         }
     }
 
-    /// Returns the index of the source that offers `class`, which is not plain, together with that class.
-    pub(super) fn source_of(&self, class: ClassId, sources: &[Source]) -> Option<(usize, ClassId)> {
+    /// Finds the source that offers `class`, which must not be plain.
+    pub(super) fn offer_of(&self, class: ClassId, sources: &[Source]) -> Option<ClassOffer> {
         let key = self.classes.at(class).key;
-        let what = if key.tape.is_none() { SourceKind::Group } else { SourceKind::Tape(key.tape) };
-        let found =
-            |source: &Source| source.what == what && (key.tape.is_some() || source.key == key.plain());
-        Some((sources.iter().position(found)?, class))
+        let source = sources.iter().position(|source| {
+            if key.tape.is_some() {
+                source.queues == SourceKind::MountedTape(key.tape)
+            } else {
+                source.queues == SourceKind::ClassGroup && source.key == key.plain()
+            }
+        })?;
+        Some(ClassOffer { source, class })
     }
 }
 
 /// Returns the source for a tape that a mover holds.
-pub(super) fn tape_source(tape: TapeId, kind: Kind, archive_id: u32, flags: u64) -> Source {
-    let key = ClassKey { tape, ..ClassKey::new((kind, archive_id, flags), Place::Any, TagId::NONE) };
-    Source { key, what: SourceKind::Tape(tape), left: u32::MAX }
+pub(super) fn tape_source(tape: TapeId, list_key: ListKey) -> Source {
+    let key = ClassKey { tape, ..ClassKey::unbatched(list_key, HostFilter::Any) };
+    Source { key, queues: SourceKind::MountedTape(tape), quota: NO_QUOTA }
 }
 
 /// Returns the run queues for a mover that serves the archive `ids` (all if empty), excluding those in

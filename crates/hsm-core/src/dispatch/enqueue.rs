@@ -40,7 +40,11 @@ impl Dispatch {
         let head = self.classes.at(class).list.head;
         let before = match at {
             QueuePosition::Front => head,
-            QueuePosition::ByAge if head.is_some() && cx.table.due(handle) < cx.table.due(head) => head,
+            QueuePosition::ByAge
+                if head.is_some() && cx.table.waiting_since(handle) < cx.table.waiting_since(head) =>
+            {
+                head
+            }
             QueuePosition::Back | QueuePosition::ByAge => Handle::NONE,
             QueuePosition::InOrder(max_ahead) => first_newer(cx, head, timestamp, max_ahead),
         };
@@ -48,7 +52,7 @@ impl Dispatch {
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
         self.count_in_share(cx, class, 1);
-        self.refresh_class(cx, class);
+        self.resort_class(cx, class);
         self.count_queued(cx, class, 1);
         let key = self.classes.at(class).key;
         self.tape_queued(cx, &key, handle);
@@ -57,14 +61,14 @@ impl Dispatch {
 
     fn count_queued(&mut self, cx: &mut Context, class: ClassId, change: i64) {
         let key = self.classes.at(class).key;
-        self.count_at_place(cx, key.place, change);
+        self.count_for_hosts(cx, key.host_filter, change);
         if key.tag.is_some() {
             self.count_in_tag(cx, key.tag, change);
         }
     }
 
     /// Detaches a queued, oversized or limited request. Its class may keep an outdated sort key, so the
-    /// caller must call [`Self::refresh_class`] afterwards.
+    /// caller must call [`Self::resort_class`] afterwards.
     pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         let Request { state, class, .. } = *cx.table.at(handle);
         match state {
@@ -82,9 +86,9 @@ impl Dispatch {
     }
 
     /// Requeues the requests that were waiting for a file, one per class.
-    pub(crate) fn release_file(&mut self, cx: &mut Context, fid: Fid) {
+    pub(crate) fn requeue_file_waiters(&mut self, cx: &mut Context, fid: Fid) {
         let mut class = ClassId::FIRST;
-        while let Some(handle) = cx.table.release_next(fid, class) {
+        while let Some(handle) = cx.table.take_next_file_waiter(fid, class) {
             class = cx.table.at(handle).class.advanced(1);
             self.enqueue(cx, handle, QueuePosition::Front);
         }
@@ -92,14 +96,14 @@ impl Dispatch {
 
     /// Adds an oversized request to the run queues, or removes it.
     fn list_oversized(&mut self, cx: &mut Context, handle: Handle, listed: bool) {
-        let due = cx.table.due(handle);
-        let cost = cx.table.cost(handle);
+        let waiting_since = cx.table.waiting_since(handle);
+        let bytes = cx.table.buffer_bytes(handle);
         let key = *self.key_of(cx, handle);
         let Request { state_sequence, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
             let oversized = &mut run_queue.oversized[key.kind.at()];
-            set_member(&mut oversized.by_cost, (cost, state_sequence, handle), listed);
-            set_member(&mut oversized.by_time, (due, state_sequence, handle), listed);
+            set_member(&mut oversized.by_size, (bytes, state_sequence, handle), listed);
+            set_member(&mut oversized.by_time, (waiting_since, state_sequence, handle), listed);
         });
         let change = if listed { 1 } else { -1 };
         self.count_in_share(cx, class, change);
@@ -112,12 +116,12 @@ impl Dispatch {
         cx.table.enter(handle, State::Oversized);
         self.list_oversized(cx, handle, true);
         let key = *self.key_of(cx, handle);
-        let cost = cx.table.cost(handle);
+        let bytes = cx.table.buffer_bytes(handle);
         cx.counts.oversized += 1;
-        self.wake_for_oversized(cx, &key, cost);
+        self.wake_for_oversized(cx, &key, bytes);
         let key = cx.table.at(handle).key();
         tracing::warn!(
-            %key, bytes = cost,
+            %key, bytes = bytes,
             "request does not fit into the mover's receive buffer (hal_size); waiting for a mover with a \
              larger buffer"
         );

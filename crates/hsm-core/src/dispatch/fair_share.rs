@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use coordinatool_hsm_protocol::action::Kind;
 
 use super::Dispatch;
+use super::priorities::NO_TURN;
 use super::queues::{ClassKey, Group, SortKey};
 use crate::collections::Interned;
 use crate::config::{PRIORITIES, Priority, ShareBy};
@@ -97,7 +98,7 @@ pub(crate) struct Shares {
     idle: VecDeque<ShareId>,
     clock: [u64; PRIORITIES],
     /// For each priority class, the total weight of the shares with queued requests.
-    active: [u64; PRIORITIES],
+    waiting_weights: [u64; PRIORITIES],
 }
 
 impl Default for Shares {
@@ -106,7 +107,7 @@ impl Default for Shares {
             entries: Interned::default(),
             idle: VecDeque::new(),
             clock: [1 << 32; PRIORITIES],
-            active: [0; PRIORITIES],
+            waiting_weights: [0; PRIORITIES],
         }
     }
 }
@@ -127,7 +128,7 @@ impl Shares {
 
     /// Returns the virtual time of the share's next turn in this priority class.
     pub(super) fn turn(&self, share: ShareId, priority: Priority) -> u64 {
-        if share.is_none() { 0 } else { self.at(share).turns[priority.at()] }
+        if share.is_none() { NO_TURN } else { self.at(share).turns[priority.index()] }
     }
 
     fn intern(&mut self, owner: Owner) -> ShareId {
@@ -147,7 +148,7 @@ impl Shares {
         let weight = u64::from(weights.get(&entry.owner.name()).copied().unwrap_or(1).max(1));
         for priority in 0..PRIORITIES {
             if entry.queued[priority] > 0 {
-                self.active[priority] = self.active[priority] - entry.weight + weight;
+                self.waiting_weights[priority] = self.waiting_weights[priority] - entry.weight + weight;
             }
         }
         entry.weight = weight;
@@ -160,9 +161,9 @@ impl Shares {
         entry.queued[priority] = before.wrapping_add_signed(change as i32);
         if before == 0 && change > 0 {
             entry.turns[priority] = entry.turns[priority].max(self.clock[priority]);
-            self.active[priority] += entry.weight;
+            self.waiting_weights[priority] += entry.weight;
         } else if entry.queued[priority] == 0 && change < 0 {
-            self.active[priority] -= entry.weight;
+            self.waiting_weights[priority] -= entry.weight;
         }
     }
 
@@ -172,7 +173,7 @@ impl Shares {
         let others = if entry.queued[priority] > 0 { 0 } else { entry.weight };
         let floor = self.clock[priority].saturating_sub(MAX_CREDIT);
         entry.turns[priority] = entry.turns[priority].max(floor) + TURN / entry.weight;
-        self.clock[priority] += TURN / (self.active[priority] + others).max(1);
+        self.clock[priority] += TURN / (self.waiting_weights[priority] + others).max(1);
     }
 
     fn hold(&mut self, share: ShareId) {
@@ -196,12 +197,13 @@ impl Shares {
         }
     }
 
-    /// Compares the shares' counters with counts that the caller computed independently.
+    /// Compares the shares' counters with counts that the caller computed independently: the queued requests
+    /// by share and priority, and the restores in any state by share.
     ///
     /// # Panics
     /// If they differ.
     pub(super) fn check(&self, queued: &BTreeMap<(ShareId, usize), u32>, restores: &BTreeMap<ShareId, u32>) {
-        let mut active = [0; PRIORITIES];
+        let mut waiting_weights = [0; PRIORITIES];
         for id in self.entries.ids() {
             let share = self.at(id);
             assert_eq!(self.entries.find(&share.owner), Some(id), "every share must be indexed by its owner");
@@ -212,20 +214,23 @@ impl Shares {
                 share.owner
             );
 
-            for (priority, active) in active.iter_mut().enumerate() {
-                let known = queued.get(&(id, priority)).copied().unwrap_or(0);
+            for (priority, waiting_weight) in waiting_weights.iter_mut().enumerate() {
+                let counted = queued.get(&(id, priority)).copied().unwrap_or(0);
                 assert_eq!(
-                    known, share.queued[priority],
+                    counted, share.queued[priority],
                     "queued count of {:?} in priority class {priority}",
                     share.owner
                 );
-                *active += if known > 0 { share.weight } else { 0 };
+                if counted > 0 {
+                    *waiting_weight += share.weight;
+                }
             }
 
+            // Only the list of idle shares leads to the removal of a share that no class refers to.
             assert!(share.refs > 0 || share.idle, "share {:?} must be referenced or idle", share.owner);
         }
 
-        assert_eq!(active, self.active, "total weight of the shares with queued requests");
+        assert_eq!(waiting_weights, self.waiting_weights, "total weight of the shares with queued requests");
     }
 
     /// Examines one idle share, and removes it if the clock has caught up with it or too many shares are
@@ -341,7 +346,7 @@ impl Dispatch {
         }
         if key.share.is_some() {
             self.shares.update_weight(key.share, cx.config_version, &cx.config.share_weights);
-            self.shares.count(key.share, key.priority.at(), change);
+            self.shares.count(key.share, key.priority.index(), change);
         }
         if key.tape.is_none() {
             self.update_group(&key, |group| group.queued = group.queued.wrapping_add_signed(change as i32));
@@ -364,14 +369,14 @@ impl Dispatch {
     /// Returns the sort key of a class whose first request is `head`, or `None` while its tape is not
     /// available to any mover.
     pub(super) fn sort_key(&self, cx: &Context, key: &ClassKey, head: Handle) -> Option<SortKey> {
-        let floor = if key.tape.is_none() { 0 } else { self.tapes.at(key.tape).floor };
-        let sort_key =
-            SortKey { turn: self.shares.turn(key.share, key.priority), due: cx.table.due(head).max(floor) };
+        let unmounted_at = if key.tape.is_none() { 0 } else { self.tapes.at(key.tape).unmounted_at };
+        let waiting_since = cx.table.waiting_since(head).max(unmounted_at);
+        let sort_key = SortKey { turn: self.shares.turn(key.share, key.priority), waiting_since };
         self.tapes.is_offered(key.tape).then_some(sort_key)
     }
 
     /// Returns whether the sort key of a class is outdated because its share has had a turn since.
-    pub(super) fn is_stale(&self, class: ClassId) -> bool {
+    pub(super) fn has_outdated_sort_key(&self, class: ClassId) -> bool {
         let entry = self.classes.at(class);
         let turn = self.shares.turn(entry.key.share, entry.key.priority);
         entry.sort_key.is_some_and(|sort_key| sort_key.turn != turn)
@@ -380,7 +385,7 @@ impl Dispatch {
     /// Charges the share of this class for one dispatched request.
     pub(super) fn charge_share(&mut self, key: &ClassKey) {
         if key.share.is_some() {
-            self.shares.charge(key.share, key.priority.at());
+            self.shares.charge(key.share, key.priority.index());
         }
     }
 }

@@ -6,7 +6,7 @@ use super::Dispatch;
 use super::queues::RunQueues;
 use crate::context::Context;
 use crate::ids::{DataId, HostId, HostSetId, Id};
-use crate::table::{MappedHosts, Place, map_hosts};
+use crate::table::{HostFilter, MappedHosts, map_hosts};
 
 /// The requests that wait for one host.
 #[derive(Debug, Default)]
@@ -38,58 +38,59 @@ pub(crate) struct HostSet {
     /// The host under which the status shows the requests while none of the hosts is connected.
     pub shown_at: HostId,
     /// The sequence number at which `shown_at` last changed.
-    pub moved: u64,
+    pub shown_at_changed: u64,
 }
 
 impl Dispatch {
-    /// Applies the host mappings to `data`, and caches the resulting place and the data that movers receive.
-    pub(super) fn plan(&mut self, cx: &mut Context, data: DataId) {
-        if cx.table.data.at(data).planned == cx.config_version {
+    /// Applies the host mappings to `data`, and caches the resulting host filter and the data that movers
+    /// receive.
+    pub(super) fn apply_host_mappings(&mut self, cx: &mut Context, data: DataId) {
+        if cx.table.data.at(data).mapping_version == cx.config_version {
             return;
         }
         let entry = cx.table.data.at(data);
         let mapped = map_hosts(&cx.config.host_mappings, &entry.bytes, entry.truncated);
-        let (place, sent) = match mapped {
-            MappedHosts::No => (Place::Any, None),
-            MappedHosts::Host { mapping, host, sent } => {
+        let (host_filter, rewritten) = match mapped {
+            MappedHosts::No => (HostFilter::Any, None),
+            MappedHosts::Host { mapping, host, rewritten } => {
                 let name = &cx.config.host_mappings[mapping].hosts[host];
-                (Place::Host(self.movers.intern_host(name)), sent)
+                (HostFilter::Host(self.movers.intern_host(name)), rewritten)
             }
             MappedHosts::Any(mapping) => {
                 let names = &cx.config.host_mappings[mapping].hosts;
                 let hosts = names.iter().map(|name| self.movers.intern_host(name)).collect();
-                (Place::Set(self.intern_set(hosts)), None)
+                (HostFilter::Set(self.intern_set(hosts)), None)
             }
         };
-        cx.table.plan(data, cx.config_version, place, sent);
+        cx.table.cache_host_mapping(data, cx.config_version, host_filter, rewritten);
     }
 
-    /// Returns the place of a request. [`Self::plan`] must have been called for `data`.
-    pub(super) fn place_of(&self, cx: &Context, kind: Kind, data: DataId) -> Place {
-        if kind == Kind::Archive { cx.table.data.at(data).place } else { Place::Any }
+    /// Returns the host filter of a request. [`Self::apply_host_mappings`] must have been called for `data`.
+    pub(super) fn host_filter_of(&self, cx: &Context, kind: Kind, data: DataId) -> HostFilter {
+        if kind == Kind::Archive { cx.table.data.at(data).host_filter } else { HostFilter::Any }
     }
 
-    pub(super) fn queues_mut(&mut self, place: Place) -> &mut RunQueues {
-        match place {
-            Place::Any => &mut self.global,
-            Place::Host(host) => &mut self.hosts.at_mut(host).queues,
-            Place::Set(set) => &mut self.sets[set.index()].queues,
+    pub(super) fn queues_mut(&mut self, host_filter: HostFilter) -> &mut RunQueues {
+        match host_filter {
+            HostFilter::Any => &mut self.global,
+            HostFilter::Host(host) => &mut self.hosts.at_mut(host).queues,
+            HostFilter::Set(set) => &mut self.sets[set.index()].queues,
         }
     }
 
-    /// Counts a request that enters (`1`) or leaves (`-1`) the queues of a place. If the hosts are not
+    /// Counts a request that enters (`1`) or leaves (`-1`) the queues of a host filter. If the hosts are not
     /// connected, ensures that the status has a mover entry under which it can show the request.
-    pub(super) fn count_at_place(&mut self, cx: &mut Context, place: Place, change: i64) {
-        match place {
-            Place::Any => {}
-            Place::Host(host) => {
+    pub(super) fn count_for_hosts(&mut self, cx: &mut Context, host_filter: HostFilter, change: i64) {
+        match host_filter {
+            HostFilter::Any => {}
+            HostFilter::Host(host) => {
                 let entry = self.hosts.at_mut(host);
                 entry.queued = entry.queued.wrapping_add_signed(change);
                 if change > 0 {
                     self.await_mover(cx, host);
                 }
             }
-            Place::Set(set) => {
+            HostFilter::Set(set) => {
                 let entry = &mut self.sets[set.index()];
                 entry.queued = entry.queued.wrapping_add_signed(change);
                 if change > 0 && entry.connected == 0 && entry.shown_at.is_none() {
@@ -112,10 +113,10 @@ impl Dispatch {
                 host
             }
         };
-        let moved = cx.table.next_sequence();
+        let sequence = cx.table.next_sequence();
         let entry = &mut self.sets[set.index()];
         entry.shown_at = host;
-        entry.moved = moved;
+        entry.shown_at_changed = sequence;
     }
 
     /// Returns whether the status shows queued requests under this host.
@@ -150,12 +151,12 @@ impl Dispatch {
         set
     }
 
-    /// Returns the hosts of a place; empty for [`Place::Any`].
-    pub(crate) fn hosts_at<'a>(&'a self, place: &'a Place) -> &'a [HostId] {
-        match place {
-            Place::Any => &[],
-            Place::Host(host) => std::slice::from_ref(host),
-            Place::Set(set) => &self.sets[set.index()].hosts,
+    /// Returns the hosts of a host filter; empty for [`HostFilter::Any`].
+    pub(crate) fn hosts_at<'a>(&'a self, host_filter: &'a HostFilter) -> &'a [HostId] {
+        match host_filter {
+            HostFilter::Any => &[],
+            HostFilter::Host(host) => std::slice::from_ref(host),
+            HostFilter::Set(set) => &self.sets[set.index()].hosts,
         }
     }
 }

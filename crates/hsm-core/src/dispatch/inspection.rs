@@ -13,7 +13,7 @@ use crate::collections::{Interned, SideTable};
 use crate::context::Context;
 use crate::counters::Counters;
 use crate::ids::{ClassId, Handle, HostId, Id, MoverId, ShareId, TagId, TapeId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// A read-only view of the queues.
 pub(crate) struct QueuesView<'a> {
@@ -22,8 +22,8 @@ pub(crate) struct QueuesView<'a> {
     pub capacities: &'a SideTable<MoverId, Capacity>,
     pub hosts: &'a SideTable<HostId, HostQueue>,
     pub sets: &'a [HostSet],
-    /// Non-empty classes that need no batch slot, as (place, kind, class).
-    pub shown: &'a BTreeSet<(Place, u8, ClassId)>,
+    /// Non-empty classes that need no batch slot, as (host filter, kind, class).
+    pub shown: &'a BTreeSet<(HostFilter, u8, ClassId)>,
     pub(super) dispatch: &'a Dispatch,
 }
 
@@ -53,12 +53,12 @@ impl<'a> QueuesView<'a> {
         &self.dispatch.shares.at(share).owner
     }
 
-    /// Returns the run queue of a place across all archive ids.
-    pub(crate) fn run_queue_at(&self, place: Place) -> &RunQueue {
-        match place {
-            Place::Any => &self.dispatch.global.all,
-            Place::Host(host) => &self.hosts.at(host).queues.all,
-            Place::Set(set) => &self.sets[set.index()].queues.all,
+    /// Returns the run queue of a host filter across all archive ids.
+    pub(crate) fn run_queue_at(&self, host_filter: HostFilter) -> &RunQueue {
+        match host_filter {
+            HostFilter::Any => &self.dispatch.global.all,
+            HostFilter::Host(host) => &self.hosts.at(host).queues.all,
+            HostFilter::Set(set) => &self.sets[set.index()].queues.all,
         }
     }
 
@@ -67,6 +67,6 @@ impl<'a> QueuesView<'a> {
         counts.classes = self.classes.len() as u64;
         counts.shares = self.dispatch.shares.len() as u64;
         counts.tapes = self.dispatch.tapes.len() as u64;
-        counts.stranded = self.dispatch.no_mover.counted;
+        counts.stranded = self.dispatch.no_mover.found_in_last_scan;
     }
 }

@@ -8,7 +8,7 @@ use super::Dispatch;
 use super::queues::{Class, ClassKey, RunQueue, RunQueues};
 use crate::context::Context;
 use crate::ids::{ClassId, MoverId, ShareId, TagId, TapeId};
-use crate::table::{Place, State};
+use crate::table::{HostFilter, State};
 
 impl Dispatch {
     /// # Panics
@@ -25,8 +25,9 @@ impl Dispatch {
         self.check_tapes(cx);
     }
 
-    /// Checks the request counts of each share and each group against the table. Oversized requests count as
-    /// queued. Requests on a tape count for their share, but not for their group.
+    /// Checks the request counts of each fair share, and of each group of classes that differ only in
+    /// priority, share or tape, against the table. Oversized requests count as queued. Requests on a tape
+    /// count for their share, but not for their group.
     fn check_shares(&self, cx: &Context) {
         // Count the requests of each share and each group from scratch.
         let mut queued: BTreeMap<(ShareId, usize), u32> = BTreeMap::new();
@@ -35,18 +36,19 @@ impl Dispatch {
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             let key = self.classes.at(request.class).key;
+            // A plain class has no share and belongs to no group.
             if key.is_plain() {
                 continue;
             }
-            let waits = matches!(request.state, State::Queued | State::Oversized);
+            let is_queued = matches!(request.state, State::Queued | State::Oversized);
             if key.share.is_some() {
                 *restores.entry(key.share).or_insert(0) += u32::from(request.kind == Kind::Restore);
-                *queued.entry((key.share, key.priority.at())).or_insert(0) += u32::from(waits);
+                *queued.entry((key.share, key.priority.index())).or_insert(0) += u32::from(is_queued);
             }
             if key.tape.is_some() {
                 continue;
             }
-            *groups.entry(key.plain()).or_insert(0) += u32::from(waits);
+            *groups.entry(key.plain()).or_insert(0) += u32::from(is_queued);
         }
 
         // Compare these counts with those that the scheduler has kept.
@@ -89,11 +91,12 @@ impl Dispatch {
     ///
     /// Also checks the sort key of each class, and the limits of each request.
     fn check_classes(&self, cx: &Context) {
+        // Count all requests and the running requests of each class from scratch.
         let mut counted: BTreeMap<ClassId, (u32, u32)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
-            let (refs, running) = counted.entry(request.class).or_default();
-            *refs += 1;
+            let (requests, running) = counted.entry(request.class).or_default();
+            *requests += 1;
             *running += u32::from(request.state == State::Running);
         }
 
@@ -103,7 +106,11 @@ impl Dispatch {
             let class = self.classes.at(id);
             assert_eq!(self.classes.find(&class.key), Some(id));
             let references = counted.get(&id).copied().unwrap_or_default();
-            assert_eq!((class.refs, class.running), references, "reference and running counts of a class");
+            assert_eq!(
+                (class.requests, class.running),
+                references,
+                "reference and running counts of a class"
+            );
             self.check_sort_key(cx, class);
             cx.table.walk(class.list, |handle| {
                 let request = cx.table.at(handle);
@@ -126,25 +133,30 @@ impl Dispatch {
 
     /// Checks that the position of a class in the run queues matches its first request.
     fn check_sort_key(&self, cx: &Context, class: &Class) {
-        let sorted_due = class.sort_key.map(|sort_key| sort_key.due);
-        let head_due = class.list.head.is_some().then(|| cx.table.due(class.list.head));
+        let sorted_since = class.sort_key.map(|sort_key| sort_key.waiting_since);
+        let head_since = class.list.head.is_some().then(|| cx.table.waiting_since(class.list.head));
         if class.key.tape.is_none() {
-            assert_eq!(sorted_due, head_due, "a class must be sorted by the due time of its first request");
+            assert_eq!(
+                sorted_since, head_since,
+                "a class must be sorted by the due time of its first request"
+            );
         } else {
+            // The unmount of a tape moves its classes back, and they leave the run queues while no mover may
+            // read it.
             assert!(
-                sorted_due.is_none() || sorted_due >= head_due,
+                sorted_since.is_none() || sorted_since >= head_since,
                 "a tape's class must not be due before its first request"
             );
-            let is_offered = head_due.is_some() && self.tapes.is_offered(class.key.tape);
+            let is_offered = head_since.is_some() && self.tapes.is_offered(class.key.tape);
             assert_eq!(
-                sorted_due.is_some(),
+                sorted_since.is_some(),
                 is_offered,
                 "a class must be in the run queues exactly while its tape is available"
             );
         }
         assert_eq!(
-            class.listed,
-            head_due.is_some(),
+            class.is_indexed,
+            head_since.is_some(),
             "a class must be listed exactly while it has queued requests"
         );
 
@@ -156,8 +168,9 @@ impl Dispatch {
         );
     }
 
-    /// Checks the counts and the slots of each tag.
+    /// Checks the request counts and the slots of each batch tag.
     fn check_tags(&self, cx: &Context) {
+        // Count the queued and the running requests of each tag from scratch.
         let mut counted: BTreeMap<TagId, (u64, u64)> = BTreeMap::new();
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
@@ -178,7 +191,11 @@ impl Dispatch {
                 entry.wants_slot(),
                 "a tag must be waiting exactly while it needs a slot"
             );
-            assert!(entry.spread || entry.slots.len() <= 1, "a non-empty tag may hold only one slot");
+            // The requests of a batch must stay together. Only those without data need not.
+            assert!(
+                entry.may_hold_several_slots || entry.slots.len() <= 1,
+                "a non-empty tag may hold only one slot"
+            );
             for (&mover, &slot) in &entry.slots {
                 assert_eq!(self.capacities.at(mover).slots[slot as usize].tag, tag);
             }
@@ -212,8 +229,8 @@ impl Dispatch {
     /// Returns whether the tag is waiting for a slot and could use one on this mover.
     fn is_waiting_for(&self, tag: TagId, mover: MoverId) -> bool {
         let tag = self.tags.at(tag);
-        let is_eligible = tag.key.place == Place::Any
-            || self.hosts_at(&tag.key.place).contains(&self.movers.at(mover).host);
+        let is_eligible = tag.key.host_filter == HostFilter::Any
+            || self.hosts_at(&tag.key.host_filter).contains(&self.movers.at(mover).host);
         tag.waiting.is_some()
             && is_eligible
             && self.accepts_batches(mover, tag.key.archive_id)
@@ -221,20 +238,20 @@ impl Dispatch {
     }
 
     fn check_run_queues(&self, cx: &Context) {
-        self.check_place(cx, &self.global);
+        self.check_queues_of_hosts(cx, &self.global);
         for set in &self.sets {
-            self.check_place(cx, &set.queues);
+            self.check_queues_of_hosts(cx, &set.queues);
         }
         for mover in self.movers.everyone() {
             let host = self.movers.at(mover).host;
             if host.is_some() {
-                self.check_place(cx, &self.hosts.at(host).queues);
+                self.check_queues_of_hosts(cx, &self.hosts.at(host).queues);
             }
         }
     }
 
-    /// Checks the run queues of one place.
-    fn check_place(&self, cx: &Context, queues: &RunQueues) {
+    /// Checks the run queues of one host filter.
+    fn check_queues_of_hosts(&self, cx: &Context, queues: &RunQueues) {
         self.check_run_queue(cx, &queues.all);
         for of_archive in queues.by_id.values() {
             assert!(!of_archive.is_empty(), "empty run queues must be removed");
@@ -264,8 +281,8 @@ impl Dispatch {
 
         for kind in KINDS {
             let oversized = &run_queue.oversized[kind.at()];
-            assert_eq!(oversized.by_cost.len(), oversized.by_time.len());
-            for &(_, _, handle) in &oversized.by_cost {
+            assert_eq!(oversized.by_size.len(), oversized.by_time.len());
+            for &(_, _, handle) in &oversized.by_size {
                 assert_eq!(cx.table.at(handle).state, State::Oversized);
             }
         }

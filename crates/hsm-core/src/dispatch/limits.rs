@@ -44,6 +44,18 @@ struct Usage {
     waiting: BTreeSet<(i64, Handle)>,
 }
 
+impl Usage {
+    /// Returns how many more requests may start under a limit that is not reached.
+    fn room_under(&self, limit: Limit, now: Mono) -> u32 {
+        let by_max = limit.max.map_or(u32::MAX, |max| max.saturating_sub(self.running));
+        let by_rate = limit.rate.map_or(u32::MAX, |rate| self.bucket.room(rate, now));
+        // The sizes of the waiting requests are not considered here, so a byte limit admits one request at a
+        // time.
+        let by_bytes = if limit.bytes.is_some() { 1 } else { u32::MAX };
+        by_max.min(by_rate).min(by_bytes)
+    }
+}
+
 /// The limits and the bytes that a running request is charged to.
 #[derive(Debug, Default)]
 struct Charge {
@@ -59,9 +71,9 @@ pub(crate) struct Limited {
     /// The limit for which each request is set aside.
     waiting: BTreeMap<Handle, LimitGroup>,
     /// When each group is to be re-evaluated.
-    wakes: Deadlines<LimitGroup>,
+    review_times: Deadlines<LimitGroup>,
     /// Groups whose limit was removed from the configuration. All their requests are being requeued.
-    opening: BTreeSet<LimitGroup>,
+    lifted: BTreeSet<LimitGroup>,
 }
 
 /// A limit that is reached.
@@ -207,7 +219,7 @@ impl Dispatch {
         match until {
             Some(until) => self.wake_limit_at(until, group),
             // The limit has capacity again, so no completion may come to wake the group. Use a timer.
-            None if self.obstacle(cx, &group).is_none() && !self.limited.wakes.is_set(&group) => {
+            None if self.obstacle(cx, &group).is_none() && !self.limited.review_times.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
             None => {}
@@ -227,8 +239,8 @@ impl Dispatch {
 
     fn wake_limit_at(&mut self, at: Mono, group: LimitGroup) {
         if self.limited.usage.contains_key(&group) {
-            self.limited.wakes.set(group, at);
-            self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
+            self.limited.review_times.set(group, at);
+            self.timers.arm(DispatchTimer::Limits, self.limited.review_times.next());
         }
     }
 
@@ -244,10 +256,10 @@ impl Dispatch {
         }
         if rested {
             self.limited.usage.remove(group);
-            if self.limited.wakes.clear(group) {
-                self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
+            if self.limited.review_times.clear(group) {
+                self.timers.arm(DispatchTimer::Limits, self.limited.review_times.next());
             }
-        } else if !self.limited.wakes.is_set(group)
+        } else if !self.limited.review_times.is_set(group)
             && let Some(rate) = rate
         {
             self.wake_limit_at(usage.bucket.next_allowed_at(rate), group.clone());
@@ -297,33 +309,35 @@ impl Dispatch {
     /// blocks until the file is restored, so it must not occupy the capacity that the RESTORE needs.
     pub(crate) fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
         for archive in cx.table.archives_awaiting_restore(fid) {
-            let mover = cx.table.at(archive).owner;
+            let mover = cx.table.at(archive).mover;
             if self.movers.mark_blocked(archive, mover) {
                 self.end_use(cx, archive, mover);
-                self.refresh_mover(cx, mover);
+                self.reindex_mover(cx, mover);
                 self.wake_mover(mover);
             }
         }
     }
 
     fn review_limit(&mut self, cx: &mut Context, group: &LimitGroup) {
-        self.admit_waiting(cx, group);
+        self.requeue_waiting_for_limit(cx, group);
         self.forget_usage(cx, group);
     }
 
-    /// Requeues the oldest requests that wait for a limit, as many as it has capacity for.
+    /// Requeues the oldest requests that wait for the limit of a hint or a user, as many as it has capacity
+    /// for.
     ///
     /// One call requeues at most `SLICE_SIZE` requests. They are not charged to the limit here, so each is
     /// checked against it again before it is dispatched.
-    fn admit_waiting(&mut self, cx: &mut Context, group: &LimitGroup) {
+    fn requeue_waiting_for_limit(&mut self, cx: &mut Context, group: &LimitGroup) {
         if self.limited.usage.get(group).is_none_or(|usage| usage.waiting.is_empty()) {
             return;
         }
 
-        // The limit was removed from the configuration. `limits_slice` requeues all its requests.
+        // The limit was removed from the configuration. All its requests are requeued, in slices of
+        // background work.
         let Some(limit) = limit_of(cx, group) else {
-            self.limited.opening.insert(group.clone());
-            return cx.slice_later();
+            self.limited.lifted.insert(group.clone());
+            return cx.request_next_step();
         };
         match self.obstacle(cx, group) {
             // The next request of the group that stops running causes another call.
@@ -335,12 +349,7 @@ impl Dispatch {
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
-        let by_max = limit.max.map_or(u32::MAX, |max| max.saturating_sub(usage.running));
-        let by_rate = limit.rate.map_or(u32::MAX, |rate| usage.bucket.room(rate, cx.now.mono));
-        // The sizes of the waiting requests are not considered here, so a byte limit admits one request at a
-        // time.
-        let by_bytes = if limit.bytes.is_some() { 1 } else { u32::MAX };
-        let room = by_max.min(by_rate).min(by_bytes).min(SLICE_SIZE as u32) as usize;
+        let room = usage.room_under(limit, cx.now.mono).min(SLICE_SIZE as u32) as usize;
 
         // Iterate newest first: each request goes to the front, so the oldest ends up first.
         let oldest: Vec<Handle> = usage.waiting.iter().take(room).map(|&(_, handle)| handle).collect();
@@ -360,7 +369,7 @@ impl Dispatch {
     /// first.
     pub(crate) fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
         while *budget > 0 {
-            let Some(group) = self.limited.opening.first().cloned() else {
+            let Some(group) = self.limited.lifted.first().cloned() else {
                 return;
             };
             let newest = self.limited.usage.get(&group).and_then(|usage| usage.waiting.last().copied());
@@ -373,8 +382,8 @@ impl Dispatch {
                 self.take_out(cx, handle);
                 self.enqueue(cx, handle, QueuePosition::Front);
             } else {
-                self.limited.opening.remove(&group);
-                self.admit_waiting(cx, &group);
+                self.limited.lifted.remove(&group);
+                self.requeue_waiting_for_limit(cx, &group);
             }
         }
     }
@@ -387,7 +396,8 @@ impl Dispatch {
         }
     }
 
-    /// Checks that the waiting lists and the charges are consistent with the state of a request.
+    /// Checks that the waiting lists of the hint and user limits, and the capacity that is charged to them,
+    /// are consistent with the state of a request.
     pub(super) fn check_limits(&self, cx: &Context, handle: Handle) {
         let limited = cx.table.at(handle).state == State::Limited;
         let group = self.limited.waiting.get(&handle);
@@ -401,8 +411,11 @@ impl Dispatch {
         if let Some(group) = group {
             let usage = &self.limited.usage[group];
             assert!(usage.waiting.contains(&(cx.table.at(handle).timestamp, handle)));
+            // Something must end the wait: the completion of a running request, a timer, or the removal of
+            // the limit.
             let awaits_completion = self.obstacle(cx, group) == Some(Obstacle::RunningRequests);
-            let will_be_woken = self.limited.wakes.is_set(group) || self.limited.opening.contains(group);
+            let will_be_woken =
+                self.limited.review_times.is_set(group) || self.limited.lifted.contains(group);
             assert!(
                 awaits_completion || will_be_woken,
                 "request {} waits for a limit, but no completion or timer will wake it",
@@ -420,11 +433,11 @@ impl Dispatch {
     }
 
     /// Re-evaluates the limits whose timers have expired.
-    pub(super) fn limits_due(&mut self, cx: &mut Context) {
-        while let Some(group) = self.limited.wakes.pop(cx.now.mono) {
+    pub(super) fn review_due_limits(&mut self, cx: &mut Context) {
+        while let Some(group) = self.limited.review_times.pop(cx.now.mono) {
             self.review_limit(cx, &group);
         }
-        self.timers.arm(DispatchTimer::Limits, self.limited.wakes.next());
+        self.timers.arm(DispatchTimer::Limits, self.limited.review_times.next());
     }
 }
 

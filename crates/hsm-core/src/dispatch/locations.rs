@@ -18,7 +18,7 @@ use crate::config::HostRule;
 use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, HostId, MoverId, TapeId};
 use crate::lookup::{LocateRequest, Located, Location};
-use crate::table::{Place, State};
+use crate::table::{HostFilter, State};
 
 /// The maximum number of locator queries in progress.
 const MAX_QUERIES_IN_PROGRESS: usize = 1024;
@@ -28,10 +28,22 @@ const MAX_NAME_BYTES: usize = 255;
 /// The location of one request.
 #[derive(Debug, Clone, Copy)]
 struct KnownLocation {
-    /// `TapeId::PENDING` until the request is located, or `NONE` if it is not on a tape.
+    /// `TapeId::AWAITING_LOCATOR` until the request is located, or `NONE` if it is not on a tape.
     tape: TapeId,
-    place: Option<Place>,
+    host_filter: Option<HostFilter>,
     position: u64,
+}
+
+/// The position of a copy that the locator has not given. It sorts last on its tape.
+const UNKNOWN_POSITION: u64 = u64::MAX;
+
+/// What the location of its copy means for the scheduling of a request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RequestLocation {
+    /// `TapeId::AWAITING_LOCATOR` while the locator has not replied, or `NONE` if the copy is not on a tape.
+    pub tape: TapeId,
+    /// `None` if the location does not restrict the movers.
+    pub host_filter: Option<HostFilter>,
 }
 
 /// A deadline for a request, as (time, handle, generation).
@@ -45,19 +57,37 @@ pub(crate) struct Locations {
     pub(super) waiting: VecDeque<(Handle, u32)>,
     in_progress: usize,
     /// When each request stops waiting for the locator.
-    overdue: VecDeque<Due>,
+    timeouts: VecDeque<Due>,
     /// When each failed query is repeated.
-    again: VecDeque<Due>,
+    retries: VecDeque<Due>,
 }
 
 impl Locations {
-    /// Returns the request's position on its tape, or `u64::MAX` (sorted last) if it is unknown.
+    /// Returns the request's position on its tape, or [`UNKNOWN_POSITION`].
     pub(super) fn position(&self, handle: Handle) -> u64 {
-        self.known.get(&handle).map_or(u64::MAX, |known| known.position)
+        self.known.get(&handle).map_or(UNKNOWN_POSITION, |known| known.position)
+    }
+
+    /// Queues the failed queries whose delay is over again. `scanned` counts them, up to `SLICE_SIZE`.
+    fn repeat_failed_queries(&mut self, now: Mono, scanned: &mut usize) {
+        while *scanned < SLICE_SIZE && self.retries.front().is_some_and(|&(at, _, _)| at <= now) {
+            *scanned += 1;
+            if let Some((_, handle, generation)) = self.retries.pop_front() {
+                self.waiting.push_back((handle, generation));
+            }
+        }
+    }
+
+    /// Invalidates a location. The position stays, because the request may still be sorted by it on its tape.
+    fn mark_outdated(&mut self, handle: Handle) {
+        if let Some(known) = self.known.get_mut(&handle) {
+            known.tape = TapeId::OUTDATED;
+            known.host_filter = None;
+        }
     }
 
     fn is_pending(&self, handle: Handle) -> bool {
-        self.known.get(&handle).is_some_and(|known| known.tape == TapeId::PENDING)
+        self.known.get(&handle).is_some_and(|known| known.tape == TapeId::AWAITING_LOCATOR)
     }
 }
 
@@ -72,10 +102,12 @@ impl Dispatch {
         // Keep the old position: it is the key under which the request may still be in its tape's ordered
         // set.
         let position = self.locations.position(handle);
-        self.locations.known.insert(handle, KnownLocation { tape: TapeId::PENDING, place: None, position });
+        self.locations
+            .known
+            .insert(handle, KnownLocation { tape: TapeId::AWAITING_LOCATOR, host_filter: None, position });
         self.locations.waiting.push_back((handle, generation));
-        self.locations.overdue.push_back((until, handle, generation));
-        self.arm_locations(cx);
+        self.locations.timeouts.push_back((until, handle, generation));
+        self.schedule_location_timer(cx);
     }
 
     /// Discards the location of a request.
@@ -83,53 +115,47 @@ impl Dispatch {
         self.locations.known.remove(&handle);
     }
 
-    /// Returns the tape and the place of a request that is being reclassified. Queries the locator again if
-    /// the location is outdated.
-    ///
-    /// The tape is `TapeId::PENDING` while the locator has not replied. The place is `None` if the location
-    /// does not restrict the movers.
+    /// Returns the tape and the eligible hosts of a request that is being reclassified. Queries the locator
+    /// again if the location is unknown or outdated.
     pub(super) fn recompute_location(
         &mut self,
         cx: &Context,
         key: &ClassKey,
         handle: Handle,
-    ) -> (TapeId, Option<Place>) {
-        // The search for a missing copy overrides the locator.
+    ) -> RequestLocation {
+        // The locator does not apply to this kind of request, or the search for a missing copy has chosen a
+        // mover.
         let redirected = self.redirected_to(handle);
         if redirected.is_some() || !cx.config.locates(key.kind) {
-            if let Some(known) = self.locations.known.get_mut(&handle) {
-                // Keep the position: the request may still be in its tape's ordered set.
-                known.tape = TapeId::LAPSED;
-                known.place = None;
-            }
-            return (TapeId::NONE, redirected);
+            self.locations.mark_outdated(handle);
+            return RequestLocation { tape: TapeId::NONE, host_filter: redirected };
         }
 
-        // If the located host has disconnected, the locator may now name another one.
-        let is_host_away =
-            matches!(key.place, Place::Host(host) if self.movers.connected_of(&[host]).next().is_none());
-        match self.locations.known.get(&handle) {
-            Some(known)
-                if known.tape == TapeId::PENDING || (known.tape != TapeId::LAPSED && !is_host_away) =>
-            {
-                (known.tape, known.place)
-            }
-            // The request has no location, or its location has lapsed, or its host is disconnected.
-            _ => {
-                self.locate_later(cx, handle);
-                (TapeId::PENDING, None)
+        // If the host that the locator named has disconnected, it may now name another one.
+        let is_host_away = match key.host_filter {
+            HostFilter::Host(host) => self.movers.connected_of(&[host]).next().is_none(),
+            HostFilter::Any | HostFilter::Set(_) => false,
+        };
+        if let Some(&KnownLocation { tape, host_filter, .. }) = self.locations.known.get(&handle) {
+            let is_query_open = tape == TapeId::AWAITING_LOCATOR;
+            let is_valid = tape != TapeId::OUTDATED && !is_host_away;
+            if is_query_open || is_valid {
+                return RequestLocation { tape, host_filter };
             }
         }
+
+        self.locate_later(cx, handle);
+        RequestLocation { tape: TapeId::AWAITING_LOCATOR, host_filter: None }
     }
 
     /// Returns the next requests to send to the locator.
     ///
-    /// The requests leave the waiting list, and count as in progress until `located` gets their results. At
-    /// most `MAX_QUERIES_IN_PROGRESS` are in progress at a time.
-    pub(crate) fn locate(&mut self, cx: &mut Context) -> Option<Vec<LocateRequest>> {
-        let mut sought = Vec::new();
+    /// The requests leave the waiting list, and count as in progress until `locator_answered` gets their
+    /// results. At most `MAX_QUERIES_IN_PROGRESS` are in progress at a time.
+    pub(crate) fn take_locator_queries(&mut self, cx: &mut Context) -> Option<Vec<LocateRequest>> {
+        let mut queries = Vec::new();
         let mut budget = SLICE_SIZE;
-        while self.locations.in_progress + sought.len() < MAX_QUERIES_IN_PROGRESS && budget > 0 {
+        while self.locations.in_progress + queries.len() < MAX_QUERIES_IN_PROGRESS && budget > 0 {
             budget -= 1;
             let Some((handle, generation)) = self.locations.waiting.pop_front() else {
                 break;
@@ -140,26 +166,28 @@ impl Dispatch {
             if request.generation != generation || !self.locations.is_pending(handle) {
                 continue;
             }
-            sought.push(LocateRequest {
+            queries.push(LocateRequest {
                 key: request.key(),
                 action: request.kind.action(),
                 archive_id: self.classes.at(request.class).key.archive_id,
+                // The preferred host is filled in below.
                 focus: None,
                 data: cx.table.data.at(request.data).bytes[..].into(),
             });
         }
 
-        set_preferred_hosts(cx, &self.movers, &mut sought);
+        set_preferred_hosts(cx, &self.movers, &mut queries);
+        // The budget keeps a step short even if most entries are for completed requests.
         if budget == 0 {
-            cx.slice_later();
+            cx.request_next_step();
         }
-        self.locations.in_progress += sought.len();
-        (!sought.is_empty()).then_some(sought)
+        self.locations.in_progress += queries.len();
+        (!queries.is_empty()).then_some(queries)
     }
 
     /// Applies a locator result and returns the request's new rank. After moving the request, the caller must
     /// call [`Self::review_tape_later`].
-    pub(crate) fn located(
+    pub(crate) fn locator_answered(
         &mut self,
         cx: &Context,
         key: RequestKey,
@@ -168,22 +196,23 @@ impl Dispatch {
         self.locations.in_progress = self.locations.in_progress.saturating_sub(1);
         let handle = cx.table.find(key).filter(|&handle| self.locations.is_pending(handle))?;
         match located {
-            Located::At(location) => self.settle_location(cx, handle, &location),
+            Located::At(location) => self.store_location(cx, handle, &location),
             Located::Failed if cx.config.locating.as_ref().is_some_and(|locating| locating.retry) => {
                 let at = cx.now.mono + cx.config.client_grace;
-                self.locations.again.push_back((at, handle, cx.table.at(handle).generation));
-                self.arm_locations(cx);
+                self.locations.retries.push_back((at, handle, cx.table.at(handle).generation));
+                self.schedule_location_timer(cx);
                 None
             }
-            Located::Failed => self.settle_location(cx, handle, &Location::default()),
+            Located::Failed => self.store_location(cx, handle, &Location::default()),
         }
     }
 
-    /// Stores the location of a request. Returns its new rank unless it is already running.
+    /// Stores the location of a request's copy. Returns the request's new rank, with which the caller moves
+    /// it to the queue of its tape and host.
     ///
-    /// For a running request, the location is discarded. A tape or host name that is empty or too long is
-    /// ignored, and `locator_host` decides whether the host restricts the request.
-    fn settle_location(
+    /// For a running request, the location is discarded and the result is `None`. A tape or host name that is
+    /// empty or too long is ignored, and `locator_host` decides whether the host restricts the request.
+    fn store_location(
         &mut self,
         cx: &Context,
         handle: Handle,
@@ -192,25 +221,25 @@ impl Dispatch {
         let request = cx.table.at(handle);
         if request.state == State::Running {
             // If the request is requeued, it will be located again.
-            let nowhere = KnownLocation { tape: TapeId::NONE, place: None, position: u64::MAX };
+            let nowhere = KnownLocation { tape: TapeId::NONE, host_filter: None, position: UNKNOWN_POSITION };
             self.locations.known.insert(handle, nowhere);
             return None;
         }
 
         let key = self.classes.at(request.class).key;
         let host = valid_name(&location.host).and_then(|name| self.required_host(cx, name, key.archive_id));
-        let mut place = host.map(Place::Host);
+        let mut host_filter = host.map(HostFilter::Host);
 
-        // All requests for one tape use the same place, which the first request determined.
+        // Only one mover can hold a tape, so all its requests have the eligible hosts of the first one.
         let mut tape = TapeId::NONE;
         if let Some(name) = valid_name(&location.tape) {
-            tape = self.tapes.intern(key.archive_id, name, place.unwrap_or(Place::Any));
-            place = Some(self.tapes.at(tape).place);
+            tape = self.tapes.intern(key.archive_id, name, host_filter.unwrap_or(HostFilter::Any));
+            host_filter = Some(self.tapes.at(tape).host_filter);
         }
 
-        let position = location.position.unwrap_or(u64::MAX);
-        self.locations.known.insert(handle, KnownLocation { tape, place, position });
-        Some((handle, Rank { priority: key.priority, share: key.share, tape, place }))
+        let position = location.position.unwrap_or(UNKNOWN_POSITION);
+        self.locations.known.insert(handle, KnownLocation { tape, host_filter, position });
+        Some((handle, Rank { priority: key.priority, share: key.share, tape, host_filter }))
     }
 
     /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request
@@ -224,49 +253,44 @@ impl Dispatch {
                 mover.is_connected() && mover.serves(archive_id)
             }
         };
-        if is_required { self.movers.pin_located(name) } else { None }
+        if is_required { self.movers.pin_if_room(name) } else { None }
     }
 
     /// Handles expired locator deadlines. Returns the next request that must be queued without a location.
     ///
     /// Call it repeatedly until it returns `None`. `scanned` counts the deadlines that these calls have
     /// handled. After `SLICE_SIZE` of them, the rest are left to the timer.
-    pub(super) fn locations_due(&mut self, cx: &Context, scanned: &mut usize) -> Option<Overdue> {
+    pub(super) fn next_locator_timeout(&mut self, cx: &Context, scanned: &mut usize) -> Option<Overdue> {
         let now = cx.now.mono;
 
-        // Repeat the queries that have failed.
-        while *scanned < SLICE_SIZE && self.locations.again.front().is_some_and(|&(at, _, _)| at <= now) {
-            *scanned += 1;
-            if let Some((_, handle, generation)) = self.locations.again.pop_front() {
-                self.locations.waiting.push_back((handle, generation));
-            }
-        }
+        self.locations.repeat_failed_queries(now, scanned);
 
         // Stop waiting for queries that take too long, unless the configuration requires a location.
-        let retry = cx.config.locating.as_ref().is_some_and(|locating| locating.retry);
-        while *scanned < SLICE_SIZE && self.locations.overdue.front().is_some_and(|&(at, _, _)| at <= now) {
+        let requires_location = cx.config.locating.as_ref().is_some_and(|locating| locating.retry);
+        while *scanned < SLICE_SIZE && self.locations.timeouts.front().is_some_and(|&(at, _, _)| at <= now) {
             *scanned += 1;
-            let Some((_, handle, generation)) = self.locations.overdue.pop_front() else { break };
+            let Some((_, handle, generation)) = self.locations.timeouts.pop_front() else { break };
+            // The request may have completed, and its handle may have been reused.
             let is_same_request = cx.table.at(handle).generation == generation;
-            if !retry && is_same_request && self.locations.is_pending(handle) {
+            if !requires_location && is_same_request && self.locations.is_pending(handle) {
                 let key = cx.table.at(handle).key();
                 tracing::warn!(
                     %key,
                     "the tape locator did not reply within locator_wait_ms; queuing the request without a \
                      location"
                 );
-                if let Some((handle, rank)) = self.settle_location(cx, handle, &Location::default()) {
+                if let Some((handle, rank)) = self.store_location(cx, handle, &Location::default()) {
                     return Some(Overdue::Unlocated(handle, rank));
                 }
             }
         }
 
-        self.arm_locations(cx);
+        self.schedule_location_timer(cx);
         None
     }
 
-    fn arm_locations(&mut self, cx: &Context) {
-        let fronts = [self.locations.overdue.front(), self.locations.again.front()];
+    fn schedule_location_timer(&mut self, cx: &Context) {
+        let fronts = [self.locations.timeouts.front(), self.locations.retries.front()];
         let first = fronts.into_iter().flatten().map(|&(at, _, _)| at.max(cx.now.mono)).min();
         self.timers.arm(DispatchTimer::Locations, first);
     }
@@ -277,8 +301,8 @@ fn valid_name(name: &Option<String>) -> Option<&str> {
 }
 
 /// Sets the preferred host of each query to a random one of the least loaded movers.
-fn set_preferred_hosts(cx: &mut Context, movers: &Movers, sought: &mut [LocateRequest]) {
-    if sought.is_empty() {
+fn set_preferred_hosts(cx: &mut Context, movers: &Movers, queries: &mut [LocateRequest]) {
+    if queries.is_empty() {
         return;
     }
     let named: Vec<MoverId> =
@@ -289,8 +313,8 @@ fn set_preferred_hosts(cx: &mut Context, movers: &Movers, sought: &mut [LocateRe
     if idle.is_empty() {
         return;
     }
-    for sought in sought {
+    for query in queries {
         let chosen = idle[cx.random(idle.len())];
-        sought.focus = Some(movers.at(chosen).id.to_string());
+        query.focus = Some(movers.at(chosen).id.to_string());
     }
 }

@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use attributes::Lookups;
 use batches::Tag;
 pub(super) use batches::TagKey;
+pub(super) use capacity::ExpiredMover;
 use capacity::{AvailableMovers, Capacity};
 pub(super) use choice::Blocked;
 use coordinatool_base::time::Mono;
@@ -52,7 +53,7 @@ pub(super) use queues::ClassKey;
 use queues::{Class, RunQueues};
 use redirects::Redirect;
 use rustc_hash::FxHashMap;
-pub(super) use schedule::WorkListDraft;
+pub(super) use schedule::{WorkListDraft, WorkListStart};
 pub(super) use tapes::TapeState;
 use tapes::Tapes;
 
@@ -60,7 +61,7 @@ use crate::collections::{Deadlines, Interned, SideTable};
 use crate::config::HsmConfig;
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, HostId, MoverId, TagId, TapeId};
-use crate::table::{Cursor, Place};
+use crate::table::{Cursor, HostFilter};
 
 /// The scheduler: all queues, and the batch slots and tapes of each mover.
 #[derive(Debug, Default)]
@@ -87,9 +88,9 @@ pub(super) struct Dispatch {
     no_mover: NoMoverTracker,
     capacities: SideTable<MoverId, Capacity>,
     available: AvailableMovers,
-    /// Non-empty classes as (place, kind, class), for status and reports. Classes that belong to a batch tag
-    /// are not included.
-    shown: BTreeSet<(Place, u8, ClassId)>,
+    /// Non-empty classes as (host filter, kind, class), for status and reports. Classes that belong to a
+    /// batch tag are not included.
+    shown: BTreeSet<(HostFilter, u8, ClassId)>,
     /// The position of the scan that reclassifies all requests, for example after a configuration reload.
     reclassifying: Option<Cursor>,
     /// Classes that received requests in this step. `changed_movers` holds the movers whose state changed in
@@ -110,7 +111,7 @@ pub(super) enum Overdue {
 
 /// The progress of handling one expired timer.
 #[derive(Default)]
-pub(super) struct DueStep {
+pub(super) struct TimerProgress {
     scan: Option<Scan>,
     scanned: usize,
 }
@@ -141,7 +142,7 @@ impl Dispatch {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::due`] follows.
+    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
     pub(crate) fn disarm(&mut self, timer: DispatchTimer) {
         self.timers.clear(&timer);
     }
@@ -158,26 +159,28 @@ impl Dispatch {
         truncated: bool,
     ) -> Handle {
         let data = cx.table.data.intern(&item.data, truncated);
-        // Apply the host mappings, on which the class depends.
-        self.plan(cx, data);
+
+        // The class depends on the host mappings, the fair share and the priority. The tape is not known yet.
+        self.apply_host_mappings(cx, data);
         let share = self.share_of_new(cx, data);
         let list_key = (kind, item.archive_id, item.flags);
         let priority = self.priority_of(cx, list_key, data, share);
-        let tape = if cx.config.locates(kind) { TapeId::PENDING } else { TapeId::NONE };
-        let rank = Rank { priority, share, tape, place: None };
+        let tape = if cx.config.locates(kind) { TapeId::AWAITING_LOCATOR } else { TapeId::NONE };
+        let rank = Rank { priority, share, tape, host_filter: None };
         let class = self.class_for(cx, list_key, data, rank);
 
         // Convert the admission time from the wall clock to the monotonic clock.
         let age = cx.now.wall.0.saturating_sub(item.timestamp).max(0) as u64;
         let handle = cx.table.add(item, kind, Mono(cx.now.mono.0.saturating_sub(age)), class, data);
 
-        if tape == TapeId::PENDING {
+        if tape == TapeId::AWAITING_LOCATOR {
             self.locate_later(cx, handle);
         }
         if self.lacks_owner(cx, handle) {
             self.look_up_later(cx, handle);
         }
-        self.arm_no_mover_scan(cx);
+        // The periodic scan for requests without an eligible mover runs only while the table has requests.
+        self.schedule_no_mover_scan(cx);
         handle
     }
 
@@ -187,13 +190,13 @@ impl Dispatch {
         self.movers.started(cx, handle, mover);
         self.count_running(cx, handle, mover, 1);
         self.begin_use(cx, handle, mover);
-        self.refresh_mover(cx, mover);
+        self.reindex_mover(cx, mover);
         self.exempt_blocked_archives(cx, cx.table.at(handle).fid);
     }
 
     /// Takes a running request from its mover and leaves it detached.
     pub(crate) fn stop(&mut self, cx: &mut Context, handle: Handle) {
-        let mover = cx.table.at(handle).owner;
+        let mover = cx.table.at(handle).mover;
         self.movers.stopped(cx, handle, mover);
         cx.table.stop(handle);
         let tag = self.count_running(cx, handle, mover, -1);
@@ -204,7 +207,7 @@ impl Dispatch {
         if self.movers.at(mover).waiting.is_some() {
             self.wake_mover(mover);
         }
-        self.refresh_mover(cx, mover);
+        self.reindex_mover(cx, mover);
     }
 
     /// Adds `change` to the running counts of the request's class, tape and tag. Returns the tag.
@@ -235,21 +238,21 @@ impl Dispatch {
     }
 
     /// Handles an expired timer. Call it repeatedly with the same `step` until it returns `None`.
-    pub(crate) fn due(
+    pub(crate) fn timer_expired(
         &mut self,
         cx: &mut Context,
         timer: DispatchTimer,
-        step: &mut DueStep,
+        step: &mut TimerProgress,
     ) -> Option<Overdue> {
         match timer {
             DispatchTimer::Slot(mover, slot) => self.slot_expired(cx, mover, slot as usize),
-            DispatchTimer::Limits => self.limits_due(cx),
-            DispatchTimer::Tape(tape) => self.tape_due(cx, tape),
+            DispatchTimer::Limits => self.review_due_limits(cx),
+            DispatchTimer::Tape(tape) => self.tape_timer_expired(cx, tape),
             DispatchTimer::NoEligibleMover => {
                 let scan = step.scan.get_or_insert_with(|| self.start_no_mover_scan());
                 return self.next_without_mover(cx, scan);
             }
-            DispatchTimer::Locations => return self.locations_due(cx, &mut step.scanned),
+            DispatchTimer::Locations => return self.next_locator_timeout(cx, &mut step.scanned),
         }
         None
     }
@@ -270,7 +273,7 @@ impl Dispatch {
 
     /// Re-evaluates the tapes and paused archives whose requests or movers have changed. Returns whether
     /// there were any.
-    pub(crate) fn review(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn review_tapes_and_pauses(&mut self, cx: &mut Context) -> bool {
         let tapes = self.review_tapes(cx);
         let Some(failed) = self.movers.review_pauses(&self.available) else {
             return tapes;
@@ -279,7 +282,7 @@ impl Dispatch {
         true
     }
 
-    pub(crate) fn has_reviews(&self) -> bool {
+    pub(crate) fn has_tapes_to_review(&self) -> bool {
         !self.tapes.to_review.is_empty()
     }
 

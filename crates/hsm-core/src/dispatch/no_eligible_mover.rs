@@ -16,7 +16,7 @@ use super::queues::ClassKey;
 use super::{Dispatch, Overdue, QueuesView};
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, Id};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The maximum time between two scans of all classes.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -61,23 +61,23 @@ struct Entry {
 /// Tracks the classes that have no eligible mover.
 #[derive(Debug, Default)]
 pub(crate) struct NoMoverTracker {
-    of: BTreeMap<ClassId, Entry>,
+    by_class: BTreeMap<ClassId, Entry>,
     armed: bool,
     /// The next class to scan, while a scan is in progress.
     at: Option<ClassId>,
-    /// The requests counted so far in this scan. `counted` is the total of the previous scan.
-    counting: u64,
-    pub(super) counted: u64,
+    /// The requests without an eligible mover that this scan has found so far.
+    found_in_this_scan: u64,
+    pub(super) found_in_last_scan: u64,
 }
 
 /// One step of a scan of all classes.
 pub(crate) struct Scan {
     class: ClassId,
-    until: ClassId,
+    step_end: ClassId,
     end: ClassId,
-    ended: u32,
+    failed_requests: u32,
     /// Since when the current class has had no eligible mover, once that has been determined.
-    since: Option<Mono>,
+    without_mover_since: Option<Mono>,
 }
 
 impl Dispatch {
@@ -85,8 +85,8 @@ impl Dispatch {
         u64::from(self.classes.at(class).list.len)
     }
 
-    fn hosts_of(&self, place: Place) -> Vec<String> {
-        self.hosts_at(&place).iter().map(|&host| self.movers.host(host).name.to_string()).collect()
+    fn hosts_of(&self, host_filter: HostFilter) -> Vec<String> {
+        self.hosts_at(&host_filter).iter().map(|&host| self.movers.host(host).name.to_string()).collect()
     }
 
     /// Returns whether this class has queued requests that no connected mover can take.
@@ -99,16 +99,16 @@ impl Dispatch {
 
     /// Returns whether a connected mover may take requests of this class, regardless of its current load.
     fn has_eligible_mover(&self, key: &ClassKey) -> bool {
-        if key.place == Place::Any {
+        if key.host_filter == HostFilter::Any {
             return self.available.serving(key.archive_id) > 0;
         }
         self.movers
-            .connected_of(self.hosts_at(&key.place))
+            .connected_of(self.hosts_at(&key.host_filter))
             .any(|mover| self.serves_archive(mover, key.archive_id))
     }
 
     /// Schedules the periodic scan unless it is already scheduled.
-    pub(super) fn arm_no_mover_scan(&mut self, cx: &Context) {
+    pub(super) fn schedule_no_mover_scan(&mut self, cx: &Context) {
         if !self.no_mover.armed {
             self.no_mover.armed = true;
             let every = match cx.config.stranded_timeout {
@@ -131,28 +131,35 @@ impl Dispatch {
     pub(super) fn start_no_mover_scan(&mut self) -> Scan {
         let class = self.no_mover.at.take().unwrap_or(ClassId::FIRST);
         let end = self.classes.end();
-        Scan { class, until: end.min(class.advanced(CLASSES_PER_STEP)), end, ended: 0, since: None }
+        Scan {
+            class,
+            step_end: end.min(class.advanced(CLASSES_PER_STEP)),
+            end,
+            failed_requests: 0,
+            without_mover_since: None,
+        }
     }
 
-    /// Returns the next request that must fail, with its errno, or `None` at the end of this step.
+    /// Continues the scan for requests that no connected mover can take. Returns the next one that must fail,
+    /// with its errno, or `None` at the end of this step.
     ///
     /// The caller must remove that request before the next call. One step covers at most `CLASSES_PER_STEP`
     /// classes and `MAX_FAILED_PER_STEP` requests. If keepalives are disabled, the scan only counts and
     /// warns, and no request fails.
     pub(super) fn next_without_mover(&mut self, cx: &mut Context, scan: &mut Scan) -> Option<Overdue> {
-        while scan.class < scan.until {
-            if scan.since.is_none() {
-                scan.since = self.scan_class(cx, scan.class);
+        while scan.class < scan.step_end {
+            if scan.without_mover_since.is_none() {
+                scan.without_mover_since = self.track_class_without_mover(cx, scan.class);
             }
 
             // Stay at this class for as long as it has requests that must fail.
-            if let Some(since) = scan.since
+            if let Some(since) = scan.without_mover_since
                 && let Some((handle, errno)) = self.next_to_fail(cx, scan.class, since)
             {
-                if scan.ended >= MAX_FAILED_PER_STEP {
+                if scan.failed_requests >= MAX_FAILED_PER_STEP {
                     break;
                 }
-                scan.ended += 1;
+                scan.failed_requests += 1;
                 tracing::warn!(
                     key = %cx.table.at(handle).key(), errno,
                     "failing a request that has no eligible mover (stranded_timeout_sec or stranded_max \
@@ -162,8 +169,9 @@ impl Dispatch {
                 return Some(Overdue::NoEligibleMover(handle, errno));
             }
 
-            if scan.since.take().is_some() {
-                self.no_mover.counting += self.queued_in(scan.class);
+            // Count the requests that keep waiting, and move on to the next class.
+            if scan.without_mover_since.take().is_some() {
+                self.no_mover.found_in_this_scan += self.queued_in(scan.class);
             }
             scan.class = scan.class.advanced(1);
         }
@@ -179,10 +187,10 @@ impl Dispatch {
             return self.timers.set(DispatchTimer::NoEligibleMover, Mono(cx.now.mono.0 + 1));
         }
 
-        self.no_mover.counted = std::mem::take(&mut self.no_mover.counting);
+        self.no_mover.found_in_last_scan = std::mem::take(&mut self.no_mover.found_in_this_scan);
         self.no_mover.armed = false;
         if cx.table.len() > 0 {
-            self.arm_no_mover_scan(cx);
+            self.schedule_no_mover_scan(cx);
         }
     }
 
@@ -191,16 +199,16 @@ impl Dispatch {
     ///
     /// The time is that of the first scan that found the class without a mover. A class without queued
     /// requests also gives `None`.
-    fn scan_class(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
+    fn track_class_without_mover(&mut self, cx: &Context, id: ClassId) -> Option<Mono> {
         let key = self.classes.at(id).key;
         if !self.has_no_eligible_mover(id, &key) {
-            self.no_mover.of.remove(&id);
+            self.no_mover.by_class.remove(&id);
             return None;
         }
 
         // Compare the key, because the id of a removed class may have been reused.
         let now = cx.now.mono;
-        let entry = self.no_mover.of.entry(id).or_insert(Entry { key, since: now, last_warning: None });
+        let entry = self.no_mover.by_class.entry(id).or_insert(Entry { key, since: now, last_warning: None });
         if entry.key != key {
             *entry = Entry { key, since: now, last_warning: None };
         }
@@ -212,7 +220,7 @@ impl Dispatch {
             tracing::warn!(
                 action = %key.kind.action(),
                 archive_id = key.archive_id,
-                hosts = self.hosts_of(key.place).join(" "),
+                hosts = self.hosts_of(key.host_filter).join(" "),
                 requests = self.queued_in(id),
                 seconds = now.since(since).as_secs(),
                 "queued requests have no eligible mover; start a copytool that may serve them"
@@ -251,13 +259,13 @@ impl Dispatch {
 impl QueuesView<'_> {
     pub(crate) fn no_mover(&self, cx: &Context) -> Vec<NoEligibleMover> {
         let dispatch = self.dispatch;
-        let known = dispatch.no_mover.of.iter();
+        let known = dispatch.no_mover.by_class.iter();
         known
             .filter(|(id, entry)| dispatch.has_no_eligible_mover(**id, &entry.key))
             .map(|(&id, entry)| NoEligibleMover {
                 action: entry.key.kind.action(),
                 archive_id: entry.key.archive_id,
-                hosts: dispatch.hosts_of(entry.key.place),
+                hosts: dispatch.hosts_of(entry.key.host_filter),
                 requests: dispatch.queued_in(id),
                 lasted: cx.now.mono.since(entry.since),
             })

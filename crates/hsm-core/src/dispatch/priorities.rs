@@ -11,11 +11,12 @@ use coordinatool_hsm_protocol::action::Kind;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::Dispatch;
+use super::locations::RequestLocation;
 use super::queues::ListKey;
 use crate::config::{ALL_PRIORITIES, PRIORITIES, Priority};
 use crate::context::Context;
 use crate::ids::{DataId, Handle, ShareId, TapeId};
-use crate::table::{Place, find_tag, hint_value, without_nuls};
+use crate::table::{HostFilter, find_tag, hint_value, without_nuls};
 
 /// The scheduling attributes of a request that can change after admission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(crate) struct Rank {
     pub share: ShareId,
     pub tape: TapeId,
     /// The movers that may run the request, if its location restricts them.
-    pub place: Option<Place>,
+    pub host_filter: Option<HostFilter>,
 }
 
 /// Tracks how far each priority class is behind its guaranteed percentage.
@@ -76,17 +77,20 @@ impl Dispatch {
             return Priority::of(kind);
         };
 
+        // The most urgent restores are those that a blocked reader is waiting for. Before Lustre 2.17 they
+        // have no flag, so a site can treat every restore without data as one.
         let bytes = &cx.table.data.at(data).bytes;
-        // `Blocked` is the most urgent class: a reader is waiting for the file.
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }
 
-        let hinted = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
+        // A restore is bulk work if its user marks it so, if its owner has very many, or if the daemon itself
+        // has requested it in advance.
+        let has_bulk_hint = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
         let has_many_restores = priorities.bulk_restores > 0
             && share.is_some()
             && self.shares.at(share).restores >= priorities.bulk_restores;
-        if hinted || has_many_restores || is_hinted(bytes, crate::restore_ahead::HINT) {
+        if has_bulk_hint || has_many_restores || is_hinted(bytes, crate::restore_ahead::HINT) {
             Priority::Bulk
         } else {
             Priority::Restore
@@ -96,20 +100,20 @@ impl Dispatch {
     /// Computes the rank of a request that is being reclassified.
     pub(super) fn recompute_rank(&mut self, cx: &mut Context, handle: Handle) -> Rank {
         let data = cx.table.at(handle).data;
-        self.plan(cx, data);
+        self.apply_host_mappings(cx, data);
         let key = *self.key_of(cx, handle);
         let share = self.recompute_share(cx, &key, handle, data);
         let priority = self.priority_of(cx, key.list_key(), data, share);
         // A bulk restore stays bulk even if its share has fewer restores by now.
         let stays_bulk =
             key.priority == Priority::Bulk && priority == Priority::Restore && cx.config.priorities.is_some();
-        let (tape, place) = self.recompute_location(cx, &key, handle);
-        Rank { priority: if stays_bulk { Priority::Bulk } else { priority }, share, tape, place }
+        let RequestLocation { tape, host_filter } = self.recompute_location(cx, &key, handle);
+        Rank { priority: if stays_bulk { Priority::Bulk } else { priority }, share, tape, host_filter }
     }
 
     /// Returns whether the priority class is at least one request behind its guaranteed percentage.
     fn is_behind(&self, priority: Priority) -> bool {
-        self.deficits.behind[priority.at()] >= ONE_REQUEST
+        self.deficits.behind[priority.index()] >= ONE_REQUEST
     }
 
     /// Updates the deficits for a dispatched request of class `priority`. `waiting` marks the priority
@@ -119,15 +123,15 @@ impl Dispatch {
             return;
         };
         for other in ALL_PRIORITIES {
-            let weight = i64::from(priorities.weights[other.at()]);
-            let behind = &mut self.deficits.behind[other.at()];
+            let weight = i64::from(priorities.weights[other.index()]);
+            let behind = &mut self.deficits.behind[other.index()];
             if weight == 0 {
                 *behind = 0;
                 continue;
             }
             if other == priority {
                 *behind = (*behind + weight - ONE_REQUEST).max(-MAX_DEFICIT);
-            } else if waiting[other.at()] {
+            } else if waiting[other.index()] {
                 *behind = (*behind + weight).min(MAX_DEFICIT);
             }
         }
@@ -164,6 +168,27 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
     }
 }
 
+/// The turn of a request without a fair share. It comes before the turns of all shares.
+pub(super) const NO_TURN: u64 = 0;
+
+/// Orders the candidates of one priority class. The lowest goes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CandidateOrder {
+    /// The virtual time of the next turn of the request's fair share.
+    pub turn: u64,
+    /// Since when the request has been waiting, in nanoseconds on the monotonic clock.
+    pub waiting_since: u64,
+    /// The request's unique timestamp, which orders requests that were admitted in the same step.
+    pub timestamp: i64,
+}
+
+impl CandidateOrder {
+    /// Returns an order with which equally old candidates are tied.
+    pub(super) fn without_timestamp(turn: u64, waiting_since: u64) -> Self {
+        Self { turn, waiting_since, timestamp: 0 }
+    }
+}
+
 /// The best candidate of each priority class.
 #[derive(Debug)]
 pub(crate) struct Candidates<P> {
@@ -172,10 +197,9 @@ pub(crate) struct Candidates<P> {
 
 #[derive(Debug)]
 struct Candidate<P> {
-    /// The earliest due time in the whole priority class.
-    due: u64,
-    /// The sort key of `pick`, as (turn, due time, timestamp).
-    order: (u64, u64, i64),
+    /// Since when the oldest request of the whole priority class has been waiting.
+    oldest_since: u64,
+    order: CandidateOrder,
     pick: P,
 }
 
@@ -184,23 +208,25 @@ impl<P> Candidates<P> {
         Self { by_priority: [const { None }; PRIORITIES] }
     }
 
-    /// Adds a candidate. `due` is the earliest due time in its queue, and `order` is its (turn, due time,
-    /// timestamp). On a tie, the candidate that was added first wins.
-    pub(super) fn add(&mut self, priority: Priority, due: u64, order: (u64, u64, i64), pick: P) {
-        match &mut self.by_priority[priority.at()] {
+    /// Adds a candidate. On a tie, the candidate that was added first wins.
+    ///
+    /// Priority classes compete by their oldest request, even if fair share lets another one go first within
+    /// the class. `oldest_since` is since when the oldest request in the candidate's queue has been waiting.
+    pub(super) fn add(&mut self, priority: Priority, oldest_since: u64, order: CandidateOrder, pick: P) {
+        match &mut self.by_priority[priority.index()] {
             Some(best) => {
-                best.due = best.due.min(due);
+                best.oldest_since = best.oldest_since.min(oldest_since);
                 if order < best.order {
                     best.order = order;
                     best.pick = pick;
                 }
             }
-            none => *none = Some(Candidate { due, order, pick }),
+            none => *none = Some(Candidate { oldest_since, order, pick }),
         }
     }
 
     /// Returns which priority classes have a candidate.
-    pub(super) fn waiting(&self) -> [bool; PRIORITIES] {
+    pub(super) fn waiting_priorities(&self) -> [bool; PRIORITIES] {
         [0, 1, 2, 3, 4].map(|priority: usize| self.by_priority[priority].is_some())
     }
 
@@ -208,13 +234,13 @@ impl<P> Candidates<P> {
     /// otherwise the earliest due time wins.
     pub(super) fn best(mut self, cx: &Context, dispatch: &Dispatch) -> Option<P> {
         let ranks = ALL_PRIORITIES.into_iter().filter_map(|priority| {
-            let candidate = self.by_priority[priority.at()].as_ref()?;
-            let due = candidate.due.saturating_add(dispatch.due_delay_ns(cx, priority));
+            let candidate = self.by_priority[priority.index()].as_ref()?;
+            let due = candidate.oldest_since.saturating_add(dispatch.due_delay_ns(cx, priority));
             // `false` sorts first.
             Some((!dispatch.is_behind(priority), due, priority))
         });
         let (_, _, winner) = ranks.min()?;
-        self.by_priority[winner.at()].take().map(|candidate| candidate.pick)
+        self.by_priority[winner.index()].take().map(|candidate| candidate.pick)
     }
 }
 
@@ -227,7 +253,7 @@ mod tests {
     #[test]
     fn priorities_have_names_and_kinds() {
         for (at, priority) in ALL_PRIORITIES.into_iter().enumerate() {
-            assert_eq!(priority.at(), at);
+            assert_eq!(priority.index(), at);
             assert_eq!(Priority::from_name(priority.name()), Some(priority));
             let kinds = KINDS.into_iter();
             assert_eq!(kinds.filter(|&kind| Priority::all_of(kind).any(|of| of == priority)).count(), 1);

@@ -1,7 +1,7 @@
 //! The request queues, and the ordered sets from which movers choose.
 //!
 //! Requests that every scheduling decision treats alike share a class, which is a FIFO queue. Run queues
-//! order the classes by the due time of their first request. To serve a mover, only the first class of a few
+//! order the classes by the age of their first request. To serve a mover, only the first class of a few
 //! run queues is examined. The cost is therefore logarithmic in the number of classes and independent of the
 //! number of requests.
 
@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_hsm_protocol::action::Kind;
 
+use super::priorities::NO_TURN;
 use crate::config::{PRIORITIES, Priority};
 use crate::ids::{ClassId, Handle, ShareId, TagId, TapeId};
-use crate::table::{List, Place};
+use crate::table::{HostFilter, List};
 
 /// The attributes that all requests of a class share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,7 +20,7 @@ pub(crate) struct ClassKey {
     pub kind: Kind,
     pub archive_id: u32,
     pub flags: u64,
-    pub place: Place,
+    pub host_filter: HostFilter,
     /// The batch tag, or `NONE` if the requests are not batched.
     pub tag: TagId,
     pub priority: Priority,
@@ -35,12 +36,12 @@ impl ClassKey {
     }
 
     /// Returns the key of a plain class, which has the default priority and no share or tape.
-    pub(super) fn new((kind, archive_id, flags): ListKey, place: Place, tag: TagId) -> Self {
+    pub(super) fn new((kind, archive_id, flags): ListKey, host_filter: HostFilter, tag: TagId) -> Self {
         Self {
             kind,
             archive_id,
             flags,
-            place,
+            host_filter,
             tag,
             priority: Priority::of(kind),
             share: ShareId::NONE,
@@ -48,9 +49,14 @@ impl ClassKey {
         }
     }
 
+    /// Returns the key of a plain class whose requests belong to no batch.
+    pub(super) fn unbatched(list_key: ListKey, host_filter: HostFilter) -> Self {
+        Self::new(list_key, host_filter, TagId::NONE)
+    }
+
     /// Returns the tape, unless there is none or the locator has not replied yet.
     pub(super) fn known_tape(&self) -> Option<TapeId> {
-        Some(self.tape).filter(|&tape| tape.is_some() && tape != TapeId::PENDING)
+        Some(self.tape).filter(|&tape| tape.is_some() && tape != TapeId::AWAITING_LOCATOR)
     }
 
     /// Returns this key with the default priority and without share and tape.
@@ -67,10 +73,10 @@ impl ClassKey {
 /// The position of a class in a run queue. The lowest key goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SortKey {
-    /// The virtual time of the share's next turn, or 0 if fair share is off.
+    /// The virtual time of the share's next turn, or [`NO_TURN`] if fair share is off.
     pub turn: u64,
-    /// The due time of the class's first request.
-    pub due: u64,
+    /// Since when the class's first request has been waiting.
+    pub waiting_since: u64,
 }
 
 /// A FIFO queue of requests that the scheduler treats alike.
@@ -79,34 +85,34 @@ pub(crate) struct Class {
     pub key: ClassKey,
     pub list: List,
     /// The number of requests that belong to this class, in any state.
-    pub refs: u32,
+    pub requests: u32,
     /// The number of this class's requests that are running.
     pub running: u32,
     /// The key under which the class is in its run queues, or `None` if it is in none.
     pub sort_key: Option<SortKey>,
     /// Whether the class is in the indexes of non-empty classes.
-    pub listed: bool,
+    pub is_indexed: bool,
 }
 
 /// Requests that did not fit into the receive buffer of a mover.
 #[derive(Debug, Default)]
 pub(crate) struct Oversized {
     /// Ordered by (size in bytes, sequence number, handle).
-    pub by_cost: BTreeSet<(u64, u64, Handle)>,
-    /// Ordered by (due time, sequence number, handle).
+    pub by_size: BTreeSet<(u64, u64, Handle)>,
+    /// Ordered by (time of admission, sequence number, handle).
     pub by_time: BTreeSet<(u64, u64, Handle)>,
 }
 
 impl Oversized {
-    /// Returns a request of at most `max_bytes`: the one that is due first if all fit, otherwise the
+    /// Returns a request of at most `max_bytes`: the oldest if all fit, otherwise the
     /// smallest.
     pub(super) fn first_within(&self, max_bytes: u64) -> Option<Handle> {
-        let &(largest, _, _) = self.by_cost.last()?;
+        let &(largest, _, _) = self.by_size.last()?;
         if largest <= max_bytes {
             return self.by_time.first().map(|&(_, _, handle)| handle);
         }
 
-        let &(smallest, _, handle) = self.by_cost.first()?;
+        let &(smallest, _, handle) = self.by_size.first()?;
         (smallest <= max_bytes).then_some(handle)
     }
 }
@@ -116,22 +122,22 @@ impl Oversized {
 pub(crate) struct PriorityQueue {
     /// All classes, in the order in which they are served.
     pub by_turn: BTreeSet<(SortKey, ClassId)>,
-    /// The classes that have a share, by due time. `by_turn` cannot give their earliest due time.
-    by_due: BTreeSet<(u64, ClassId)>,
+    /// The classes that have a share, oldest first. `by_turn` cannot give the oldest one.
+    by_age: BTreeSet<(u64, ClassId)>,
 }
 
 impl PriorityQueue {
     fn insert(&mut self, sort_key: SortKey, class: ClassId) {
         self.by_turn.insert((sort_key, class));
-        if sort_key.turn != 0 {
-            self.by_due.insert((sort_key.due, class));
+        if sort_key.turn != NO_TURN {
+            self.by_age.insert((sort_key.waiting_since, class));
         }
     }
 
     fn remove(&mut self, sort_key: SortKey, class: ClassId) {
         self.by_turn.remove(&(sort_key, class));
-        if sort_key.turn != 0 {
-            self.by_due.remove(&(sort_key.due, class));
+        if sort_key.turn != NO_TURN {
+            self.by_age.remove(&(sort_key.waiting_since, class));
         }
     }
 
@@ -145,11 +151,14 @@ impl PriorityQueue {
         }
     }
 
-    /// Returns the earliest due time of all classes.
-    pub(super) fn due(&self) -> Option<u64> {
-        let plain =
-            self.by_turn.first().filter(|(sort_key, _)| sort_key.turn == 0).map(|(first, _)| first.due);
-        let shared = self.by_due.first().map(|&(due, _)| due);
+    /// Returns since when the oldest request of all classes has been waiting.
+    pub(super) fn oldest_since(&self) -> Option<u64> {
+        let plain = self
+            .by_turn
+            .first()
+            .filter(|(sort_key, _)| sort_key.turn == NO_TURN)
+            .map(|(first, _)| first.waiting_since);
+        let shared = self.by_age.first().map(|&(waiting_since, _)| waiting_since);
         plain.into_iter().chain(shared).min()
     }
 }
@@ -199,12 +208,12 @@ pub(crate) struct RunQueue {
 impl RunQueue {
     pub(super) fn is_empty(&self) -> bool {
         self.by_priority.iter().chain(&self.tapes).all(|priority| priority.by_turn.is_empty())
-            && self.oversized.iter().all(|oversized| oversized.by_cost.is_empty())
+            && self.oversized.iter().all(|oversized| oversized.by_size.is_empty())
             && self.tags.is_empty()
     }
 }
 
-/// The run queues of one [`Place`].
+/// The run queues of one [`HostFilter`].
 #[derive(Debug, Default)]
 pub(crate) struct RunQueues {
     /// For movers that serve all archives.

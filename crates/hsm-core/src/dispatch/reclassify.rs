@@ -8,7 +8,7 @@ use crate::table::{Cursor, Request, State};
 
 impl Dispatch {
     /// Moves a detached request into the class that the current configuration gives it.
-    pub(crate) fn renew_class(&mut self, cx: &mut Context, handle: Handle) {
+    pub(crate) fn recompute_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let data = request.data;
         let old = request.class;
@@ -22,7 +22,7 @@ impl Dispatch {
     /// Starts a scan that reclassifies all requests.
     pub(super) fn reclassify_all(&mut self, cx: &mut Context) {
         self.reclassifying = Some(Cursor::default());
-        cx.slice_later();
+        cx.request_next_step();
     }
 
     /// Returns the next request of that scan, with its new rank.

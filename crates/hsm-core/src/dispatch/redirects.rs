@@ -4,7 +4,7 @@ use super::Dispatch;
 use super::movers::Movers;
 use crate::context::Context;
 use crate::ids::{Handle, HostId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// Overrides the usual placement of a request.
 #[derive(Debug)]
@@ -17,7 +17,8 @@ pub(super) struct Redirect {
 }
 
 impl Dispatch {
-    /// Directs a request to a mover that is not among `tried`. This takes effect with [`Self::renew_class`].
+    /// Directs a request to a mover that is not among `tried`. This takes effect with
+    /// [`Self::recompute_class`].
     pub(crate) fn redirect(&mut self, cx: &Context, handle: Handle, tried: Vec<String>) {
         let host = choose_host(cx, &mut self.movers, handle, &tried);
         self.redirects.insert(handle, Redirect { tried, host });
@@ -28,8 +29,8 @@ impl Dispatch {
         self.redirects.get(&handle).map_or(&[], |redirect| &redirect.tried)
     }
 
-    pub(super) fn redirected_to(&self, handle: Handle) -> Option<Place> {
-        self.redirects.get(&handle)?.host.map(Place::Host)
+    pub(super) fn redirected_to(&self, handle: Handle) -> Option<HostFilter> {
+        self.redirects.get(&handle)?.host.map(HostFilter::Host)
     }
 
     /// Chooses the target movers again after a mover has connected, disconnected or changed its availability.
@@ -47,5 +48,5 @@ impl Dispatch {
 
 fn choose_host(cx: &Context, movers: &mut Movers, handle: Handle, tried: &[String]) -> Option<HostId> {
     let mover = movers.next_for_copy(cx.table.target(handle), tried)?;
-    movers.pin_located(&movers.at(mover).id.clone())
+    movers.pin_if_room(&movers.at(mover).id.clone())
 }

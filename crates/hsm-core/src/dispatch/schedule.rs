@@ -5,8 +5,9 @@
 use coordinatool_hsm_protocol::action::Kind;
 
 use super::Dispatch;
-use super::choice::{Blocked, FirstPick, Source, SourceKind, tape_source};
+use super::choice::{Blocked, ClassOffer, FirstPick, Source, SourceKind, tape_source};
 use super::movers::MIN_BUFFER_BYTES;
+use super::queues::ListKey;
 use super::tapes::TapeState;
 use crate::config::PRIORITIES;
 use crate::context::Context;
@@ -24,20 +25,29 @@ const MAX_SET_ASIDE: u32 = 256;
 pub(crate) struct WorkListDraft {
     mover: MoverId,
     /// The archive id and flags of all its requests.
-    list_key: (u32, u64),
+    archive_id: u32,
+    flags: u64,
     bytes: u64,
     max_bytes: u64,
-    given: [u32; 3],
+    dispatched: [u32; 3],
     set_aside: u32,
     full: bool,
     /// The priority classes that had a candidate for the mover.
-    waiting: [bool; PRIORITIES],
+    waiting_priorities: [bool; PRIORITIES],
     /// The class that must be served first.
-    chosen: Option<ClassId>,
+    first_class: Option<ClassId>,
     /// The sources of the current kind, each with this mover's remaining quota.
     sources: Vec<Source>,
-    /// The source index and the class of the request that [`Dispatch::next_for`] returned last.
-    last: Option<(usize, ClassId)>,
+    /// The source and the class of the request that [`Dispatch::take_next_request`] returned last.
+    last_taken: Option<ClassOffer>,
+}
+
+/// The work with which a list starts.
+pub(crate) struct WorkListStart {
+    /// The kind of the most urgent request.
+    pub first_kind: Kind,
+    /// That request, if it had been set aside as too large for another mover. It is detached.
+    pub oversized: Option<Handle>,
 }
 
 impl WorkListDraft {
@@ -51,7 +61,11 @@ impl WorkListDraft {
 
     /// Returns how many requests were dispatched or set aside.
     pub(crate) fn progress(&self) -> u32 {
-        self.set_aside + self.given.iter().sum::<u32>()
+        self.set_aside + self.dispatched.iter().sum::<u32>()
+    }
+
+    fn list_key(&self, kind: Kind) -> ListKey {
+        (kind, self.archive_id, self.flags)
     }
 
     /// Returns whether the reply must be sent although the mover could take more requests.
@@ -68,60 +82,61 @@ impl WorkListDraft {
 }
 
 impl Dispatch {
-    /// Chooses the archive id and flags of an empty draft. Returns the kind that is due first. If an
-    /// oversized request goes first, also returns that request, detached.
+    /// Finds the most urgent request for the mover of an empty draft, and gives the draft that request's
+    /// archive id and flags.
     ///
     /// Returns `None` if there is no work for the mover, or if the draft has set aside too many requests. If
     /// the first request is on a tape that is waiting for a mover, the tape is assigned to this mover.
-    pub(crate) fn first_for(
+    pub(crate) fn begin_work_list(
         &mut self,
         cx: &mut Context,
         draft: &mut WorkListDraft,
         blocked: &impl Blocked,
-    ) -> Option<(Kind, Option<Handle>)> {
+    ) -> Option<WorkListStart> {
         // Keep the step short: the mover is served again in the next one.
         if draft.set_aside >= MAX_SET_ASIDE {
             self.deferred_movers.insert(draft.mover);
-            cx.slice_later();
+            cx.request_next_step();
             return None;
         }
 
         let (key, oversized) = loop {
-            let (pick, waiting) = self.first_pick(cx, draft.mover, blocked);
-            draft.waiting = waiting;
-            match pick? {
+            let candidates = self.first_candidates(cx, draft.mover, blocked);
+            draft.waiting_priorities = candidates.waiting_priorities();
+            match candidates.best(cx, self)? {
                 // The share of this class has had a turn since the class was sorted, so re-sort it and pick
                 // again.
-                FirstPick::Class(class) if self.is_stale(class) => self.refresh_class(cx, class),
+                FirstPick::Class(class) if self.has_outdated_sort_key(class) => self.resort_class(cx, class),
                 FirstPick::Class(class) => {
                     let key = self.classes.at(class).key;
-                    if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::Ready {
+                    if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::AwaitingMover {
                         self.mount(cx, key.tape, draft.mover);
                     }
-                    // A plain class is not fixed here: `next_of` breaks ties between equally due classes by
-                    // the timestamps of their requests.
-                    draft.chosen = (!key.is_plain()).then_some(class);
+                    // This class is served first, unless it is plain (default priority, no share and no
+                    // tape). Plain classes are compared again, with the timestamps of their requests to break
+                    // ties.
+                    draft.first_class = if key.is_plain() { None } else { Some(class) };
                     break (key, None);
                 }
 
                 FirstPick::Oversized(handle) => {
-                    // Restart the idle timer of its batch slot, if it has one.
-                    self.keep_slot(cx, draft.mover, handle);
+                    self.restart_idle_timer_for_request(cx, draft.mover, handle);
                     self.take_out(cx, handle);
                     break (*self.key_of(cx, handle), Some(handle));
                 }
             }
         };
 
-        draft.list_key = (key.archive_id, key.flags);
-        Some((key.kind, oversized))
+        draft.archive_id = key.archive_id;
+        draft.flags = key.flags;
+        Some(WorkListStart { first_kind: key.kind, oversized })
     }
 
     /// Starts to add requests of `kind`. Returns `false` if the draft cannot take more requests.
     pub(crate) fn begin_kind(&self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> bool {
-        let open = !draft.full && self.serves_archive(draft.mover, draft.list_key.0);
+        let open = !draft.full && self.serves_archive(draft.mover, draft.archive_id);
         if open {
-            draft.sources = self.sources(cx, draft.mover, kind, draft.list_key);
+            draft.sources = self.sources(cx, draft.mover, draft.list_key(kind));
         }
         open
     }
@@ -129,25 +144,25 @@ impl Dispatch {
     /// Accounts for the latest candidate, which is being dispatched.
     pub(crate) fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
         let key = *self.key_of(cx, handle);
-        draft.bytes += cx.table.cost(handle);
-        draft.given[key.kind.at()] += 1;
-        if let Some((source, _)) = draft.last {
-            draft.sources[source].left -= 1;
+        draft.bytes += cx.table.buffer_bytes(handle);
+        draft.dispatched[key.kind.at()] += 1;
+        if let Some(offer) = draft.last_taken {
+            draft.sources[offer.source].quota -= 1;
         }
         self.charge_share(&key);
-        self.charge_priority(cx, key.priority, draft.waiting);
+        self.charge_priority(cx, key.priority, draft.waiting_priorities);
     }
 
     /// Finishes adding requests of `kind`. For removes, returns the heads of the queues that the mover will
     /// take from next, so that they can be checked in advance.
     pub(crate) fn end_kind(&mut self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> Vec<Handle> {
-        draft.chosen = None;
+        draft.first_class = None;
         let will_take_more_removes = kind == Kind::Remove
-            && (draft.given[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
+            && (draft.dispatched[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
         let mut heads = Vec::new();
         for source in &draft.sources {
-            if let SourceKind::Plain(class) = source.what {
-                self.refresh_class(cx, class);
+            if let SourceKind::PlainClass(class) = source.queues {
+                self.resort_class(cx, class);
                 if will_take_more_removes {
                     heads.push(self.classes.at(class).list.head);
                 }
@@ -159,81 +174,114 @@ impl Dispatch {
     /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it
     /// ([`Self::account_dispatch`]) or set it aside before the next call.
     ///
-    /// Returns `None` if no request is left for the mover, the mover has no capacity, the archive is paused
-    /// for it, the draft has `MAX_ITEMS_PER_KIND` requests of this kind, or the draft is full. On the way, it
-    /// may assign a tape to the mover, and it sets aside requests that are too large for the mover's buffer.
-    pub(crate) fn next_for(
+    /// Returns `None` if no request is left for the mover, or if the mover or the draft can take no more. On
+    /// the way, it may assign a tape to the mover, and it sets aside requests that are too large for its
+    /// buffer.
+    pub(crate) fn take_next_request(
         &mut self,
         cx: &mut Context,
         draft: &mut WorkListDraft,
         kind: Kind,
         blocked: &impl Blocked,
     ) -> Option<Handle> {
-        // The class of the previous request has a new head.
-        if let Some((_, class)) = draft.last.take() {
-            self.refresh_unless_plain(cx, class);
+        // The class of the previous request has a new first request, and so a new position in its run queues.
+        if let Some(previous) = draft.last_taken.take() {
+            self.resort_unless_plain(cx, previous.class);
         }
 
-        let mover = draft.mover;
-        let (archive_id, flags) = draft.list_key;
-        // Check the pause in every iteration, because a paused archive may allow just one trial request.
-        while draft.given[kind.at()] < MAX_ITEMS_PER_KIND
-            && self.movers.at(mover).room(kind.at()) > 0
-            && !self.movers.is_paused_for(mover, kind, archive_id)
-        {
+        while self.may_take_another(draft, kind) {
             if draft.must_end() {
                 draft.full = true;
                 break;
             }
 
-            // Choose the class. One whose share has had a turn since it was sorted may not be first any more.
-            // `draft.chosen` is the pick of `first_for`, and is used only once.
-            let chosen = draft.chosen.take().and_then(|chosen| self.source_of(chosen, &draft.sources));
-            let (mut source, class) = chosen.or_else(|| self.next_of(cx, mover, &draft.sources, blocked))?;
-            if self.is_stale(class) {
-                self.refresh_class(cx, class);
+            // A class whose share has had a turn since it was sorted may not be first any more, so choose
+            // again.
+            let mut offer = self.choose_class(cx, draft, blocked)?;
+            if self.has_outdated_sort_key(offer.class) {
+                self.resort_class(cx, offer.class);
                 continue;
             }
-            if draft.sources[source].what == SourceKind::Ready {
-                source = self.mount_as_source(cx, draft, kind, class);
+            if draft.sources[offer.source].queues == SourceKind::UnmountedTapes {
+                offer.source = self.mount_as_source(cx, draft, kind, offer.class);
             }
-
-            // Choose the request. On a tape, the positions of the copies decide, not the order of arrival.
-            let next = match draft.sources[source].what {
-                SourceKind::Tape(tape) => self.tapes.next(tape, (kind, archive_id, flags)),
-                _ => Some(self.classes.at(class).list.head),
-            };
-            let Some(handle) = next else {
-                draft.sources[source].left = 0;
+            let Some(handle) = self.offered_request(draft, kind, offer) else {
+                draft.sources[offer.source].quota = 0;
                 continue;
             };
-            let class = cx.table.at(handle).class;
 
             // A request that would not even fit into an empty reply must not block its queue.
-            let cost = cx.table.cost(handle);
-            if cost > draft.max_bytes {
-                self.take_out(cx, handle);
-                self.refresh_unless_plain(cx, class);
-                self.leave_tape(cx, handle);
-                self.set_oversized(cx, handle);
+            let bytes = cx.table.buffer_bytes(handle);
+            if bytes > draft.max_bytes {
+                self.move_to_oversized(cx, handle);
                 draft.set_aside();
                 continue;
             }
-            if draft.bytes + cost > draft.max_bytes {
+            if draft.bytes + bytes > draft.max_bytes {
                 draft.full = true;
                 break;
             }
 
-            // Restart the idle timer of the request's batch slot, if it has one.
-            self.keep_slot(cx, mover, handle);
-            if let SourceKind::Tape(tape) = draft.sources[source].what {
-                self.seek_to(cx, tape, handle);
-            }
-            self.take_out(cx, handle);
-            draft.last = Some((source, class));
+            self.take_from_source(cx, draft, offer.source, handle);
             return Some(handle);
         }
         None
+    }
+
+    /// Returns whether the mover has capacity for another request of `kind` in this reply. This is asked for
+    /// each request, because a paused archive may allow just one trial request.
+    fn may_take_another(&self, draft: &WorkListDraft, kind: Kind) -> bool {
+        draft.dispatched[kind.at()] < MAX_ITEMS_PER_KIND
+            && self.movers.at(draft.mover).room(kind.at()) > 0
+            && !self.movers.is_paused_for(draft.mover, kind, draft.archive_id)
+    }
+
+    /// Returns the class that goes next. The class that has started the list is returned first, and only
+    /// once.
+    fn choose_class(
+        &self,
+        cx: &Context,
+        draft: &mut WorkListDraft,
+        blocked: &impl Blocked,
+    ) -> Option<ClassOffer> {
+        let first = draft.first_class.take().and_then(|class| self.offer_of(class, &draft.sources));
+        first.or_else(|| self.best_offer(cx, draft.mover, &draft.sources, blocked))
+    }
+
+    /// Returns the request that an offer stands for. On a tape, the positions of the copies decide, not the
+    /// order of arrival.
+    fn offered_request(&self, draft: &WorkListDraft, kind: Kind, offer: ClassOffer) -> Option<Handle> {
+        match draft.sources[offer.source].queues {
+            SourceKind::MountedTape(tape) => self.tapes.next(tape, draft.list_key(kind)),
+            _ => Some(self.classes.at(offer.class).list.head),
+        }
+    }
+
+    /// Sets a queued request aside until a mover with a larger buffer asks for work.
+    fn move_to_oversized(&mut self, cx: &mut Context, handle: Handle) {
+        let class = cx.table.at(handle).class;
+        self.take_out(cx, handle);
+        self.resort_unless_plain(cx, class);
+        self.leave_tape(cx, handle);
+        self.set_oversized(cx, handle);
+    }
+
+    /// Detaches a request that is about to be dispatched from the source with this index.
+    fn take_from_source(
+        &mut self,
+        cx: &mut Context,
+        draft: &mut WorkListDraft,
+        source: usize,
+        handle: Handle,
+    ) {
+        let class = cx.table.at(handle).class;
+        self.restart_idle_timer_for_request(cx, draft.mover, handle);
+        if let SourceKind::MountedTape(tape) = draft.sources[source].queues {
+            self.seek_to(cx, tape, handle);
+        }
+
+        self.take_out(cx, handle);
+        draft.last_taken = Some(ClassOffer { source, class });
     }
 
     /// Mounts the tape of `class` on the draft's mover. Returns the index of the new source for that tape.
@@ -244,14 +292,15 @@ impl Dispatch {
         kind: Kind,
         class: ClassId,
     ) -> usize {
-        let (archive_id, flags) = draft.list_key;
         let tape = self.classes.at(class).key.tape;
         self.mount(cx, tape, draft.mover);
-        draft.sources.push(tape_source(tape, kind, archive_id, flags));
+        draft.sources.push(tape_source(tape, draft.list_key(kind)));
 
         if !self.has_room_for_tape(cx, draft.mover) {
-            for source in draft.sources.iter_mut().filter(|source| source.what == SourceKind::Ready) {
-                source.left = 0;
+            for source in
+                draft.sources.iter_mut().filter(|source| source.queues == SourceKind::UnmountedTapes)
+            {
+                source.quota = 0;
             }
         }
         draft.sources.len() - 1
@@ -259,19 +308,19 @@ impl Dispatch {
 
     /// Re-sorts a class unless it is plain. Plain classes are re-sorted only once, when their kind is
     /// finished.
-    fn refresh_unless_plain(&mut self, cx: &Context, class: ClassId) {
+    fn resort_unless_plain(&mut self, cx: &Context, class: ClassId) {
         if self.classes.in_use(class) && !self.classes.at(class).key.is_plain() {
-            self.refresh_class(cx, class);
+            self.resort_class(cx, class);
         }
     }
 
     /// Restarts the idle timer of the slot through which a batched request is about to be dispatched.
-    fn keep_slot(&mut self, cx: &mut Context, mover: MoverId, handle: Handle) {
+    fn restart_idle_timer_for_request(&mut self, cx: &mut Context, mover: MoverId, handle: Handle) {
         let tag = self.key_of(cx, handle).tag;
         if tag.is_some()
             && let Some(&slot) = self.tags.at(tag).slots.get(&mover)
         {
-            self.refresh_slot(cx, mover, slot as usize);
+            self.restart_idle_timer(cx, mover, slot as usize);
         }
     }
 }

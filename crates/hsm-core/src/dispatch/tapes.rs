@@ -15,7 +15,7 @@ use super::queues::{ByPriority, ClassKey, ListKey};
 use crate::collections::Interned;
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, MoverId, TapeId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The scheduling state of a tape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,7 +26,7 @@ pub(crate) enum TapeState {
     /// Requests are being collected before the tape is mounted.
     Gathering,
     /// The next available mover may mount the tape.
-    Ready,
+    AwaitingMover,
     /// `mover` holds the tape, and does not have to yield to other tapes before `until`.
     Mounted { mover: MoverId, until: Mono },
     /// `mover` finishes its running requests and then releases the tape.
@@ -42,18 +42,18 @@ pub(crate) struct Tape {
     pub name: Box<str>,
     pub state: TapeState,
     /// The movers that may mount the tape.
-    pub place: Place,
+    pub host_filter: HostFilter,
     /// The classes from which the tape's mover takes requests while it is mounted.
     pub by_priority: ByPriority,
     /// The tape's non-empty classes.
     pub classes: BTreeSet<ClassId>,
     /// The queued requests, ordered by their position on the tape.
-    order: BTreeSet<(ListKey, TapePosition)>,
+    queued: BTreeSet<(ListKey, TapePosition)>,
     /// The position of the most recently dispatched request.
     cursor: TapePosition,
-    /// A lower bound for the due times of the tape's requests. It puts an unmounted tape behind the waiting
-    /// ones.
-    pub(super) floor: u64,
+    /// When the tape was last unmounted. Its requests count as waiting since then at the earliest, which puts
+    /// it behind the tapes that were already waiting.
+    pub(super) unmounted_at: u64,
     refs: u32,
     running: u32,
 }
@@ -61,25 +61,31 @@ pub(crate) struct Tape {
 /// All tapes.
 #[derive(Debug)]
 pub(crate) struct Tapes {
-    /// Indexed by archive id and name. The first entry has no name and is [`TapeId::PENDING`].
+    /// Indexed by archive id and name. The first entry has no name and is [`TapeId::AWAITING_LOCATOR`].
     entries: Interned<TapeId, (u32, Box<str>), Tape>,
     /// The number of tapes that are ready and waiting for a mover.
-    ready: u32,
+    awaiting_mover: u32,
     /// Tapes that are mounted but have no requests.
-    lingering: BTreeSet<TapeId>,
+    mounted_without_work: BTreeSet<TapeId>,
     /// Tapes to re-evaluate at the end of the current step.
     pub(super) to_review: VecDeque<TapeId>,
 }
 
-fn tape(archive_id: u32, name: &str, place: Place) -> Tape {
-    Tape { archive_id, name: name.into(), place, cursor: (0, i64::MIN, Handle::FIRST), ..Tape::default() }
+fn tape(archive_id: u32, name: &str, host_filter: HostFilter) -> Tape {
+    Tape {
+        archive_id,
+        name: name.into(),
+        host_filter,
+        cursor: (0, i64::MIN, Handle::FIRST),
+        ..Tape::default()
+    }
 }
 
 impl Default for Tapes {
     fn default() -> Self {
         let mut entries = Interned::default();
-        entries.insert((0, "".into()), tape(0, "", Place::Any));
-        Self { entries, ready: 0, lingering: BTreeSet::new(), to_review: VecDeque::new() }
+        entries.insert((0, "".into()), tape(0, "", HostFilter::Any));
+        Self { entries, awaiting_mover: 0, mounted_without_work: BTreeSet::new(), to_review: VecDeque::new() }
     }
 }
 
@@ -97,10 +103,12 @@ impl Tapes {
         self.entries.len() - 1
     }
 
-    /// Returns the tape with this archive id and name. If it is new, it is assigned to `place`.
-    pub(super) fn intern(&mut self, archive_id: u32, name: &str, place: Place) -> TapeId {
+    /// Returns the tape with this archive id and name. If it is new, it is assigned to `host_filter`.
+    pub(super) fn intern(&mut self, archive_id: u32, name: &str, host_filter: HostFilter) -> TapeId {
         let key = (archive_id, name.into());
-        self.entries.find(&key).unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, place)))
+        self.entries
+            .find(&key)
+            .unwrap_or_else(|| self.entries.insert(key, tape(archive_id, name, host_filter)))
     }
 
     /// Adds a reference from a class.
@@ -119,12 +127,13 @@ impl Tapes {
     }
 
     pub(super) fn review_later(&mut self, tape: TapeId) {
-        if tape.is_some() && tape != TapeId::PENDING {
+        if tape.is_some() && tape != TapeId::AWAITING_LOCATOR {
             self.to_review.push_back(tape);
         }
     }
 
-    /// Compares the tapes' counters and movers with values that the caller computed independently.
+    /// Compares each tape with values that the caller computed independently: its numbers of queued and
+    /// running requests, and the mover that holds it.
     ///
     /// # Panics
     /// If they differ.
@@ -134,12 +143,12 @@ impl Tapes {
         running: &BTreeMap<TapeId, u32>,
         mounted: &BTreeMap<TapeId, MoverId>,
     ) {
-        let mut ready = 0;
+        let mut awaiting_mover = 0;
         let mut held = 0;
         for id in self.entries.ids() {
             let tape = self.at(id);
             let waiting = queued.get(&id).copied().unwrap_or(0);
-            assert_eq!(tape.order.len(), waiting, "queued count of tape {}", tape.name);
+            assert_eq!(tape.queued.len(), waiting, "queued count of tape {}", tape.name);
             assert_eq!(
                 running.get(&id).copied().unwrap_or(0),
                 tape.running,
@@ -147,7 +156,7 @@ impl Tapes {
                 tape.name
             );
 
-            ready += u32::from(tape.state == TapeState::Ready);
+            awaiting_mover += u32::from(tape.state == TapeState::AwaitingMover);
             match tape.state {
                 TapeState::Mounted { mover, .. } | TapeState::Draining { mover } => {
                     held += 1;
@@ -161,16 +170,20 @@ impl Tapes {
                 TapeState::Idle => {
                     assert_eq!(waiting, 0, "tape {} is idle but has queued requests", tape.name)
                 }
-                TapeState::Gathering | TapeState::Ready => {}
+                TapeState::Gathering | TapeState::AwaitingMover => {}
             }
         }
 
-        assert_eq!((ready, held), (self.ready, mounted.len()), "numbers of ready and mounted tapes");
+        assert_eq!(
+            (awaiting_mover, held),
+            (self.awaiting_mover, mounted.len()),
+            "numbers of ready and mounted tapes"
+        );
     }
 
     /// Returns whether movers may currently take requests for this tape.
     pub(super) fn is_offered(&self, tape: TapeId) -> bool {
-        tape.is_none() || matches!(self.at(tape).state, TapeState::Ready | TapeState::Mounted { .. })
+        tape.is_none() || matches!(self.at(tape).state, TapeState::AwaitingMover | TapeState::Mounted { .. })
     }
 
     /// Returns the request with `list_key` that comes next on the tape, wrapping around at its end.
@@ -179,8 +192,8 @@ impl Tapes {
         let first = (list_key, (0, i64::MIN, Handle::FIRST));
         let last = (list_key, (u64::MAX, i64::MAX, Handle::NONE));
         let after = (list_key, entry.cursor);
-        let ahead = entry.order.range(after..=last).next();
-        ahead.or_else(|| entry.order.range(first..=last).next()).map(|&(_, (_, _, handle))| handle)
+        let ahead = entry.queued.range(after..=last).next();
+        ahead.or_else(|| entry.queued.range(first..=last).next()).map(|&(_, (_, _, handle))| handle)
     }
 }
 
@@ -200,20 +213,22 @@ impl Dispatch {
     pub(super) fn tape_queued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
         let tape_position = self.tape_position(cx, handle);
-        self.tapes.lingering.remove(&tape);
+        self.tapes.mounted_without_work.remove(&tape);
         let entry = self.tapes.at_mut(tape);
-        entry.order.insert((key.list_key(), tape_position));
+        entry.queued.insert((key.list_key(), tape_position));
         let state = entry.state;
-        let queued = entry.order.len();
+        let queued = entry.queued.len();
         let rules = cx.config.tape_rules();
         let enough = queued >= rules.wait_most as usize;
         match state {
-            TapeState::Idle if rules.wait.is_zero() || enough => self.set_tape(cx, tape, TapeState::Ready),
+            TapeState::Idle if rules.wait.is_zero() || enough => {
+                self.set_tape(cx, tape, TapeState::AwaitingMover)
+            }
             TapeState::Idle => {
                 self.set_tape(cx, tape, TapeState::Gathering);
                 self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + rules.wait);
             }
-            TapeState::Gathering if enough => self.set_tape(cx, tape, TapeState::Ready),
+            TapeState::Gathering if enough => self.set_tape(cx, tape, TapeState::AwaitingMover),
             TapeState::Mounted { until, .. } => self.arm_tape(tape, until),
             _ => {}
         }
@@ -223,7 +238,7 @@ impl Dispatch {
     pub(super) fn tape_unqueued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
         let tape_position = self.tape_position(cx, handle);
-        self.tapes.at_mut(tape).order.remove(&(key.list_key(), tape_position));
+        self.tapes.at_mut(tape).queued.remove(&(key.list_key(), tape_position));
         self.tapes.review_later(tape);
     }
 
@@ -245,7 +260,7 @@ impl Dispatch {
             return;
         }
         self.forget_location(handle);
-        let rank = Rank { priority: key.priority, share: key.share, tape: TapeId::NONE, place: None };
+        let rank = Rank { priority: key.priority, share: key.share, tape: TapeId::NONE, host_filter: None };
         let new = self.class_for(cx, key.list_key(), data, rank);
         self.set_class(cx, handle, new);
     }
@@ -262,17 +277,17 @@ impl Dispatch {
         for &class in &classes {
             self.leave_run_queues(class);
         }
-        self.tapes.ready -= u32::from(old == TapeState::Ready);
-        self.tapes.ready += u32::from(state == TapeState::Ready);
+        self.tapes.awaiting_mover -= u32::from(old == TapeState::AwaitingMover);
+        self.tapes.awaiting_mover += u32::from(state == TapeState::AwaitingMover);
         self.tapes.at_mut(tape).state = state;
         for &class in &classes {
-            self.refresh_class(cx, class);
+            self.resort_class(cx, class);
         }
-        if state == TapeState::Ready {
+        if state == TapeState::AwaitingMover {
             self.timers.clear(&DispatchTimer::Tape(tape));
             self.changed_classes.extend(classes);
-            let lingering = std::mem::take(&mut self.tapes.lingering);
-            self.tapes.to_review.extend(lingering);
+            let mounted_without_work = std::mem::take(&mut self.tapes.mounted_without_work);
+            self.tapes.to_review.extend(mounted_without_work);
         }
     }
 
@@ -297,11 +312,11 @@ impl Dispatch {
     fn unmount(&mut self, cx: &Context, tape: TapeId, mover: MoverId) {
         self.capacities.at_mut(mover).tapes.retain(|&other| other != tape);
         self.timers.clear(&DispatchTimer::Tape(tape));
-        self.tapes.lingering.remove(&tape);
+        self.tapes.mounted_without_work.remove(&tape);
         let now = cx.now.mono.0;
         let entry = self.tapes.at_mut(tape);
-        entry.floor = now;
-        let state = if entry.order.is_empty() { TapeState::Idle } else { TapeState::Ready };
+        entry.unmounted_at = now;
+        let state = if entry.queued.is_empty() { TapeState::Idle } else { TapeState::AwaitingMover };
         self.set_tape(cx, tape, state);
         self.changed_movers.insert(mover);
         tracing::info!(
@@ -311,17 +326,17 @@ impl Dispatch {
     }
 
     /// Handles the expired timer of a tape.
-    pub(super) fn tape_due(&mut self, cx: &Context, tape: TapeId) {
+    pub(super) fn tape_timer_expired(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
-        let queued = !entry.order.is_empty();
+        let queued = !entry.queued.is_empty();
         match entry.state {
-            TapeState::Gathering => self.set_tape(cx, tape, TapeState::Ready),
+            TapeState::Gathering => self.set_tape(cx, tape, TapeState::AwaitingMover),
             TapeState::Mounted { mover, .. } if !queued && entry.running == 0 => {
                 self.unmount(cx, tape, mover);
                 self.tapes.review_later(tape);
             }
             TapeState::Mounted { mover, until } if until <= cx.now.mono => {
-                if self.tapes.ready > 0 {
+                if self.tapes.awaiting_mover > 0 {
                     self.set_tape(cx, tape, TapeState::Draining { mover });
                     self.tapes.review_later(tape);
                 } else {
@@ -352,11 +367,12 @@ impl Dispatch {
             return;
         }
 
-        let has_queued = !entry.order.is_empty();
+        let has_queued = !entry.queued.is_empty();
         let has_running = entry.running > 0;
         match entry.state {
             // A tape is never taken from a mover that is still running requests for it.
             TapeState::Draining { mover } if !has_running => self.unmount(cx, tape, mover),
+            // Its mover has disconnected, may take no requests, or no longer serves the archive.
             TapeState::Mounted { mover, .. } if !has_running && !self.can_use(mover, entry.archive_id) => {
                 self.unmount(cx, tape, mover);
             }
@@ -365,14 +381,15 @@ impl Dispatch {
             // arrive.
             TapeState::Mounted { mover, .. } if !has_running && !has_queued => {
                 let wait = cx.config.tape_rules().wait;
-                if self.tapes.ready > 0 || wait.is_zero() {
+                if self.tapes.awaiting_mover > 0 || wait.is_zero() {
                     self.unmount(cx, tape, mover);
-                } else if self.tapes.lingering.insert(tape) {
+                } else if self.tapes.mounted_without_work.insert(tape) {
                     self.timers.set(DispatchTimer::Tape(tape), cx.now.mono + wait);
                 }
             }
 
-            TapeState::Gathering | TapeState::Ready if !has_queued => {
+            // Its requests have completed or moved before it was mounted.
+            TapeState::Gathering | TapeState::AwaitingMover if !has_queued => {
                 self.timers.clear(&DispatchTimer::Tape(tape));
                 self.set_tape(cx, tape, TapeState::Idle);
             }

@@ -8,7 +8,7 @@ use super::queues::ClassKey;
 use super::tapes::TapeState;
 use crate::context::Context;
 use crate::ids::{ClassId, Handle, MoverId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The state of one dispatch round: the class being offered, and the movers that took none of its requests.
 pub(crate) struct Round {
@@ -100,8 +100,8 @@ impl Dispatch {
                 .filter(|&mover| self.capacities.at(mover).running_of(key.tag) < self.slot_limit(mover));
             return self.least_loaded(cx, &offer, below_limit);
         }
-        if key.place != Place::Any {
-            return self.least_loaded(cx, &offer, self.movers.connected_of(self.hosts_at(&key.place)));
+        if key.host_filter != HostFilter::Any {
+            return self.least_loaded(cx, &offer, self.movers.connected_of(self.hosts_at(&key.host_filter)));
         }
 
         // Any mover may take the request, so use the index of waiting movers instead of examining them all.
@@ -127,7 +127,7 @@ impl Dispatch {
         let key = offer.key;
         let can_read_tape = key.tape.is_none()
             || match self.tapes.at(key.tape).state {
-                TapeState::Ready => self.has_room_for_tape(cx, mover),
+                TapeState::AwaitingMover => self.has_room_for_tape(cx, mover),
                 TapeState::Mounted { mover: holder, .. } => holder == mover,
                 TapeState::Idle | TapeState::Gathering | TapeState::Draining { .. } => false,
             };

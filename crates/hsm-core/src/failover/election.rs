@@ -14,7 +14,7 @@ use super::{Config, Effect, Event, Finish, Interruption, Predecessor, Term};
 /// A daemon that learns of an epoch that its redis does not have waits this many timeouts before it takes the
 /// lease. Its redis is probably a replaced master, and the two daemons would otherwise keep deposing each
 /// other.
-const YIELD_TIMEOUTS: u32 = 10;
+const DISTRUST_REDIS_TIMEOUTS: u32 = 10;
 /// An active daemon hands over when a standby has reached Lustre for this many timeouts and it has not.
 const HAND_OVER_TIMEOUTS: u32 = 3;
 /// After a term has failed to start, the daemon reports itself as unhealthy for this many timeouts.
@@ -30,22 +30,22 @@ pub struct Election {
     pub(super) started: Mono,
     /// The time of the last event.
     last_step: Mono,
-    pub(super) seen: Option<SeenLease>,
+    pub(super) seen_lease: Option<SeenLease>,
     /// The lease with the highest epoch that was read from any redis process.
     last_lease: Option<Lease>,
     pub(super) members: Members,
     /// The error of the last exchange, if it failed.
     pub(super) redis_error: Option<String>,
     /// The highest epoch that is known from any source.
-    highest: Epoch,
+    highest_epoch: Epoch,
     /// The epoch of this daemon's last term.
-    last_own: Option<Epoch>,
+    last_own_epoch: Option<Epoch>,
     /// The `lease_ms` of the last other daemon that held the lease.
     other_mover_lease: Duration,
     /// Set while redis lacks an epoch that another source has reported: the end of the resulting wait.
-    yield_until: Option<Mono>,
+    distrust_redis_until: Option<Mono>,
     /// This daemon does not take the lease before this time.
-    hold_off_until: Mono,
+    no_acquire_before: Mono,
     /// Why the last term failed to start, and until when this counts as a problem.
     failure: Option<(String, Mono)>,
     in_flight: Option<InFlight>,
@@ -62,8 +62,11 @@ pub(super) enum Role {
     Active(Box<ActiveTerm>),
     /// The term was interrupted, and the shell has not finished it yet.
     Stopping(Lease),
-    /// The term has finished, and this record must replace its lease before the given time.
-    Releasing(Lease, Mono),
+    /// The term has finished, and `record` is to replace its lease in redis.
+    Releasing {
+        record: Lease,
+        give_up_at: Mono,
+    },
 }
 
 #[derive(Debug)]
@@ -115,14 +118,14 @@ impl Election {
             role: Role::Standby,
             started: now,
             last_step: now,
-            seen: None,
+            seen_lease: None,
             last_lease: None,
             members: Members::default(),
             redis_error: None,
-            highest: Epoch::default(),
-            last_own: None,
-            yield_until: None,
-            hold_off_until: now,
+            highest_epoch: Epoch::default(),
+            last_own_epoch: None,
+            distrust_redis_until: None,
+            no_acquire_before: now,
             failure: None,
             in_flight: None,
             next_exchange: now,
@@ -135,8 +138,9 @@ impl Election {
 
     /// Handles one event and appends the resulting effects to `effects`.
     ///
-    /// Any event can also end the term because its lease has expired, and start the witness check and the
-    /// exchange with redis that are due.
+    /// Any event can also end the term because its lease has expired. It also starts the periodic work that
+    /// is due: the exchange with redis, and the check of the witness, a file in Lustre on which each term
+    /// locks its epoch.
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Vec<Effect>) {
         self.last_step = now.mono;
         // Check the time first: a renewal whose reply arrives after the expiry must not revive the term.
@@ -146,25 +150,28 @@ impl Election {
 
         match event {
             Event::Tick => {}
-            Event::Exchanged(result) => self.exchanged(now.mono, result, effects),
-            Event::Witnessed(result) => self.witnessed(now.mono, result, effects),
-            // An epoch that is higher than all known ones ends this daemon's term.
-            Event::MoverReported(epoch) => self.learn(now.mono, epoch, effects),
-            // `suspect` means that the store may lack assignments. It restarts the wait before removes are
-            // allowed.
-            Event::Serving { suspect } => self.serving(now.mono, suspect),
-            Event::Finished(finish) => self.finished(now.mono, finish),
+            Event::Exchanged(result) => self.exchange_finished(now.mono, result, effects),
+            Event::Witnessed(result) => self.witness_checked(now.mono, result, effects),
+            // A mover has worked for a term with this epoch. If that is newer than this daemon's term, the
+            // latter ends.
+            Event::MoverReported(epoch) => self.epoch_reported(now.mono, epoch, effects),
+            // The term has recovered the queue from redis.
+            Event::Serving { suspect: may_lack_assignments } => {
+                self.term_is_serving(now.mono, may_lack_assignments)
+            }
+            Event::Finished(finish) => self.term_finished(now.mono, finish),
             // The value never decreases, because movers may still have leases of the earlier length.
             Event::MoverLease(lease) => self.config.mover_lease = self.config.mover_lease.max(lease),
+            // The process is exiting, so the next exchange deletes its member record without delay.
             Event::Leave => {
                 self.leaving = Leaving::Requested;
                 self.next_exchange = now.mono;
             }
         }
 
-        self.review_term(now.mono, effects);
-        self.check_witness(now.mono, effects);
-        self.exchange(now, effects);
+        self.review_removes_and_handover(now.mono, effects);
+        self.check_witness_if_due(now.mono, effects);
+        self.start_exchange_if_due(now, effects);
     }
 
     /// Returns the latest time at which [`Event::Tick`] must be sent.
@@ -213,32 +220,35 @@ impl Election {
     }
 
     /// Handles an epoch that was reported by a source other than redis.
-    fn learn(&mut self, now: Mono, epoch: Epoch, effects: &mut Vec<Effect>) {
-        if epoch > self.highest {
-            self.highest = epoch;
-            self.yield_until = Some(now + self.config.timeout * YIELD_TIMEOUTS);
+    fn epoch_reported(&mut self, now: Mono, epoch: Epoch, effects: &mut Vec<Effect>) {
+        if epoch > self.highest_epoch {
+            self.highest_epoch = epoch;
+            self.distrust_redis_until = Some(now + self.config.timeout * DISTRUST_REDIS_TIMEOUTS);
             self.interrupt(Interruption::Superseded(epoch), effects);
         }
     }
 
-    fn serving(&mut self, now: Mono, suspect: bool) {
+    fn term_is_serving(&mut self, now: Mono, may_lack_assignments: bool) {
         let timing = self.timing();
         let Role::Active(term) = &mut self.role else { return };
         self.failure = None;
         term.lease.serving = true;
-        term.lease.complete = true;
-        if suspect {
+        term.lease.has_all_assignments = true;
+        // A mover of an earlier term may still be running a remove that this term would dispatch again.
+        if may_lack_assignments {
             term.permit.restart_wait(now, timing);
         }
         self.next_exchange = now;
     }
 
-    /// Handles the shell's report that the term has finished. After a clean finish or a failed start, the
-    /// next exchange releases the lease. If only this daemon's disk has all requests, it becomes a standby
-    /// without releasing the lease. Does nothing if there is no term.
-    fn finished(&mut self, now: Mono, finish: Finish) {
+    /// Handles the report that this daemon has stopped acting as the active one. After a clean finish or a
+    /// failed start, the next exchange releases the lease. If only this daemon's disk has all requests, it
+    /// becomes a standby without releasing the lease. Does nothing if there is no term.
+    fn term_finished(&mut self, now: Mono, finish: Finish) {
         let lease = match std::mem::replace(&mut self.role, Role::Standby) {
             Role::Active(term) => term.lease,
+            // An interrupted term cannot rule out that another term exists, so its successor must wait before
+            // it dispatches removes.
             Role::Stopping(lease) => Lease { removes_allowed: false, ..lease },
             other => {
                 self.role = other;
@@ -251,30 +261,36 @@ impl Election {
             // Only this daemon's disk has all requests, so it does not release the lease, and soon takes it
             // again.
             Finish::Interrupted => {
-                self.hold_off_until = now + self.config.write_interval();
+                self.no_acquire_before = now + self.config.write_interval();
                 return;
             }
             Finish::NotStored(cause) => {
-                self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
-                self.hold_off_until = now + self.config.write_interval();
+                self.record_failed_start(now, cause);
+                self.no_acquire_before = now + self.config.write_interval();
                 return;
             }
 
+            // In these cases the lease is released, so that a standby need not wait for its timeout.
             Finish::Clean { successor } => Lease { clean: true, successor, ..released },
             Finish::Failed(cause) => {
-                self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
+                self.record_failed_start(now, cause);
                 released
             }
         };
 
         // Give the other daemons one timeout to take the lease first.
-        self.hold_off_until = now + self.config.timeout;
-        self.role = Role::Releasing(released, now + self.config.timeout);
+        self.no_acquire_before = now + self.config.timeout;
+        self.role = Role::Releasing { record: released, give_up_at: now + self.config.timeout };
         self.next_exchange = now;
     }
 
+    /// Makes this daemon report itself as unhealthy for a while, so that healthy standbys go first.
+    fn record_failed_start(&mut self, now: Mono, cause: String) {
+        self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
+    }
+
     /// Updates the permission to dispatch removes, and decides whether to hand over.
-    fn review_term(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn review_removes_and_handover(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let timeout = self.config.timeout;
         let hand_over_delay = timeout * HAND_OVER_TIMEOUTS;
         let is_cut_off = self.config.has_witness && now.since(self.witness.last_success) >= hand_over_delay;
@@ -296,7 +312,7 @@ impl Election {
         self.config.has_witness && self.witness.pending.is_none()
     }
 
-    fn check_witness(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+    fn check_witness_if_due(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.may_check_witness() && self.witness.next_check <= now {
             let epoch = if let Role::Active(term) = &self.role { Some(term.lease.epoch) } else { None };
             self.witness.pending = Some((now, epoch));
@@ -305,11 +321,18 @@ impl Election {
         }
     }
 
-    /// Handles the result of a witness check, which is the highest epoch that another daemon has locked in
-    /// Lustre. The term ends if that epoch equals the epoch of the term, or is higher than all known ones.
-    /// Otherwise, the check counts toward the permission to dispatch removes. An error is only recorded.
-    fn witnessed(&mut self, now: Mono, result: Result<Option<Epoch>, String>, effects: &mut Vec<Effect>) {
-        let Some((sent, locked)) = self.witness.pending.take() else { return };
+    /// Handles the result of a check of the witness, a file in Lustre on which each term locks its epoch. The
+    /// result is the highest epoch that another daemon has locked, even one that uses another redis master.
+    ///
+    /// The term ends if that epoch equals its own, or is higher than all known ones. An error is only
+    /// recorded.
+    fn witness_checked(
+        &mut self,
+        now: Mono,
+        result: Result<Option<Epoch>, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((sent, locked_epoch)) = self.witness.pending.take() else { return };
         let highest_other = match result {
             Ok(highest_other) => highest_other,
             Err(error) => {
@@ -321,19 +344,21 @@ impl Election {
         self.witness.error = None;
 
         if let Some(other) = highest_other {
-            self.learn(now, other, effects);
+            self.epoch_reported(now, other, effects);
             // Two daemons have chosen the same epoch. Both stop, and choose higher ones.
             if matches!(&self.role, Role::Active(term) if term.lease.epoch == other) {
                 self.interrupt(Interruption::Superseded(other), effects);
             }
         }
 
-        // The check counts for remove requests only if it has locked the epoch of the present term.
+        // A remove that runs twice can destroy data, so removes are dispatched only shortly after such a
+        // check has found no newer term. A check that was sent before this term began has not locked its
+        // epoch, and does not count.
         let timing = self.timing();
         if let Role::Active(term) = &mut self.role
-            && locked == Some(term.lease.epoch)
+            && locked_epoch == Some(term.lease.epoch)
         {
-            term.permit.confirm(now, sent, highest_other, timing);
+            term.permit.record_witness_check(now, sent, highest_other, timing);
         }
     }
 
@@ -345,23 +370,24 @@ impl Election {
     ///
     /// Only one exchange is in progress at a time. Each reads the lease, and may also take, renew or release
     /// it, depending on this daemon's role.
-    fn exchange(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn start_exchange_if_due(&mut self, now: Now, effects: &mut Vec<Effect>) {
         if !self.may_exchange() || self.next_exchange > now.mono {
             return;
         }
-        let is_active = matches!(self.role, Role::Active(_));
         let mut exchange = Exchange::default();
 
         // The swap succeeds only if the same redis process still has the record that was last read. Of
         // several daemons that have read the same lease, only one can therefore replace it.
         let (new_lease, mut purpose) = self.prepare_lease(now);
-        if let (Some(lease), Some(seen)) = (new_lease, &self.seen) {
+        if let (Some(lease), Some(seen)) = (new_lease, &self.seen_lease) {
             let new = records::to_text(&lease);
             exchange.swap = Some(Swap { process: seen.process.clone(), expected: seen.text.clone(), new });
         }
 
-        // The same exchange maintains the member records. A daemon that exits deletes its own.
-        if is_active {
+        // The same exchange maintains the member records, with which the daemons report that they are
+        // running. The active daemon deletes those that have not changed for a week, and a daemon that exits
+        // deletes its own.
+        if matches!(self.role, Role::Active(_)) {
             exchange.forget = self.members.abandoned(now.mono);
         }
         if self.leaving == Leaving::Requested && matches!(self.role, Role::Standby) {
@@ -371,16 +397,21 @@ impl Election {
             exchange.member = Some(self.member_record(now.mono));
         }
 
-        let interval = if self.redis_error.is_some() {
+        self.in_flight = Some(InFlight { sent: now.mono, purpose });
+        self.next_exchange = now.mono + self.exchange_interval();
+        effects.push(Effect::Exchange(exchange));
+    }
+
+    /// Returns the time between two exchanges. The active daemon only has to renew its lease, whereas a
+    /// standby polls often to notice a released lease.
+    fn exchange_interval(&self) -> Duration {
+        if self.redis_error.is_some() {
             self.config.write_interval() / 2
-        } else if is_active {
+        } else if matches!(self.role, Role::Active(_)) {
             self.config.write_interval()
         } else {
             self.config.poll_interval()
-        };
-        self.in_flight = Some(InFlight { sent: now.mono, purpose });
-        self.next_exchange = now.mono + interval;
-        effects.push(Effect::Exchange(exchange));
+        }
     }
 
     /// Returns the lease record that the next exchange should write, if any, and the purpose of that
@@ -392,9 +423,9 @@ impl Election {
                 term.lease.mover_lease_ms = milliseconds(self.config.mover_lease);
                 (Some(term.lease.clone()), Purpose::Renew(term.lease.epoch))
             }
-            Role::Releasing(lease, _) => (Some(lease.clone()), Purpose::Read),
+            Role::Releasing { record, .. } => (Some(record.clone()), Purpose::Read),
             Role::Stopping(_) => (None, Purpose::Read),
-            Role::Standby => match self.acquisition(now) {
+            Role::Standby => match self.prepare_term(now) {
                 Some((term, active)) => {
                     (Some(active.lease.clone()), Purpose::Acquire(Box::new((term, active))))
                 }
@@ -419,10 +450,10 @@ impl Election {
     /// Returns the time from which this daemon may replace the lease that it has seen.
     fn may_acquire_at(&self, seen: &SeenLease, now: Mono) -> Mono {
         let is_own = match (&seen.text, &seen.lease) {
-            (None, _) => self.last_own == Some(self.highest),
+            (None, _) => self.last_own_epoch == Some(self.highest_epoch),
             (_, lease) => lease.as_ref().is_some_and(|lease| lease.run == self.config.run && !lease.released),
         };
-        let is_offered = seen.reliable().is_some_and(|lease| {
+        let is_offered = seen.written_to_this_redis().is_some_and(|lease| {
             lease.released && lease.successor.as_ref().is_none_or(|name| *name == self.config.name)
         });
 
@@ -436,17 +467,17 @@ impl Election {
 
         // The hold-off applies to this daemon's own record, not to a later handover back to it.
         if !is_offered || seen.lease.as_ref().is_some_and(|lease| lease.run == self.config.run) {
-            at = at.max(self.hold_off_until);
+            at = at.max(self.no_acquire_before);
         }
-        at.max(self.yield_until.unwrap_or(at))
+        at.max(self.distrust_redis_until.unwrap_or(at))
     }
 
     /// Prepares a new term if this daemon may take the lease now.
     ///
     /// This changes nothing: the term starts only if redis accepts the new lease. Returns `None` before the
     /// lease has been read once, after a failed exchange, and while the daemon is exiting.
-    fn acquisition(&self, now: Now) -> Option<(Term, ActiveTerm)> {
-        let seen = self.seen.as_ref()?;
+    fn prepare_term(&self, now: Now) -> Option<(Term, ActiveTerm)> {
+        let seen = self.seen_lease.as_ref()?;
         if self.leaving != Leaving::No
             || self.redis_error.is_some()
             || now.mono < self.may_acquire_at(seen, now.mono)
@@ -454,21 +485,16 @@ impl Election {
             return None;
         }
 
-        // The epoch must exceed all earlier ones. The clock ensures that even if redis has lost them, and the
-        // known epochs ensure it even if the clock is behind.
-        let clock_micros = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
-        let epoch =
-            Epoch(self.highest.0.max(clock_micros).saturating_add(1 + self.config.run % EPOCH_SPREAD));
+        let epoch = self.new_epoch(now);
 
-        // The store has every assignment only if the latest term has written its lease to this very redis
-        // process, and has marked it as complete.
-        let previous = seen.reliable().filter(|lease| lease.complete && lease.epoch >= self.highest);
-        // A predecessor that was allowed to dispatch removes can spare this term the wait before its own.
-        let permit = match previous.filter(|lease| lease.removes_allowed).zip(seen.written_after) {
-            // The predecessor's last witness check can be one timeout older than its record.
-            Some((lease, at)) => RemovePermit::inherited(lease.epoch, at - self.config.timeout),
-            None => RemovePermit::default(),
-        };
+        // Redis can lose writes in a restart or a failover. It has every assignment of a request to a mover
+        // only if the latest term has written its lease to this very redis process, and has confirmed that
+        // there.
+        let intact_lease = seen
+            .written_to_this_redis()
+            .filter(|lease| lease.has_all_assignments && lease.epoch >= self.highest_epoch);
+        let is_store_intact = intact_lease.is_some();
+        let permit = self.initial_remove_permit(seen, intact_lease);
 
         let lease = Lease {
             epoch,
@@ -478,7 +504,7 @@ impl Election {
             redis_process: seen.process.clone(),
             timeout_ms: milliseconds(self.config.timeout),
             mover_lease_ms: milliseconds(self.config.mover_lease),
-            complete: previous.is_some(),
+            has_all_assignments: is_store_intact,
             ..Lease::default()
         };
 
@@ -489,10 +515,32 @@ impl Election {
             epoch,
             valid_until,
             redis_process: seen.process.clone(),
-            intact: previous.is_some(),
+            intact: is_store_intact,
             predecessors: self.predecessors(),
         };
         Some((term, ActiveTerm { lease, valid_until, permit, hand_over_requested: false }))
+    }
+
+    /// Returns an epoch that exceeds all earlier ones. The clock ensures that even if redis has lost them,
+    /// and the known epochs ensure it even if the clock is behind.
+    fn new_epoch(&self, now: Now) -> Epoch {
+        let clock_micros = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
+        // This part of the process's random id keeps most daemons from choosing the same epoch.
+        let spread = self.config.run % EPOCH_SPREAD;
+        Epoch(self.highest_epoch.0.max(clock_micros).saturating_add(1 + spread))
+    }
+
+    /// Returns the permission to dispatch removes with which a new term starts. A term usually has to wait
+    /// until the movers of all other terms have stopped. A predecessor that had completed that wait passes
+    /// its permission on, if redis has lost nothing since.
+    fn initial_remove_permit(&self, seen: &SeenLease, intact_lease: Option<&Lease>) -> RemovePermit {
+        match (intact_lease, seen.written_after) {
+            (Some(lease), Some(written_after)) if lease.removes_allowed => {
+                // The predecessor's last witness check can be one timeout older than its record.
+                RemovePermit::inherited(lease.epoch, written_after - self.config.timeout)
+            }
+            _ => RemovePermit::default(),
+        }
     }
 
     /// Returns the other processes whose terms have not ended cleanly.
@@ -525,15 +573,21 @@ impl Election {
     /// Handles the result of the exchange with redis that is in progress. Depending on its purpose, this
     /// starts, extends or ends a term, or finishes the release of the lease. A daemon that is exiting counts
     /// as having left even if its last exchange failed.
-    fn exchanged(&mut self, now: Mono, result: Result<Observation, String>, effects: &mut Vec<Effect>) {
+    fn exchange_finished(
+        &mut self,
+        now: Mono,
+        result: Result<Observation, String>,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(InFlight { sent, purpose }) = self.in_flight.take() else { return };
 
         // Whether redis has replaced the lease with the record that this exchange carried.
         let swapped = result.as_ref().is_ok_and(|observation| observation.swapped);
         match result {
-            Ok(observation) => self.observe(now, sent, observation),
+            Ok(observation) => self.record_observation(now, sent, observation),
             Err(error) => {
                 self.redis_error = Some(error);
+                // Try again soon, because a term ends unless its lease is renewed in time.
                 self.next_exchange = self.next_exchange.min(now + self.config.poll_interval());
             }
         }
@@ -546,10 +600,10 @@ impl Election {
         }
 
         // A release is repeated until redis shows it, or until the lease has timed out anyway.
-        if let Role::Releasing(lease, until) = &self.role {
-            let current = self.seen.as_ref().and_then(SeenLease::reliable);
-            let is_held = current.is_some_and(|current| current.epoch == lease.epoch && !current.released);
-            if !is_held || *until <= now {
+        if let Role::Releasing { record, give_up_at } = &self.role {
+            let current = self.seen_lease.as_ref().and_then(SeenLease::written_to_this_redis);
+            let is_held = current.is_some_and(|current| current.epoch == record.epoch && !current.released);
+            if !is_held || *give_up_at <= now {
                 self.role = Role::Standby;
                 self.next_exchange = now;
             }
@@ -559,24 +613,26 @@ impl Election {
     /// Updates what this daemon knows about the lease, the highest epoch and the other daemons from a
     /// successful exchange that was sent at `sent`. It does not change the daemon's role, but may bring a
     /// standby's next exchange forward.
-    fn observe(&mut self, now: Mono, sent: Mono, observation: Observation) {
+    fn record_observation(&mut self, now: Mono, sent: Mono, observation: Observation) {
         let Observation { process, lease, members, generation, .. } = observation;
         self.redis_error = None;
 
-        // This daemon has been yielding because its redis seemed to be a replaced master. Now it reaches
-        // another one.
-        if self.seen.as_ref().is_some_and(|seen| seen.process != process) {
-            self.yield_until = None;
+        // A daemon that has heard of an epoch which its redis lacks does not take the lease for a while,
+        // because that redis is probably a replaced master. The wait ends when it reaches another redis
+        // process.
+        if self.seen_lease.as_ref().is_some_and(|seen| seen.process != process) {
+            self.distrust_redis_until = None;
         }
 
-        let seen = SeenLease::update(self.seen.take(), process, lease, sent, now);
+        let seen = SeenLease::update(self.seen_lease.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
-            // This redis has the highest known epoch, so there is no more reason to take it for a replaced
-            // master.
-            if lease.epoch >= self.highest {
-                self.highest = Epoch::checked(lease.epoch.0).unwrap_or(self.highest);
-                self.yield_until = None;
+            // That wait also ends when this redis has the highest known epoch. An invalid epoch is ignored.
+            if lease.epoch >= self.highest_epoch {
+                self.highest_epoch = Epoch::checked(lease.epoch.0).unwrap_or(self.highest_epoch);
+                self.distrust_redis_until = None;
             }
+            // A later term of this daemon needs these: who its predecessor is, and how long that daemon's
+            // movers may keep working.
             if self.last_lease.as_ref().is_none_or(|last| last.epoch <= lease.epoch) {
                 self.last_lease = Some(lease.clone());
             }
@@ -585,26 +641,27 @@ impl Election {
             }
         }
 
-        self.highest = self.highest.max(Epoch::checked(generation).unwrap_or_default());
+        // Each term also writes its epoch next to the queue, as its generation.
+        self.highest_epoch = self.highest_epoch.max(Epoch::checked(generation).unwrap_or_default());
         self.members.update(now, self.config.timeout, &self.config.name, members);
 
         // Do not let the polling interval delay a takeover.
         if matches!(self.role, Role::Standby) && self.leaving == Leaving::No {
             self.next_exchange = self.next_exchange.min(self.may_acquire_at(&seen, now));
         }
-        self.seen = Some(seen);
+        self.seen_lease = Some(seen);
     }
 
     fn acquired(&mut self, now: Mono, sent: Mono, new: (Term, ActiveTerm), effects: &mut Vec<Effect>) {
         let (term, mut active) = new;
         // The reply came too late, or a higher epoch was reported in the meantime.
-        if term.valid_until <= now || term.epoch < self.highest || self.leaving != Leaving::No {
+        if term.valid_until <= now || term.epoch < self.highest_epoch || self.leaving != Leaving::No {
             return;
         }
         if !self.config.has_witness {
-            active.permit.confirm(now, sent, None, self.timing());
+            active.permit.record_witness_check(now, sent, None, self.timing());
         }
-        self.last_own = Some(term.epoch);
+        self.last_own_epoch = Some(term.epoch);
         self.role = Role::Active(Box::new(active));
         self.witness.next_check = now;
         self.next_exchange = sent + self.config.write_interval();
@@ -613,20 +670,20 @@ impl Election {
 
     fn renewed(&mut self, now: Mono, sent: Mono, epoch: Epoch, swapped: bool, effects: &mut Vec<Effect>) {
         let timing = self.timing();
-        let (Role::Active(term), Some(seen)) = (&mut self.role, &self.seen) else { return };
+        let (Role::Active(term), Some(seen)) = (&mut self.role, &self.seen_lease) else { return };
         if term.lease.epoch != epoch {
             return;
         }
 
         if seen.process != term.lease.redis_process {
             self.interrupt(Interruption::RedisChanged, effects);
-        } else if seen.lease.as_ref().is_none_or(|lease| lease.epoch != epoch) || self.highest > epoch {
+        } else if seen.lease.as_ref().is_none_or(|lease| lease.epoch != epoch) || self.highest_epoch > epoch {
             self.interrupt(Interruption::LeaseLost, effects);
         } else if swapped {
             // Count from when the renewal was sent. Standbys count from when they see it, which is later.
             term.valid_until = sent + timing.validity;
             if !self.config.has_witness {
-                term.permit.confirm(now, sent, None, timing);
+                term.permit.record_witness_check(now, sent, None, timing);
             }
             effects.push(Effect::Extend(term.valid_until));
         } else if self.redis_error.is_none() {

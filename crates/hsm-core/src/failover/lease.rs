@@ -48,7 +48,7 @@ impl SeenLease {
     }
 
     /// Returns the record if its term wrote it to this redis process, so that no later write can be missing.
-    pub(crate) fn reliable(&self) -> Option<&Lease> {
+    pub(crate) fn written_to_this_redis(&self) -> Option<&Lease> {
         self.lease.as_ref().filter(|lease| lease.redis_process == self.process)
     }
 

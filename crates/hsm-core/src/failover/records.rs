@@ -28,7 +28,8 @@ pub struct Lease {
     /// The term has recovered the queue and is serving.
     pub serving: bool,
     /// The redis process has every assignment that a mover has received, or a record that it may not.
-    pub complete: bool,
+    #[serde(rename = "complete")]
+    pub has_all_assignments: bool,
     /// No mover runs a remove request that the store does not list as assigned.
     pub removes_allowed: bool,
     /// The term has ended, so a standby need not wait for the timeout.

@@ -51,7 +51,13 @@ impl RemovePermit {
 
     /// Records a witness check that was sent at `sent` and found no higher epoch. `highest_other` is the
     /// highest lower epoch that it found.
-    pub(crate) fn confirm(&mut self, now: Mono, sent: Mono, highest_other: Option<Epoch>, timing: Timing) {
+    pub(crate) fn record_witness_check(
+        &mut self,
+        now: Mono,
+        sent: Mono,
+        highest_other: Option<Epoch>,
+        timing: Timing,
+    ) {
         let unknown_term = self.inherited_from.take().is_some_and(|known| highest_other > Some(known));
         let continuous = self.last_exclusive.is_some_and(|at| now.since(at) < timing.mover_lease);
         if unknown_term || !continuous {

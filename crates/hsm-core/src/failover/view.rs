@@ -36,7 +36,7 @@ pub enum SwitchoverError {
 impl Election {
     /// Returns the other daemon that holds the lease, unless it has stopped renewing it.
     pub fn other_active(&self, now: Mono) -> Option<Active> {
-        let seen = self.seen.as_ref().filter(|seen| now < seen.expiry(self.config.timeout))?;
+        let seen = self.seen_lease.as_ref().filter(|seen| now < seen.expiry(self.config.timeout))?;
         let lease =
             seen.lease.as_ref().filter(|lease| !lease.released && lease.holder != self.config.name)?;
         let identity = self.members.get(&lease.holder).map(|peer| peer.record.identity.clone());
@@ -76,27 +76,27 @@ impl Election {
     /// A daemon whose term was interrupted counts as a standby. Another daemon counts as active only while it
     /// keeps renewing the lease.
     pub fn status(&self, now: Mono) -> Failover {
-        let term = if let Role::Active(term) = &self.role { Some(&term.lease) } else { None };
-        let (active, epoch, serving) = match (term, self.other_active(now)) {
+        let own_lease = if let Role::Active(term) = &self.role { Some(&term.lease) } else { None };
+        let (active, epoch, serving) = match (own_lease, self.other_active(now)) {
             (Some(lease), _) => (Some(lease.holder.clone()), Some(lease.epoch), lease.serving),
             (None, Some(other)) => (Some(other.name), Some(other.epoch), other.serving),
             (None, None) => (None, None, false),
         };
         let daemons = self.daemons(now, active.as_deref());
 
-        // A new daemon needs some time to see its peers. It already knows enough once it has replaced a
-        // silent one.
-        let has_taken_over =
-            term.is_some() && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
+        // A new daemon needs some time to see its peers, and raises no alerts about them while it is
+        // `starting`. It already knows enough once it has replaced a silent one.
+        let has_taken_over = own_lease.is_some()
+            && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
 
         Failover {
             name: self.config.name.clone(),
-            role: if term.is_some() { DaemonRole::Active } else { DaemonRole::Standby },
+            role: if own_lease.is_some() { DaemonRole::Active } else { DaemonRole::Standby },
             active,
             epoch,
             serving,
             daemons,
-            removes_held: term.is_some_and(|lease| !lease.removes_allowed),
+            removes_held: own_lease.is_some_and(|lease| !lease.removes_allowed),
             witness: self.config.has_witness,
             redis_error: self.redis_error.clone(),
             starting: now.since(self.started) < self.config.timeout * 2 && !has_taken_over,

@@ -22,14 +22,15 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HSM_REQ_BLOCKING;
 
 use super::MdtTimer;
-use super::queries::{MdtReply, OpenQueries};
+use super::queries::{MdtReply, OpenQueries, backoff};
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::{Context, SLICE_SIZE};
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{MOVED, State};
+use crate::table::{RAN_ON_OTHER_MOVER, State};
 
 /// The error with which a bound restore is failed, because its mover did not reconnect in time.
 const ETIMEDOUT: i32 = 110;
@@ -44,7 +45,7 @@ const MIN_CLAIM_PERIOD: Duration = Duration::from_secs(12);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UnbindStage {
     /// The restore arrived already bound, and its mover may still claim it.
-    Waiting,
+    AwaitingClaim,
     /// The restore is being failed at the MDT.
     Failing,
     /// The restore is being resubmitted.
@@ -57,37 +58,37 @@ pub(super) struct Bound {
     /// The mover to which the store still assigns the restore, so that no other mover gets it after a crash.
     mover: Option<Box<str>>,
     /// The MDT delivered the restore again under the same cookie, without the binding.
-    redelivered: bool,
+    was_redelivered_unbound: bool,
     /// The MDT did not know the restore when it was failed.
-    lost_at_mdt: bool,
+    was_unknown_when_failed: bool,
     tries: u32,
 }
 
 /// Restores that are being failed and resubmitted.
 #[derive(Debug, Default)]
 pub(crate) struct BoundRestores {
-    pub(super) of: BTreeMap<Handle, Bound>,
-    due: Deadlines<Handle>,
+    pub(super) by_request: BTreeMap<Handle, Bound>,
+    next_step: Deadlines<Handle>,
     open_queries: OpenQueries<Handle>,
 }
 
 impl BoundRestores {
     pub(super) fn remove(&mut self, handle: Handle) {
-        self.of.remove(&handle);
-        self.due.clear(&handle);
+        self.by_request.remove(&handle);
+        self.next_step.clear(&handle);
         self.open_queries.withdraw(&handle);
     }
 
     pub(super) fn check(&self) {
-        for (handle, bound) in &self.of {
+        for (handle, bound) in &self.by_request {
             let needs_timer = bound.stage != UnbindStage::Failing && self.open_queries.get(handle).is_none();
-            assert_eq!(needs_timer, self.due.is_set(handle));
+            assert_eq!(needs_timer, self.next_step.is_set(handle));
         }
 
-        let open = self.of.values().filter(|bound| bound.stage != UnbindStage::Failing).count();
+        let open = self.by_request.values().filter(|bound| bound.stage != UnbindStage::Failing).count();
         assert_eq!(
             open,
-            self.due.len() + self.open_queries.len(),
+            self.next_step.len() + self.open_queries.len(),
             "every bound restore must have a timer or an open query unless it is being failed"
         );
     }
@@ -98,37 +99,52 @@ impl Mdt {
     /// bound to a previous mover.
     pub(super) fn was_rejected_as_bound(&self, cx: &Context, handle: Handle, status: i32) -> bool {
         let request = cx.table.at(handle);
-        cx.config.ask_lustre && status == EINVAL && request.kind == Kind::Restore && request.has(MOVED)
+        cx.config.ask_lustre
+            && status == EINVAL
+            && request.kind == Kind::Restore
+            && request.has(RAN_ON_OTHER_MOVER)
     }
 
     /// Returns the mover to which the store assigns a bound restore.
     pub(crate) fn mover_of_bound(&self, handle: Handle) -> Option<String> {
-        self.bound.of.get(&handle)?.mover.as_deref().map(str::to_owned)
+        self.bound_restores.by_request.get(&handle)?.mover.as_deref().map(str::to_owned)
     }
 
     fn add_bound(&mut self, cx: &mut Context, handle: Handle, stage: UnbindStage, mover: Option<Box<str>>) {
-        cx.table.enter(handle, State::Bound);
-        self.bound
-            .of
-            .insert(handle, Bound { stage, mover, redelivered: false, lost_at_mdt: false, tries: 0 });
-        self.timers.arm(MdtTimer::Bound, self.bound.due.next());
+        cx.table.enter(handle, State::BoundToLostMover);
+        self.bound_restores.by_request.insert(
+            handle,
+            Bound { stage, mover, was_redelivered_unbound: false, was_unknown_when_failed: false, tries: 0 },
+        );
+        self.timers.arm(MdtTimer::Bound, self.bound_restores.next_step.next());
     }
 
     /// Starts to fail and resubmit a detached restore that is bound to `mover`.
-    pub(crate) fn unbind(&mut self, cx: &mut Context, handle: Handle, mover: String, effects: &mut Effects) {
+    pub(crate) fn fail_and_resubmit_bound(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        mover: String,
+        effects: &mut Effects,
+    ) {
         self.add_bound(cx, handle, UnbindStage::Failing, Some(mover.into()));
         self.fail_bound_restore(cx, handle, effects);
     }
 
     /// Returns whether the mover of a bound restore may still claim it.
     pub(crate) fn may_be_claimed(&self, handle: Handle) -> bool {
-        self.bound.of.get(&handle).is_some_and(|bound| bound.stage == UnbindStage::Waiting)
+        self.bound_restores
+            .by_request
+            .get(&handle)
+            .is_some_and(|bound| bound.stage == UnbindStage::AwaitingClaim)
     }
 
     fn fail_bound_restore(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.counts.unbound += 1;
         let item = cx.table.item(handle);
-        self.send_completion(item, ETIMEDOUT, false, effects);
+        // The restore itself stays in the store, so its completion needs no record.
+        let has_store_record = false;
+        self.send_completion(item, ETIMEDOUT, has_store_record, effects);
     }
 
     /// Sets a new, detached restore aside to wait for its mover if it is already bound. Returns whether it
@@ -145,124 +161,135 @@ impl Mdt {
             return false;
         }
         tracing::info!(%key, "restore is already bound to a mover; waiting for that mover to claim it");
-        self.bound.due.set(handle, cx.now.mono + cx.config.settle.max(MIN_CLAIM_PERIOD));
-        self.add_bound(cx, handle, UnbindStage::Waiting, None);
+        self.bound_restores.next_step.set(handle, cx.now.mono + cx.config.settle.max(MIN_CLAIM_PERIOD));
+        self.add_bound(cx, handle, UnbindStage::AwaitingClaim, None);
         true
     }
 
-    /// Handles a repeated delivery of a bound restore with the data FID `dfid`.
+    /// Handles a repeated delivery of a restore that is being failed and resubmitted, because it is bound to
+    /// a mover that is gone. Does nothing for any other request.
     ///
-    /// If `dfid` shows that the binding is gone, the restore runs again, either at once or depending on the
-    /// reply to the call in progress. Returns `Decision::Wait` for a request that is not a bound restore.
-    pub(super) fn bound_redelivered(
+    /// A restarted MDT may deliver the restore without the binding. Any mover can then run it, and the
+    /// resubmission is not needed.
+    pub(super) fn bound_restore_redelivered(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         dfid: Fid,
         effects: &mut Effects,
     ) -> Decision {
-        // The data FID of a bound restore is that of its mover's volatile file.
+        // The data FID of a bound restore is that of its mover's volatile file, not that of the file itself.
         let is_unbound = dfid == cx.table.at(handle).fid;
-        let Some(bound) = self.bound.of.get_mut(&handle) else { return Decision::Wait };
+        let Some(bound) = self.bound_restores.by_request.get_mut(&handle) else { return Decision::NoAction };
 
         match bound.stage {
-            UnbindStage::Waiting if is_unbound => return Decision::RunAgain(handle),
-            UnbindStage::Waiting => {}
+            UnbindStage::AwaitingClaim if is_unbound => return Decision::RequeueUnbound(handle),
+            UnbindStage::AwaitingClaim => {}
 
             // The MDT did not know the restore when it was failed, but now has it again, still bound. Fail it
             // once more.
-            UnbindStage::Resubmitting if !is_unbound && bound.lost_at_mdt => {
+            UnbindStage::Resubmitting if !is_unbound && bound.was_unknown_when_failed => {
                 bound.stage = UnbindStage::Failing;
-                self.bound.open_queries.withdraw(&handle);
-                if self.bound.due.clear(&handle) {
-                    self.timers.arm(MdtTimer::Bound, self.bound.due.next());
+                self.bound_restores.open_queries.withdraw(&handle);
+                if self.bound_restores.next_step.clear(&handle) {
+                    self.timers.arm(MdtTimer::Bound, self.bound_restores.next_step.next());
                 }
                 self.fail_bound_restore(cx, handle, effects);
             }
 
             // A call to the MDT is in progress. Its reply decides whether this delivery is still valid.
-            _ => bound.redelivered |= is_unbound,
+            UnbindStage::Failing | UnbindStage::Resubmitting => bound.was_redelivered_unbound |= is_unbound,
         }
-        Decision::Wait
+        Decision::NoAction
     }
 
     /// Resubmits a bound restore after the MDT has accepted or permanently rejected its completion.
-    pub(super) fn bound_restore_failed(
+    pub(super) fn resubmit_if_bound(
         &mut self,
         cx: &mut Context,
         key: RequestKey,
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        let Some(bound) = self.bound.of.get_mut(&handle).filter(|bound| bound.stage == UnbindStage::Failing)
+        let Some(handle) = cx.table.find(key) else { return Decision::NoAction };
+        let Some(bound) = self
+            .bound_restores
+            .by_request
+            .get_mut(&handle)
+            .filter(|bound| bound.stage == UnbindStage::Failing)
         else {
-            return Decision::Wait;
+            return Decision::NoAction;
         };
         bound.stage = UnbindStage::Resubmitting;
-        bound.lost_at_mdt = errno == ENOENT;
+        bound.was_unknown_when_failed = errno == ENOENT;
         if errno == 0 {
             // The completion also applied to the repeated delivery.
-            bound.redelivered = false;
-        } else if bound.redelivered {
-            return Decision::RunAgain(handle);
+            bound.was_redelivered_unbound = false;
+        } else if bound.was_redelivered_unbound {
+            return Decision::RequeueUnbound(handle);
         }
         self.request_again(cx, handle, effects);
-        Decision::Wait
+        Decision::NoAction
     }
 
     fn request_again(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         let mut item = cx.table.item(handle);
         // The blocked reader has already been woken with an error.
         item.flags &= !HSM_REQ_BLOCKING;
-        let number = self.bound.open_queries.open(&mut cx.table, handle, ());
+        let number = self.bound_restores.open_queries.open(&mut cx.table, handle, ());
         effects.call_mdt(LustreCall::Request { item: Box::new(item), number });
     }
 
-    /// Handles the MDT's reply to the resubmission of a bound restore. Returns `None` if the reply is for
-    /// another query.
+    /// Handles the MDT's reply to the new request that replaces a restore which was bound to a lost mover.
+    /// Returns `None` if the reply is for another query.
     ///
     /// A transient error repeats the resubmission, without a limit on the attempts.
-    pub(super) fn bound_requested(&mut self, cx: &Context, reply: MdtReply<i32>) -> Option<Decision> {
+    pub(super) fn bound_resubmission_answered(
+        &mut self,
+        cx: &Context,
+        reply: MdtReply<i32>,
+    ) -> Option<Decision> {
         let MdtReply { key, number, value: errno } = reply;
         let handle = cx.table.find(key)?;
-        self.bound.open_queries.take(&handle, number)?;
-        let bound = self.bound.of.get_mut(&handle)?;
+        self.bound_restores.open_queries.take(&handle, number)?;
+        let bound = self.bound_restores.by_request.get_mut(&handle)?;
 
-        if bound.redelivered && bound.lost_at_mdt {
-            // The MDT dropped the resubmission as a duplicate of the request that it had delivered again, so
-            // run that one.
-            return Some(Decision::RunAgain(handle));
+        // The MDT did not know the old restore when it was failed, and has delivered it again since. It has
+        // therefore dropped the new request as a duplicate, and the old one must run.
+        if bound.was_redelivered_unbound && bound.was_unknown_when_failed {
+            return Some(Decision::RequeueUnbound(handle));
         }
 
         match errno {
-            0 => tracing::info!(%key, "resubmitted the restore that was bound to a lost mover"),
+            SUCCESS => tracing::info!(%key, "resubmitted the restore that was bound to a lost mover"),
             ENOENT => tracing::info!(%key, "not resubmitting the restore: its file no longer exists"),
             _ if TRANSIENT_ERRNOS.contains(&errno) => {
-                let pause = Duration::from_secs(1 << bound.tries.min(6)).min(MAX_RETRY_DELAY);
+                let pause = backoff(bound.tries, MAX_RETRY_DELAY);
                 bound.tries += 1;
-                self.bound.due.set(handle, cx.now.mono + pause);
-                self.timers.arm(MdtTimer::Bound, self.bound.due.next());
-                return Some(Decision::Wait);
+                self.bound_restores.next_step.set(handle, cx.now.mono + pause);
+                self.timers.arm(MdtTimer::Bound, self.bound_restores.next_step.next());
+                return Some(Decision::NoAction);
             }
             _ => tracing::error!(%key, errno, "MDT rejected the resubmitted restore; dropping it"),
         }
-        // The old restore is dropped even after a success, because the new one arrives with its own cookie.
-        Some(Decision::DropAs(handle, Outcome::Dropped, ETIMEDOUT))
+
+        // The old restore has been failed with ETIMEDOUT. It is dropped even after a success, because the new
+        // one arrives with its own cookie.
+        Some(Decision::DropWithOutcome(handle, Outcome::Dropped, ETIMEDOUT))
     }
 
     /// Fails or resubmits the bound restores whose timers have expired.
-    pub(super) fn bound_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn advance_bound_restores(&mut self, cx: &mut Context, effects: &mut Effects) {
         for _ in 0..SLICE_SIZE {
-            let Some(handle) = self.bound.due.pop(cx.now.mono) else { break };
-            let Some(bound) = self.bound.of.get_mut(&handle) else { continue };
-            if bound.stage == UnbindStage::Waiting {
+            let Some(handle) = self.bound_restores.next_step.pop(cx.now.mono) else { break };
+            let Some(bound) = self.bound_restores.by_request.get_mut(&handle) else { continue };
+            if bound.stage == UnbindStage::AwaitingClaim {
                 bound.stage = UnbindStage::Failing;
                 self.fail_bound_restore(cx, handle, effects);
             } else {
                 self.request_again(cx, handle, effects);
             }
         }
-        self.timers.arm(MdtTimer::Bound, self.bound.due.next());
+        self.timers.arm(MdtTimer::Bound, self.bound_restores.next_step.next());
     }
 }

@@ -15,15 +15,16 @@ use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall
 
 use super::MdtTimer;
 use super::dispatch_rules::{CheckResult, RequestFacts, RequiredQueries};
-use super::lost_requests::{LostRequest, LostStage};
-use super::queries::OpenQueries;
+use super::lost_requests::{Investigation, InvestigationStage};
+use super::queries::{ANY_QUERY, OpenQueries, backoff};
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
-use crate::table::{COMPLETED_BEFORE, LISTED, RECOVERED, State, Table};
+use crate::table::{MAY_BE_DUPLICATE, MAY_PREDATE_DAEMON, State, Table, UNCONFIRMED_BY_MDT};
 
 /// How long the result of a check is valid, measured from when its queries were sent.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
@@ -71,8 +72,8 @@ impl<T: Copy> QueryState<T> {
 /// The queries and replies of one request's check.
 #[derive(Debug)]
 struct Check {
-    asked: Mono,
-    alive: QueryState<i32>,
+    sent_at: Mono,
+    keepalive: QueryState<i32>,
     state: QueryState<Result<FileState, i32>>,
     logged: QueryState<Result<Option<Action>, i32>>,
     tries: u32,
@@ -80,18 +81,20 @@ struct Check {
 
 impl Check {
     fn is_answered(&self) -> bool {
-        self.alive != QueryState::Asked && self.state != QueryState::Asked && self.logged != QueryState::Asked
+        self.keepalive != QueryState::Asked
+            && self.state != QueryState::Asked
+            && self.logged != QueryState::Asked
     }
 }
 
 /// All checks in progress, and their cached results.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
-    of: OpenQueries<Handle, Check>,
+    by_request: OpenQueries<Handle, Check>,
     /// Requests in [`State::Checking`].
     pub aside: BTreeSet<Handle>,
     /// When to repeat each check that has no final result yet.
-    again: Deadlines<Handle>,
+    repeat_at: Deadlines<Handle>,
     /// FID sequences whose MDT is known not to have been purged, because its log still contained a request
     /// after the daemon started.
     unpurged: BTreeSet<u64>,
@@ -101,25 +104,25 @@ pub(crate) struct Checks {
 
 impl Checks {
     fn is_full(&self) -> bool {
-        self.again.len() >= MAX_CHECKS_IN_PROGRESS
+        self.repeat_at.len() >= MAX_CHECKS_IN_PROGRESS
     }
 
     /// Returns the number of checks in progress.
     pub(super) fn len(&self) -> usize {
-        self.again.len()
+        self.repeat_at.len()
     }
 
     /// Returns whether the request's check is waiting for a reply or will be repeated.
     fn is_in_progress(&self, handle: Handle) -> bool {
-        self.again.is_set(&handle)
+        self.repeat_at.is_set(&handle)
     }
 
     /// Schedules the repetition of a check, with exponential backoff.
     fn repeat_later(&mut self, handle: Handle, now: Mono) {
-        let Some(check) = self.of.get_mut(&handle) else { return };
-        let pause = Duration::from_secs(1 << check.tries.min(5)).min(MAX_RETRY_DELAY);
+        let Some(check) = self.by_request.get_mut(&handle) else { return };
+        let pause = backoff(check.tries, MAX_RETRY_DELAY);
         check.tries += 1;
-        self.again.set(handle, now + pause);
+        self.repeat_at.set(handle, now + pause);
     }
 
     /// Checks that each pre-dispatch check belongs to a waiting request, and has a timer while it is
@@ -131,7 +134,7 @@ impl Checks {
         let mut checks = 0;
         let mut in_progress = 0;
         for handle in table.handles() {
-            let Some(check) = self.of.get(&handle) else { continue };
+            let Some(check) = self.by_request.get(&handle) else { continue };
             assert!(
                 matches!(
                     table.at(handle).state,
@@ -148,7 +151,7 @@ impl Checks {
         }
 
         // No check or timer may belong to a request that has left the table.
-        assert_eq!((checks, in_progress), (self.of.len(), self.again.len()));
+        assert_eq!((checks, in_progress), (self.by_request.len(), self.repeat_at.len()));
         for &handle in &self.aside {
             assert_eq!(table.at(handle).state, State::Checking);
             assert!(
@@ -168,16 +171,18 @@ pub(crate) struct FinishedCheck {
 }
 
 impl Mdt {
-    /// Collects the properties of a request that determine its check.
+    /// Collects what is known about a request and its file, to decide which queries to the MDT it needs
+    /// before its dispatch.
     fn request_facts(&self, cx: &Context, handle: Handle) -> RequestFacts {
         let request = cx.table.at(handle);
         let is_archive = request.kind == Kind::Archive;
         let is_copy_gone = self.is_copy_gone(cx, handle);
 
-        // One request in an MDT's log rules out a purge for its whole FID sequence. The removal of a copy
-        // must be reported even after a purge.
-        // Once `MAX_SEQUENCES` sequences are known not to be purged, no request is checked for a purge.
-        let may_be_purged = request.has(RECOVERED)
+        // An administrator may have purged the MDT's requests while the daemon was down. One request that is
+        // still in the MDT's log rules that out for its whole FID sequence, and only `MAX_SEQUENCES`
+        // sequences are tracked. A REMOVE whose copy is gone is exempt, because the MDT must learn of that
+        // removal even after a purge.
+        let may_be_purged = request.has(MAY_PREDATE_DAEMON)
             && !is_copy_gone
             && self.checks.unpurged.len() < MAX_SEQUENCES
             && !self.checks.unpurged.contains(&request.fid.seq);
@@ -187,24 +192,26 @@ impl Mdt {
             && cx.keepalive_interval().is_some()
             && !self.restart_checks.is_confirmed(request, cx.now.mono);
 
-        // Changes to a file from before the daemon's start are unknown.
+        // Another request may have archived the file while this one waited. Changes from before the daemon's
+        // start are unknown, so they must be assumed.
         let may_be_archived = is_archive
-            && (request.has(RECOVERED) || self.recent_changes.may_have_changed(request.fid, request.queued));
+            && (request.has(MAY_PREDATE_DAEMON)
+                || self.recent_changes.may_have_changed(request.fid, request.queued));
 
         RequestFacts {
             kind: request.kind,
             archive_id: cx.table.archive_id(handle),
             flags: cx.table.flags(handle),
-            completed_before: request.has(COMPLETED_BEFORE),
-            listed: request.has(LISTED),
+            may_be_duplicate: request.has(MAY_BE_DUPLICATE),
+            is_unconfirmed: request.has(UNCONFIRMED_BY_MDT),
             may_be_purged,
             may_be_forgotten,
             may_be_archived,
             cookie_is_unverified: self.reused_cookies.is_in_doubt(handle),
-            removed: is_copy_gone,
-            lacks_copy: is_archive && self.removed.contains(request.fid),
-            superseded: self.is_superseded(cx, handle),
-            must_wait: is_archive && self.pending_completions.would_harm(request.fid),
+            is_copy_gone,
+            lacks_copy: is_archive && self.removed_copies.contains(request.fid),
+            is_superseded: self.is_superseded(cx, handle),
+            awaits_error_completion: is_archive && self.pending_completions.would_harm(request.fid),
         }
     }
 
@@ -229,13 +236,14 @@ impl Mdt {
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
         // While removes were held, a mover of another term may have completed this one.
-        if cx.table.at(handle).kind == Kind::Remove && check.asked < cx.hold_changed_at {
+        if cx.table.at(handle).kind == Kind::Remove && check.sent_at < cx.hold_changed_at {
             return false;
         }
 
         // The replies are stale if an ARCHIVE or a REMOVE of the file has ended since the queries were sent.
         let changed = self.recent_changes.changed_at(cx.table.at(handle).fid);
-        check.asked + CHECK_LIFETIME >= cx.now.mono && changed.is_none_or(|changed| check.asked >= changed)
+        let is_recent = check.sent_at + CHECK_LIFETIME >= cx.now.mono;
+        is_recent && changed.is_none_or(|changed| check.sent_at >= changed)
     }
 
     /// Returns whether a request needs no check, or has a valid check that allows its dispatch.
@@ -244,10 +252,10 @@ impl Mdt {
         if !queries.any() {
             return true;
         }
-        self.checks.of.get(&handle).is_some_and(|check| {
+        self.checks.by_request.get(&handle).is_some_and(|check| {
             check.is_answered()
                 && self.is_fresh(cx, handle, check)
-                && (!queries.alive || check.alive.answer().is_some())
+                && (!queries.keepalive || check.keepalive.answer().is_some())
                 && (!queries.state || check.state.answer().is_some())
                 && (!queries.logged || check.logged.answer().is_some())
                 && self.result(cx, handle, check) == CheckResult::Dispatch
@@ -263,10 +271,10 @@ impl Mdt {
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
         // The replies can be older than the MDT's restart.
         if self.taken_cookie(handle).is_some() {
-            return CheckResult::Lost;
+            return CheckResult::UnknownToMdt;
         }
 
-        match self.request_facts(cx, handle).evaluate(check.alive.answer(), check.state.answer()) {
+        match self.request_facts(cx, handle).evaluate(check.keepalive.answer(), check.state.answer()) {
             // The MDT still accepts keepalives for purged requests (Lustre `hsm_cancel_all_actions`), so only
             // its log reveals a purge.
             CheckResult::Dispatch if check.logged.answer() == Some(Ok(None)) => CheckResult::Fail(ECANCELED),
@@ -275,7 +283,7 @@ impl Mdt {
     }
 
     /// Sets a detached request aside and starts its check.
-    pub(crate) fn check_first(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn set_aside_for_check(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.table.enter(handle, State::Checking);
         self.checks.aside.insert(handle);
         self.checks.allowance = self.checks.allowance.saturating_sub(1);
@@ -286,7 +294,7 @@ impl Mdt {
 
     /// Starts the check of a detached REMOVE immediately if its copy is already gone, because it needs no
     /// mover. Returns whether it did.
-    pub(crate) fn check_if_copy_gone(
+    pub(crate) fn set_aside_if_copy_gone(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -294,7 +302,7 @@ impl Mdt {
     ) -> bool {
         let removed = self.is_copy_gone(cx, handle) && !self.checks.is_full();
         if removed {
-            self.check_first(cx, handle, effects);
+            self.set_aside_for_check(cx, handle, effects);
         }
         removed
     }
@@ -306,7 +314,7 @@ impl Mdt {
 
     /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover.
     /// Returns whether it did.
-    pub(crate) fn check_if_superseded(
+    pub(crate) fn set_aside_if_superseded(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -314,7 +322,7 @@ impl Mdt {
     ) -> bool {
         let superseded = self.can_check_superseded(cx, handle);
         if superseded {
-            self.check_first(cx, handle, effects);
+            self.set_aside_for_check(cx, handle, effects);
         }
         superseded
     }
@@ -323,18 +331,18 @@ impl Mdt {
     /// This replaces an earlier check of the request, and does not set the request aside. `tries` is the
     /// number of inconclusive checks so far, which determines the backoff.
     fn send_check_queries(&mut self, cx: &mut Context, handle: Handle, tries: u32, effects: &mut Effects) {
-        let RequiredQueries { alive, state, logged } = self.required_queries(cx, handle);
+        let RequiredQueries { keepalive, state, logged } = self.required_queries(cx, handle);
         let check = Check {
-            asked: cx.now.mono,
-            alive: QueryState::new(alive),
+            sent_at: cx.now.mono,
+            keepalive: QueryState::new(keepalive),
             state: QueryState::new(state),
             logged: QueryState::new(logged),
             tries,
         };
         let key = cx.table.at(handle).key();
-        let number = self.checks.of.open(&mut cx.table, handle, check);
+        let number = self.checks.by_request.open(&mut cx.table, handle, check);
 
-        if alive {
+        if keepalive {
             effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
         }
         if state {
@@ -344,8 +352,8 @@ impl Mdt {
             effects.call_mdt(LustreCall::Logged { key, number });
         }
 
-        self.checks.again.set(handle, cx.now.mono + REPLY_TIMEOUT);
-        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
+        self.checks.repeat_at.set(handle, cx.now.mono + REPLY_TIMEOUT);
+        self.timers.arm(MdtTimer::Checks, self.checks.repeat_at.next());
     }
 
     /// Checks the queued requests from `at` onward in advance, so that they are ready when the mover requests
@@ -371,13 +379,13 @@ impl Mdt {
         answer: &LustreAnswer,
     ) -> Option<FinishedCheck> {
         let handle = self.store_reply(cx, answer)?;
-        let check = self.checks.of.get(&handle).filter(|check| check.is_answered())?;
+        let check = self.checks.by_request.get(&handle).filter(|check| check.is_answered())?;
         let result = self.result(cx, handle, check);
 
         let was_full = self.checks.is_full();
-        self.checks.again.clear(&handle);
+        self.checks.repeat_at.clear(&handle);
         let decision = self.decide_after_check(cx, handle, result);
-        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
+        self.timers.arm(MdtTimer::Checks, self.checks.repeat_at.next());
         Some(FinishedCheck { handle, decision, has_room_again: was_full && !self.checks.is_full() })
     }
 
@@ -393,15 +401,17 @@ impl Mdt {
             return None;
         };
 
-        // A purge removes all requests, so one logged request proves that its whole sequence was not purged.
+        // A purge removes all requests of an MDT, and all files of a FID sequence are on one MDT. One logged
+        // request therefore spares the others of its sequence this query.
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
             self.checks.unpurged.insert(key.fid.seq);
         }
 
         let handle = cx.table.find(key)?;
-        let check = self.checks.of.answered_by(&handle, number)?;
+        let check = self.checks.by_request.answered_by(&handle, number)?;
+        // A keepalive of the periodic sweep has the same form, so the check may not have sent this query.
         let was_awaited = match *answer {
-            LustreAnswer::KeptAlive { errno, .. } => check.alive.set_answer(errno),
+            LustreAnswer::KeptAlive { errno, .. } => check.keepalive.set_answer(errno),
             LustreAnswer::State { state, .. } => check.state.set_answer(state),
             LustreAnswer::Logged { logged, .. } => check.logged.set_answer(logged),
             LustreAnswer::Released { .. } | LustreAnswer::Requested { .. } => false,
@@ -410,12 +420,12 @@ impl Mdt {
             return None;
         }
 
-        // The MDT has confirmed the request. Only an ARCHIVE proves that the MDT has not restarted, because a
-        // restarted MDT knows its restores again.
-        if let LustreAnswer::KeptAlive { errno: 0, .. } = answer {
-            cx.table.set(handle, LISTED, false);
+        if let LustreAnswer::KeptAlive { errno: SUCCESS, .. } = answer {
+            cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
+            // Only an ARCHIVE proves that the MDT has not restarted, because a restarted MDT knows its
+            // restores again.
             if cx.table.at(handle).kind == Kind::Archive {
-                self.restart_checks.confirm(cx.table.at(handle), check.asked);
+                self.restart_checks.record_no_restart(cx.table.at(handle), check.sent_at);
             }
         }
         Some(handle)
@@ -426,39 +436,43 @@ impl Mdt {
     fn decide_after_check(&mut self, cx: &mut Context, handle: Handle, result: CheckResult) -> Decision {
         let key = cx.table.at(handle).key();
         match result {
-            CheckResult::Dispatch => Decision::Dispatch(handle),
-            CheckResult::Lost => Decision::Lost(handle),
+            CheckResult::Dispatch => Decision::PassedCheck(handle),
+            CheckResult::UnknownToMdt => Decision::UnknownAtCheck(handle),
             CheckResult::Superseded => Decision::Supersede(handle),
-            CheckResult::Fail(errno) => refuse(cx, handle, errno),
+            CheckResult::Fail(errno) => reject_request(cx, handle, errno),
             CheckResult::AlreadyCompleted => self.drop_duplicate_delivery(cx, handle),
 
-            CheckResult::Later => {
+            CheckResult::RepeatLater => {
                 tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
                 self.checks.repeat_later(handle, cx.now.mono);
-                Decision::Wait
+                Decision::NoAction
             }
-            CheckResult::Removed => {
+            CheckResult::CopyAlreadyGone => {
                 tracing::info!(
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
-                // The request is not lost, but an investigation sends the call to the MDT and retries it.
-                Decision::Investigate(handle, LostRequest::new(LostStage::ReportRemoval))
+                // An investigation is used only because it sends the success to the MDT and repeats it until
+                // it is accepted.
+                Decision::Investigate(handle, Investigation::new(InvestigationStage::ReportRemoval))
             }
 
-            // A resubmission gets a new cookie, which would put the ARCHIVE behind a newer REMOVE.
-            CheckResult::Renew if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
-            CheckResult::Renew => {
+            // The ARCHIVE needs a new request at the MDT. That would get a new cookie, and so run after a
+            // newer REMOVE and undo it. End the ARCHIVE instead, with the only error that leaves its file
+            // unchanged.
+            CheckResult::ReplaceArchive if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
+            CheckResult::ReplaceArchive => {
                 tracing::info!(
                     %key,
                     "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE"
                 );
-                Decision::Investigate(handle, LostRequest::new(LostStage::Renew))
+                Decision::Investigate(handle, Investigation::new(InvestigationStage::ReplaceArchive))
             }
         }
     }
 
-    /// Handles a request that its check found to be unknown to the MDT. Call it after [`Decision::Lost`].
+    /// Handles a request that its check found to be unknown to the MDT. Call it after
+    /// [`Decision::UnknownAtCheck`].
     pub(crate) fn lost_before_dispatch(
         &mut self,
         cx: &mut Context,
@@ -466,7 +480,7 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         self.forget_check(handle);
-        self.unknown_at_mdt(cx, handle, u64::MAX, effects)
+        self.mdt_lacks_request(cx, handle, ANY_QUERY, effects)
     }
 
     /// Drops a duplicate delivery of a completed request, which the MDT no longer has.
@@ -480,36 +494,37 @@ impl Mdt {
     }
 
     /// Repeats the next check whose timer has expired. Returns `None` if there is none.
-    pub(super) fn check_due(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
-        let due = self.checks.again.pop(cx.now.mono);
-        self.timers.arm(MdtTimer::Checks, self.checks.again.next());
+    pub(super) fn repeat_due_check(&mut self, cx: &mut Context, effects: &mut Effects) -> Option<Decision> {
+        let due = self.checks.repeat_at.pop(cx.now.mono);
+        self.timers.arm(MdtTimer::Checks, self.checks.repeat_at.next());
         let handle = due?;
-        let tries = self.checks.of.withdraw(&handle).map_or(0, |check| check.tries);
+        let tries = self.checks.by_request.withdraw(&handle).map_or(0, |check| check.tries);
         if self.required_queries(cx, handle).any() && cx.table.at(handle).state == State::Checking {
             self.send_check_queries(cx, handle, tries, effects);
-            return Some(Decision::Wait);
+            return Some(Decision::NoAction);
         }
         // The request needs no check now, or is not set aside and will be checked when it reaches the head of
         // its queue.
-        Some(Decision::Dispatch(handle))
+        Some(Decision::PassedCheck(handle))
     }
 
     /// Resets the budget of new checks before the next mover is served.
-    pub(crate) fn allow_checks(&mut self) {
+    pub(crate) fn reset_check_budget(&mut self) {
         self.checks.allowance = CHECK_AHEAD_COUNT;
     }
 
     /// Discards the check of a request that was dispatched or removed, or whose result is stale.
     pub(crate) fn forget_check(&mut self, handle: Handle) {
-        if self.checks.of.len() > 0 {
-            self.checks.of.withdraw(&handle);
-            self.checks.again.clear(&handle);
+        if self.checks.by_request.len() > 0 {
+            self.checks.by_request.withdraw(&handle);
+            self.checks.repeat_at.clear(&handle);
         }
     }
 }
 
-/// Logs and counts a request that must not run, and returns the decision to fail it.
-fn refuse(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
+/// Logs and counts a request that its pre-dispatch check has rejected with `errno`, and returns the decision
+/// to fail it.
+fn reject_request(cx: &mut Context, handle: Handle, errno: i32) -> Decision {
     let request = cx.table.at(handle);
     let key = request.key();
     let kind = request.kind;

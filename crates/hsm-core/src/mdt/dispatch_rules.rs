@@ -17,6 +17,8 @@ use coordinatool_hsm_protocol::errno::{EALREADY, ECANCELED, ENOENT, ENOSYS};
 use coordinatool_hsm_protocol::lustre_call::FileState;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HSM_FORCE_ACTION};
 
+use crate::errno::SUCCESS;
+
 /// The error for a REMOVE of a released file. The MDT treats it as an ordinary failure, whereas ECANCELED
 /// would count as a success (Lustre `hsm_cdt_request_completed`).
 pub(crate) const EBUSY: i32 = 16;
@@ -25,7 +27,7 @@ pub(crate) const EBUSY: i32 = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct RequiredQueries {
     /// Send a keepalive to check that the MDT still knows the request.
-    pub alive: bool,
+    pub keepalive: bool,
     /// Query the HSM state of the file.
     pub state: bool,
     /// Check that the request is still in the MDT's log.
@@ -34,7 +36,7 @@ pub(crate) struct RequiredQueries {
 
 impl RequiredQueries {
     pub(super) fn any(self) -> bool {
-        self.alive || self.state || self.logged
+        self.keepalive || self.state || self.logged
     }
 }
 
@@ -46,9 +48,9 @@ pub(crate) struct RequestFacts {
     /// `hal_flags`.
     pub flags: u64,
     /// The request has completed before and was delivered again.
-    pub(super) completed_before: bool,
+    pub(super) may_be_duplicate: bool,
     /// The request came from a saved list, and its MDT has not confirmed it.
-    pub listed: bool,
+    pub is_unconfirmed: bool,
     /// The MDT's requests may have been purged while the daemon was down.
     pub(super) may_be_purged: bool,
     /// An ARCHIVE that its MDT may have forgotten in a restart.
@@ -58,13 +60,13 @@ pub(crate) struct RequestFacts {
     /// The cookie may belong to another request by now.
     pub(super) cookie_is_unverified: bool,
     /// A REMOVE of a copy that is known to be gone.
-    pub removed: bool,
+    pub is_copy_gone: bool,
     /// An ARCHIVE of a file whose copy was removed without the MDT's knowledge.
     pub(super) lacks_copy: bool,
     /// A REMOVE whose file has a newer ARCHIVE.
-    pub(super) superseded: bool,
+    pub(super) is_superseded: bool,
     /// An ARCHIVE of a file for which an error completion is still pending at the MDT.
-    pub(super) must_wait: bool,
+    pub(super) awaits_error_completion: bool,
 }
 
 impl RequestFacts {
@@ -72,39 +74,44 @@ impl RequestFacts {
     pub(super) fn required_queries(&self) -> RequiredQueries {
         let state = match self.kind {
             Kind::Remove => true,
-            Kind::Archive => self.may_be_archived || self.must_wait,
-            Kind::Restore => self.completed_before,
+            Kind::Archive => self.may_be_archived || self.awaits_error_completion,
+            Kind::Restore => self.may_be_duplicate,
         };
-        let alive = self.kind == Kind::Remove
-            || self.completed_before
-            || self.listed
+        let keepalive = self.kind == Kind::Remove
+            || self.may_be_duplicate
+            || self.is_unconfirmed
             || self.may_be_purged
             || self.may_be_forgotten
             || self.cookie_is_unverified;
-        RequiredQueries { alive, state, logged: self.may_be_purged }
+        RequiredQueries { keepalive, state, logged: self.may_be_purged }
     }
 
-    /// Returns the result of the check. `alive` is the errno of the keepalive and `state` is the file's
-    /// state; each is `None` if it was not queried.
-    pub(super) fn evaluate(&self, alive: Option<i32>, state: Option<Result<FileState, i32>>) -> CheckResult {
+    /// Decides whether the request may be dispatched, from the MDT's replies: the errno of a keepalive, and
+    /// the HSM state of the file. Each is `None` if it was not queried.
+    pub(super) fn evaluate(
+        &self,
+        keepalive: Option<i32>,
+        state: Option<Result<FileState, i32>>,
+    ) -> CheckResult {
         // First, the MDT must still be waiting for the request.
-        match alive {
+        match keepalive {
             // ENOSYS means that there is no MDT to query.
-            None | Some(0 | ENOSYS) => {}
-            // The cancel is too late: the copy is gone, and the MDT must be informed.
-            Some(ECANCELED) if self.removed => {}
+            None | Some(SUCCESS | ENOSYS) => {}
+            // A user has cancelled the request. That is too late for a REMOVE whose copy is gone: the MDT
+            // must stop listing the file as archived.
+            Some(ECANCELED) if self.is_copy_gone => {}
             Some(ECANCELED) => return CheckResult::Fail(ECANCELED),
             Some(ENOENT) => return self.evaluate_unknown_request(state),
             // The MDT could not answer.
-            Some(_) => return CheckResult::Later,
+            Some(_) => return CheckResult::RepeatLater,
         }
 
-        // Second, no other request for the file may be in the way.
-        // `must_wait` means that an error completion for the file has not reached the MDT yet.
-        if self.must_wait {
-            return CheckResult::Later;
+        // Second, no other request for the file may be in the way. An error that reached the MDT after this
+        // ARCHIVE's success would mark the file dirty.
+        if self.awaits_error_completion {
+            return CheckResult::RepeatLater;
         }
-        if self.superseded {
+        if self.is_superseded {
             return CheckResult::Superseded;
         }
 
@@ -113,23 +120,26 @@ impl RequestFacts {
             None | Some(Err(ENOSYS)) => CheckResult::Dispatch,
             Some(Ok(state)) => self.evaluate_file_state(state),
             // The file was deleted. Unless its copy is known to be gone too, let the mover decide.
-            Some(Err(ENOENT)) if self.kind == Kind::Remove && self.removed => CheckResult::Removed,
+            Some(Err(ENOENT)) if self.kind == Kind::Remove && self.is_copy_gone => {
+                CheckResult::CopyAlreadyGone
+            }
             Some(Err(ENOENT)) => CheckResult::Dispatch,
-            // A restore needs the state only if the MDT does not know the request.
+            // A restore's file state is queried only to interpret an unknown request, and the MDT knows this
+            // one.
             Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Dispatch,
-            Some(Err(_)) => CheckResult::Later,
+            Some(Err(_)) => CheckResult::RepeatLater,
         }
     }
 
     /// Returns the result for a request that the MDT does not know.
     fn evaluate_unknown_request(&self, state: Option<Result<FileState, i32>>) -> CheckResult {
-        if !self.completed_before {
-            return CheckResult::Lost;
+        if !self.may_be_duplicate {
+            return CheckResult::UnknownToMdt;
         }
         match state {
             // A restarting MDT does not yet know the restores that it will deliver again.
-            Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::Lost,
-            Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::Later,
+            Some(Ok(state)) if self.kind == Kind::Restore && state.is_released() => CheckResult::UnknownToMdt,
+            Some(Err(errno)) if self.kind == Kind::Restore && errno != ENOENT => CheckResult::RepeatLater,
             _ => CheckResult::AlreadyCompleted,
         }
     }
@@ -139,11 +149,11 @@ impl RequestFacts {
         match self.kind {
             // The copy of a released file is its only data.
             Kind::Remove if state.is_released() => CheckResult::Fail(EBUSY),
-            Kind::Remove if self.removed => CheckResult::Removed,
+            Kind::Remove if self.is_copy_gone => CheckResult::CopyAlreadyGone,
 
             Kind::Archive if self.is_archived(state) => CheckResult::Fail(EALREADY),
             // A REMOVE has cleared the flag `exists` since the MDT sent this ARCHIVE.
-            Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::Renew,
+            Kind::Archive if state.states & (HS_EXISTS | HS_ARCHIVED) == 0 => CheckResult::ReplaceArchive,
 
             Kind::Remove | Kind::Archive | Kind::Restore => CheckResult::Dispatch,
         }
@@ -167,19 +177,19 @@ pub(crate) enum CheckResult {
     /// Dispatch the request.
     Dispatch,
     /// Repeat the check later.
-    Later,
+    RepeatLater,
     /// The copy is already gone, so complete the REMOVE successfully at the MDT.
-    Removed,
+    CopyAlreadyGone,
     /// Cancel the REMOVE in favor of a newer ARCHIVE.
     Superseded,
     /// Replace the ARCHIVE with a new request, so that the MDT sets the flag `exists` again.
-    Renew,
+    ReplaceArchive,
     /// Fail the request at the MDT with this errno.
     Fail(i32),
     /// Drop the request: it has completed before, and the MDT is not waiting for it.
     AlreadyCompleted,
     /// The MDT has forgotten the request. It may be resubmitted, but must not be dispatched.
-    Lost,
+    UnknownToMdt,
 }
 
 #[cfg(test)]
@@ -193,16 +203,16 @@ mod tests {
             kind,
             archive_id: 1,
             flags: 0,
-            completed_before: false,
-            listed: false,
+            may_be_duplicate: false,
+            is_unconfirmed: false,
             may_be_purged: false,
             may_be_forgotten: false,
             may_be_archived: false,
             cookie_is_unverified: false,
-            removed: false,
+            is_copy_gone: false,
             lacks_copy: false,
-            superseded: false,
-            must_wait: false,
+            is_superseded: false,
+            awaits_error_completion: false,
         }
     }
 
@@ -214,11 +224,11 @@ mod tests {
     fn each_request_gets_the_queries_it_needs() {
         let asked = |request_facts: RequestFacts| {
             let queries = request_facts.required_queries();
-            (queries.alive, queries.state)
+            (queries.keepalive, queries.state)
         };
         let after = |kind| RequestFacts { may_be_archived: true, ..request_facts(kind) };
-        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
-        let listed = |kind| RequestFacts { listed: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { may_be_duplicate: true, ..request_facts(kind) };
+        let listed = |kind| RequestFacts { is_unconfirmed: true, ..request_facts(kind) };
         for (request_facts, expected) in [
             (request_facts(Kind::Remove), (true, true)),
             (request_facts(Kind::Archive), (false, false)),
@@ -241,60 +251,60 @@ mod tests {
     fn a_remove_is_sent_only_when_the_mdt_knows_it_and_the_file_is_not_released() {
         let clean = file(HS_ARCHIVED);
         let released = file(HS_ARCHIVED | HS_RELEASED);
-        for (alive, state, expected) in [
+        for (keepalive, state, expected) in [
             (0, clean, CheckResult::Dispatch),
             (0, file(0), CheckResult::Dispatch),
             (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Dispatch),
             (0, Some(Err(ENOENT)), CheckResult::Dispatch),
             (0, released, CheckResult::Fail(EBUSY)),
             (0, file(HS_ARCHIVED | HS_RELEASED | HS_LOST), CheckResult::Fail(EBUSY)),
-            (0, Some(Err(5)), CheckResult::Later),
-            (0, Some(Err(11)), CheckResult::Later),
-            (0, Some(Err(107)), CheckResult::Later),
+            (0, Some(Err(5)), CheckResult::RepeatLater),
+            (0, Some(Err(11)), CheckResult::RepeatLater),
+            (0, Some(Err(107)), CheckResult::RepeatLater),
             (ECANCELED, clean, CheckResult::Fail(ECANCELED)),
             (ECANCELED, released, CheckResult::Fail(ECANCELED)),
-            (ENOENT, clean, CheckResult::Lost),
-            (ENOENT, released, CheckResult::Lost),
-            (11, clean, CheckResult::Later),
-            (107, clean, CheckResult::Later),
-            (1, clean, CheckResult::Later),
+            (ENOENT, clean, CheckResult::UnknownToMdt),
+            (ENOENT, released, CheckResult::UnknownToMdt),
+            (11, clean, CheckResult::RepeatLater),
+            (107, clean, CheckResult::RepeatLater),
+            (1, clean, CheckResult::RepeatLater),
             (ENOSYS, Some(Err(ENOSYS)), CheckResult::Dispatch),
             (ENOSYS, released, CheckResult::Fail(EBUSY)),
         ] {
             assert_eq!(
-                request_facts(Kind::Remove).evaluate(Some(alive), state),
+                request_facts(Kind::Remove).evaluate(Some(keepalive), state),
                 expected,
-                "{alive} {state:?}"
+                "{keepalive} {state:?}"
             );
         }
     }
 
     #[test]
     fn a_remove_whose_copy_is_gone_succeeds() {
-        let removed = RequestFacts { removed: true, ..request_facts(Kind::Remove) };
-        for (alive, state, expected) in [
-            (0, file(HS_ARCHIVED), CheckResult::Removed),
-            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::Removed),
-            (0, Some(Err(ENOENT)), CheckResult::Removed),
+        let removed = RequestFacts { is_copy_gone: true, ..request_facts(Kind::Remove) };
+        for (keepalive, state, expected) in [
+            (0, file(HS_ARCHIVED), CheckResult::CopyAlreadyGone),
+            (0, file(HS_ARCHIVED | HS_DIRTY), CheckResult::CopyAlreadyGone),
+            (0, Some(Err(ENOENT)), CheckResult::CopyAlreadyGone),
             // The file's data is lost, so the REMOVE must not be reported as a success.
             (0, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EBUSY)),
-            (0, Some(Err(11)), CheckResult::Later),
-            (11, file(HS_ARCHIVED), CheckResult::Later),
-            (ENOENT, file(HS_ARCHIVED), CheckResult::Lost),
-            (ECANCELED, file(HS_ARCHIVED), CheckResult::Removed),
+            (0, Some(Err(11)), CheckResult::RepeatLater),
+            (11, file(HS_ARCHIVED), CheckResult::RepeatLater),
+            (ENOENT, file(HS_ARCHIVED), CheckResult::UnknownToMdt),
+            (ECANCELED, file(HS_ARCHIVED), CheckResult::CopyAlreadyGone),
         ] {
-            assert_eq!(removed.evaluate(Some(alive), state), expected, "{alive} {state:?}");
+            assert_eq!(removed.evaluate(Some(keepalive), state), expected, "{keepalive} {state:?}");
         }
     }
 
     #[test]
     fn an_archive_waits_while_an_error_completion_is_pending_for_its_file() {
-        let archive = RequestFacts { must_wait: true, ..request_facts(Kind::Archive) };
+        let archive = RequestFacts { awaits_error_completion: true, ..request_facts(Kind::Archive) };
         assert!(archive.required_queries().any());
-        for (alive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
-            assert_eq!(archive.evaluate(alive, state), CheckResult::Later);
+        for (keepalive, state) in [(None, file(0)), (Some(0), file(HS_ARCHIVED)), (None, None)] {
+            assert_eq!(archive.evaluate(keepalive, state), CheckResult::RepeatLater);
         }
-        assert_eq!(archive.evaluate(Some(ENOENT), file(0)), CheckResult::Lost);
+        assert_eq!(archive.evaluate(Some(ENOENT), file(0)), CheckResult::UnknownToMdt);
     }
 
     #[test]
@@ -309,7 +319,7 @@ mod tests {
             (archive, file(HS_ARCHIVED | HS_LOST), CheckResult::Dispatch),
             (archive, file(0), CheckResult::Dispatch),
             (archive, Some(Err(ENOENT)), CheckResult::Dispatch),
-            (archive, Some(Err(11)), CheckResult::Later),
+            (archive, Some(Err(11)), CheckResult::RepeatLater),
             (other, file(HS_ARCHIVED), CheckResult::Dispatch),
             (forced, file(HS_ARCHIVED), CheckResult::Dispatch),
             (forced, file(HS_ARCHIVED | HS_RELEASED), CheckResult::Fail(EALREADY)),
@@ -322,36 +332,40 @@ mod tests {
     #[test]
     fn a_listed_request_is_sent_only_if_the_mdt_knows_it() {
         for kind in [Kind::Archive, Kind::Remove, Kind::Restore] {
-            let listed = RequestFacts { listed: true, ..request_facts(kind) };
-            for (alive, expected) in [
+            let listed = RequestFacts { is_unconfirmed: true, ..request_facts(kind) };
+            for (keepalive, expected) in [
                 (0, CheckResult::Dispatch),
-                (ENOENT, CheckResult::Lost),
+                (ENOENT, CheckResult::UnknownToMdt),
                 (ECANCELED, CheckResult::Fail(ECANCELED)),
-                (11, CheckResult::Later),
+                (11, CheckResult::RepeatLater),
             ] {
-                assert_eq!(listed.evaluate(Some(alive), None), expected, "{kind:?} {alive}");
+                assert_eq!(listed.evaluate(Some(keepalive), None), expected, "{kind:?} {keepalive}");
             }
         }
     }
 
     #[test]
     fn a_duplicate_of_a_completed_request_is_sent_only_if_the_mdt_knows_it() {
-        let before = |kind| RequestFacts { completed_before: true, ..request_facts(kind) };
+        let before = |kind| RequestFacts { may_be_duplicate: true, ..request_facts(kind) };
         let released = file(HS_ARCHIVED | HS_RELEASED);
-        for (kind, alive, state, expected) in [
+        for (kind, keepalive, state, expected) in [
             (Kind::Archive, 0, None, CheckResult::Dispatch),
             (Kind::Archive, ENOENT, None, CheckResult::AlreadyCompleted),
-            (Kind::Archive, 11, None, CheckResult::Later),
+            (Kind::Archive, 11, None, CheckResult::RepeatLater),
             (Kind::Remove, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
             (Kind::Remove, 0, file(HS_ARCHIVED), CheckResult::Dispatch),
             (Kind::Restore, 0, released, CheckResult::Dispatch),
             (Kind::Restore, 0, Some(Err(11)), CheckResult::Dispatch),
-            (Kind::Restore, ENOENT, released, CheckResult::Lost),
-            (Kind::Restore, ENOENT, Some(Err(11)), CheckResult::Later),
+            (Kind::Restore, ENOENT, released, CheckResult::UnknownToMdt),
+            (Kind::Restore, ENOENT, Some(Err(11)), CheckResult::RepeatLater),
             (Kind::Restore, ENOENT, Some(Err(ENOENT)), CheckResult::AlreadyCompleted),
             (Kind::Restore, ENOENT, file(HS_ARCHIVED), CheckResult::AlreadyCompleted),
         ] {
-            assert_eq!(before(kind).evaluate(Some(alive), state), expected, "{kind:?} {alive} {state:?}");
+            assert_eq!(
+                before(kind).evaluate(Some(keepalive), state),
+                expected,
+                "{kind:?} {keepalive} {state:?}"
+            );
         }
     }
 }

@@ -18,6 +18,11 @@ use crate::table::has_hint;
 pub(super) const RECORD: &str = "letter";
 const RECORD_VERSION: u32 = 1;
 
+// The names of the retry stages in a record.
+const STORED_WAITING: &str = "waiting";
+const STORED_RETRYING: &str = "alive";
+const STORED_GIVEN_UP: &str = "dead";
+
 /// The retry state of a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryStage {
@@ -42,18 +47,18 @@ pub(crate) struct Failure {
     pub attempts: VecDeque<Attempt>,
     pub failures: u32,
     /// The number of failures that do not count against `retry_limit`.
-    pub(super) spared: u32,
+    pub(super) uncounted_failures: u32,
     /// The number of resubmissions since the MDT last accepted one.
     pub resubmission_count: u32,
     /// The errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
     pub stage: RetryStage,
     /// Path of a released file of which the archive has no copy.
-    pub missing: Option<String>,
+    pub path_of_lost_copy: Option<String>,
     /// Path of a released file whose copy was not found, while some movers of the archive could not be tried.
-    pub(super) unconfirmed: Option<String>,
+    pub(super) path_of_unfound_copy: Option<String>,
     /// The movers that found no usable copy, in the order in which they were tried.
-    pub(super) without_copy: Vec<String>,
+    pub(super) tried_movers: Vec<String>,
     /// The key of this entry in `Failures::order`.
     pub order: u64,
 }
@@ -76,19 +81,21 @@ struct Record {
     extra: String,
     truncated: bool,
     failures: u32,
-    spared: u32,
+    #[serde(rename = "spared")]
+    uncounted_failures: u32,
     refused: Option<i32>,
     /// `waiting`, `alive` or `dead`.
     stage: String,
     /// In the stage `waiting`, the time of the resubmission in nanoseconds since the epoch.
-    due: i64,
+    #[serde(rename = "due")]
+    retry_at: i64,
     attempts: Vec<AttemptRecord>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    missing: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    unconfirmed: Option<String>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    without_copy: Vec<String>,
+    #[serde(rename = "missing", default, skip_serializing_if = "Option::is_none")]
+    path_of_lost_copy: Option<String>,
+    #[serde(rename = "unconfirmed", default, skip_serializing_if = "Option::is_none")]
+    path_of_unfound_copy: Option<String>,
+    #[serde(rename = "without_copy", default, skip_serializing_if = "Vec::is_empty")]
+    tried_movers: Vec<String>,
 }
 
 impl Record {
@@ -112,12 +119,12 @@ impl Record {
 
     fn stage(&self, now: Now) -> Result<RetryStage, RecordError> {
         match self.stage.as_str() {
-            "waiting" => {
-                let left_ns = u64::try_from(self.due.saturating_sub(now.wall.0)).unwrap_or(0);
+            STORED_WAITING => {
+                let left_ns = u64::try_from(self.retry_at.saturating_sub(now.wall.0)).unwrap_or(0);
                 Ok(RetryStage::Waiting(Mono(now.mono.0.saturating_add(left_ns))))
             }
-            "alive" => Ok(RetryStage::Retrying),
-            "dead" => Ok(RetryStage::GivenUp),
+            STORED_RETRYING => Ok(RetryStage::Retrying),
+            STORED_GIVEN_UP => Ok(RetryStage::GivenUp),
             other => Err(RecordError::Stage(other.to_owned())),
         }
     }
@@ -162,19 +169,19 @@ impl Failure {
             truncated,
             attempts: VecDeque::new(),
             failures: 0,
-            spared: 0,
+            uncounted_failures: 0,
             resubmission_count: 0,
             refused: None,
             stage: RetryStage::GivenUp,
-            missing: None,
-            unconfirmed: None,
-            without_copy: Vec::new(),
+            path_of_lost_copy: None,
+            path_of_unfound_copy: None,
+            tried_movers: Vec::new(),
             order: 0,
         }
     }
 
     /// Records another failed attempt.
-    pub(super) fn failed(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
+    pub(super) fn add_attempt(&mut self, item: ActionItem, truncated: bool, attempt: Attempt) {
         // Do not replace complete data from an earlier attempt with truncated data.
         if !truncated || self.truncated {
             self.item = item;
@@ -215,7 +222,7 @@ impl Failure {
             asking: self.stage == RetryStage::Resubmitting,
             trying: self.stage == RetryStage::Retrying,
             refused: self.refused,
-            missing: self.missing.clone(),
+            missing: self.path_of_lost_copy.clone(),
             attempts: self.attempts.iter().cloned().collect(),
         }
     }
@@ -224,16 +231,17 @@ impl Failure {
         format!("{RECORD}/{fid}/{}/{archive_id}", kind.action())
     }
 
-    /// Returns the value of the failed request's store record, as JSON. The time of a retry is stored as a
-    /// wall-clock time. `resubmission_count` and `order` are not stored.
+    /// Returns the value of the failed request's store record, as JSON.
     pub(super) fn to_record(&self, now: Now) -> String {
         let item = &self.item;
-        let (stage, due) = match self.stage {
-            RetryStage::Waiting(due) => ("waiting", now.wall_at(due).0),
+        // The monotonic clock does not survive a restart, so the time of a retry is stored as a wall-clock
+        // time.
+        let (stage, retry_at) = match self.stage {
+            RetryStage::Waiting(at) => (STORED_WAITING, Some(now.wall_at(at))),
             // After a crash it is unknown whether the MDT received the resubmission, so store it as due.
-            RetryStage::Resubmitting => ("waiting", now.wall.0),
-            RetryStage::Retrying => ("alive", 0),
-            RetryStage::GivenUp => ("dead", 0),
+            RetryStage::Resubmitting => (STORED_WAITING, Some(now.wall)),
+            RetryStage::Retrying => (STORED_RETRYING, None),
+            RetryStage::GivenUp => (STORED_GIVEN_UP, None),
         };
 
         let record = Record {
@@ -252,14 +260,14 @@ impl Failure {
             extra: item.extra.to_string(),
             truncated: self.truncated,
             failures: self.failures,
-            spared: self.spared,
+            uncounted_failures: self.uncounted_failures,
             refused: self.refused,
             stage: stage.to_owned(),
-            due,
+            retry_at: retry_at.map_or(0, |at| at.0),
             attempts: self.attempts.iter().map(attempt_to_record).collect(),
-            missing: self.missing.clone(),
-            unconfirmed: self.unconfirmed.clone(),
-            without_copy: self.without_copy.clone(),
+            path_of_lost_copy: self.path_of_lost_copy.clone(),
+            path_of_unfound_copy: self.path_of_unfound_copy.clone(),
+            tried_movers: self.tried_movers.clone(),
         };
 
         // Serializing this plain struct cannot fail.
@@ -273,6 +281,8 @@ impl Failure {
             return Err(RecordError::Version(record.version));
         }
 
+        // The action is stored as Lustre's number for it. A cancel has no kind, and is never a failed
+        // request.
         let kind =
             Action::from_hsma(record.action).and_then(Kind::of).ok_or(RecordError::Action(record.action))?;
         let item = record.item(kind)?;
@@ -282,11 +292,11 @@ impl Failure {
         // The limits keep a damaged record from breaking the assumptions of the retry code.
         let failure = Self {
             attempts: record.attempts.into_iter().take(MAX_ATTEMPTS_KEPT).map(attempt_from_record).collect(),
-            spared: record.spared.min(record.failures),
+            uncounted_failures: record.uncounted_failures.min(record.failures),
             failures: record.failures,
-            missing: record.missing,
-            unconfirmed: record.unconfirmed,
-            without_copy: record.without_copy,
+            path_of_lost_copy: record.path_of_lost_copy,
+            path_of_unfound_copy: record.path_of_unfound_copy,
+            tried_movers: record.tried_movers,
             refused: record.refused,
             stage,
             ..Self::new(item, record.truncated)

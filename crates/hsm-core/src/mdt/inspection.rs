@@ -31,7 +31,7 @@ impl<'a> MdtView<'a> {
 
     /// Iterates over all bound restores in a fixed order.
     pub(crate) fn bound_restores(&self) -> impl Iterator<Item = Handle> {
-        self.0.bound.of.keys().copied()
+        self.0.bound_restores.by_request.keys().copied()
     }
 
     pub(crate) fn waiting_at_mdts(&self) -> &'a BTreeMap<(u64, Action), u64> {
@@ -64,7 +64,7 @@ impl<'a> MdtView<'a> {
 
     /// Returns whether a mover has removed the file's copy, and the MDT has not accepted that completion.
     pub(crate) fn has_unacknowledged_remove(&self, fid: Fid) -> bool {
-        self.0.removed.contains(fid)
+        self.0.removed_copies.contains(fid)
     }
 
     pub(crate) fn failed_counts(&self) -> (u64, u64) {
@@ -95,21 +95,21 @@ impl<'a> MdtView<'a> {
     }
 
     pub(crate) fn missing_copies(&self) -> MissingCopies {
-        count_files(self.0.failed.all.values().filter_map(|failure| failure.missing.as_ref()))
+        count_files(self.0.failed.all.values().filter_map(|failure| failure.path_of_lost_copy.as_ref()))
     }
 
     pub(crate) fn unconfirmed_copies(&self) -> MissingCopies {
         let failures = self.0.failed.all.values();
-        let stopped =
-            failures.filter(|failure| failure.stage == RetryStage::GivenUp && failure.missing.is_none());
-        count_files(stopped.filter_map(|failure| failure.unconfirmed.as_ref()))
+        let stopped = failures
+            .filter(|failure| failure.stage == RetryStage::GivenUp && failure.path_of_lost_copy.is_none());
+        count_files(stopped.filter_map(|failure| failure.path_of_unfound_copy.as_ref()))
     }
 
     /// Fills in the gauges of this part.
     pub(crate) fn count(&self, counts: &mut Counters) {
         counts.ending = self.0.pending_completions.len() as u64;
         counts.asking = self.0.checks.len() as u64;
-        counts.doubtful = self.0.lost.of.len() as u64;
+        counts.doubtful = self.0.investigations.by_request.len() as u64;
         counts.letters = self.0.failed.all.len() as u64;
         counts.letters_unlisted = self.0.failed.unlisted;
     }

@@ -18,8 +18,9 @@ use super::queries::MdtReply;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::ids::{Handle, Id, MoverId};
-use crate::table::State;
+use crate::table::{Request, State};
 
 /// The maximum number of table entries scanned in one step.
 const MAX_SCANNED_PER_STEP: u32 = 2048;
@@ -38,7 +39,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// The state of the keepalive sweep.
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlive {
-    armed: bool,
+    /// The next step of the sweep is scheduled.
+    is_scheduled: bool,
     /// The current round runs as fast as the rate limit allows instead of at an even pace.
     is_hurried: bool,
     /// When the current round started.
@@ -61,6 +63,19 @@ pub(crate) struct KeepAlive {
 }
 
 impl KeepAlive {
+    /// Adds the time since the last step to the rate budget. The budget always allows one keepalive, however
+    /// little time has passed.
+    fn refill_budget(&mut self, now: Mono, cost_ns: u64) {
+        let gained_ns = now.since(self.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
+        self.spare_ns = (self.spare_ns + gained_ns).min(MAX_BURST_NS).max(cost_ns);
+        self.stepped = now;
+    }
+
+    /// Returns whether a running request has exceeded `keepalive_running_max`.
+    fn has_run_too_long(&self, request: &Request) -> bool {
+        request.state_sequence <= self.too_old
+    }
+
     fn answered(&mut self, key: RequestKey) {
         if self.unanswered.remove(&key)
             && let Some(count) = self.by_sequence.get_mut(&key.fid.seq)
@@ -104,19 +119,19 @@ impl Mdt {
     pub(crate) fn keep_alive_soon(&mut self, cx: &Context) {
         self.keepalive.is_hurried = true;
         self.keepalive.cursor = 0;
-        self.keepalive.armed = false;
+        self.keepalive.is_scheduled = false;
         self.arm_keepalive(cx);
     }
 
     /// Starts the keepalive timer unless it is already running or keepalives are disabled.
     pub(super) fn arm_keepalive(&mut self, cx: &Context) {
-        if self.keepalive.armed {
+        if self.keepalive.is_scheduled {
             return;
         }
         let Some(interval) = cx.keepalive_interval() else {
             return;
         };
-        self.keepalive.armed = true;
+        self.keepalive.is_scheduled = true;
         if !self.timers.is_set(&MdtTimer::KeepAlive) {
             self.begin_round(cx, cx.now.mono);
             self.keepalive.stepped = cx.now.mono;
@@ -146,8 +161,8 @@ impl Mdt {
 
     /// Stops the keepalive timer if the last request has been removed.
     pub(super) fn disarm_keepalive(&mut self, cx: &Context) {
-        if self.keepalive.armed && cx.table.len() == 0 {
-            self.keepalive.armed = false;
+        if self.keepalive.is_scheduled && cx.table.len() == 0 {
+            self.keepalive.is_scheduled = false;
             self.timers.clear(&MdtTimer::KeepAlive);
         }
     }
@@ -162,7 +177,7 @@ impl Mdt {
         is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) {
-        self.keepalive.armed = false;
+        self.keepalive.is_scheduled = false;
         let interval = match cx.keepalive_interval() {
             Some(interval) if cx.table.len() > 0 => interval,
             _ => {
@@ -171,16 +186,18 @@ impl Mdt {
             }
         };
 
-        // At an even pace, the cursor is as far through the table as the round is through its interval.
+        // A round visits the whole table once per interval. The cursor should be as far through the table as
+        // the round is through its interval.
         let now = cx.now.mono;
         let capacity = cx.table.capacity();
         let elapsed = now.since(self.keepalive.began);
-        // A hurried round covers the whole table as fast as the limits allow.
+        // After a restart or a change of the timeout, the round is hurried and runs as fast as the limits
+        // allow.
         let target = if self.keepalive.is_hurried {
             capacity
         } else {
-            let due = u128::from(capacity) * elapsed.as_nanos() / interval.as_nanos();
-            due.min(u128::from(capacity)) as u32
+            let at_even_pace = u128::from(capacity) * elapsed.as_nanos() / interval.as_nanos();
+            at_even_pace.min(u128::from(capacity)) as u32
         };
 
         let next_step = match self.sweep(cx, target, is_mover_alive, effects) {
@@ -188,6 +205,7 @@ impl Mdt {
                 self.log_slow_round(cx, elapsed, interval);
                 now + THROTTLE_DELAY
             }
+            // A deadline just after now continues in a separate step, so that other events are not delayed.
             Sweep::Unfinished => Mono(now.0 + 1),
             Sweep::ReachedTarget => {
                 if target == capacity {
@@ -196,7 +214,7 @@ impl Mdt {
                 now + step_interval(interval, capacity)
             }
         };
-        self.keepalive.armed = true;
+        self.keepalive.is_scheduled = true;
         self.timers.set(MdtTimer::KeepAlive, next_step);
     }
 
@@ -212,15 +230,10 @@ impl Mdt {
         is_mover_alive: impl Fn(MoverId) -> bool,
         effects: &mut Effects,
     ) -> Sweep {
-        // The rate limit is a budget of time, of which each keepalive costs a fixed amount. Allow at least
-        // one keepalive, however little time has passed.
-        let now = cx.now.mono;
-        // A rate of 0 gives a cost of 0, which means no limit.
+        // The rate limit is a budget of time, of which each keepalive costs a fixed amount. A rate of 0 gives
+        // a cost of 0, which means no limit.
         let cost_ns = 1_000_000_000u64.checked_div(u64::from(cx.config.keepalive_rate)).unwrap_or(0);
-        let gained_ns =
-            now.since(self.keepalive.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
-        self.keepalive.spare_ns = (self.keepalive.spare_ns + gained_ns).min(MAX_BURST_NS).max(cost_ns);
-        self.keepalive.stepped = now;
+        self.keepalive.refill_budget(cx.now.mono, cost_ns);
 
         let mut scanned = 0;
         while self.keepalive.cursor < target {
@@ -231,8 +244,8 @@ impl Mdt {
                 return Sweep::Throttled;
             }
 
-            if self.send_keepalive_if_needed(cx, Handle::new(self.keepalive.cursor), &is_mover_alive, effects)
-            {
+            let handle = Handle::new(self.keepalive.cursor);
+            if self.send_keepalive_if_needed(cx, handle, &is_mover_alive, effects) {
                 self.keepalive.spare_ns -= cost_ns;
             }
             self.keepalive.cursor += 1;
@@ -264,13 +277,13 @@ impl Mdt {
     ) -> bool {
         let request = cx.table.at(handle);
         match request.state {
-            // Lost and bound requests are queried on their own schedules.
-            State::Free | State::Detached | State::Lost | State::Bound => return false,
+            State::Free | State::Detached => return false,
+            // These requests are queried on their own schedules.
+            State::Investigating | State::BoundToLostMover => return false,
 
             // Let the MDT time out a request that has run for too long, or whose mover no longer responds.
             State::Running => {
-                // Requests up to the sequence number `too_old` have exceeded `keepalive_running_max`.
-                if request.state_sequence <= self.keepalive.too_old || !is_mover_alive(request.owner) {
+                if self.keepalive.has_run_too_long(request) || !is_mover_alive(request.mover) {
                     return false;
                 }
             }
@@ -278,7 +291,7 @@ impl Mdt {
             State::Queued
             | State::Oversized
             | State::WaitsForFile
-            | State::Settling
+            | State::AwaitingClaim
             | State::Limited
             | State::Checking => {}
         }
@@ -296,13 +309,14 @@ impl Mdt {
         *unanswered += 1;
         self.keepalive.unanswered.insert(key);
         cx.counts.keepalives += 1;
+        // The query's number shows later whether its reply is older than the request's state.
         let number = cx.table.next_sequence();
         effects.call_mdt(self.reused_cookies.keepalive(cx, key, number));
         true
     }
 
     /// Handles the MDT's reply to a keepalive, which may also have been sent by a check or a reconciliation.
-    pub(super) fn kept_alive(
+    pub(super) fn keepalive_answered(
         &mut self,
         cx: &mut Context,
         reply: MdtReply<i32>,
@@ -310,23 +324,26 @@ impl Mdt {
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
         self.keepalive.answered(key);
+        // A reconciliation sends keepalives to verify the differences between the MDT's listing and the
+        // table.
         if let Some(decision) = self.reconcile_answered(cx, reply) {
             return decision;
         }
 
         let Some(handle) = cx.table.find(key) else {
-            return Decision::Wait;
+            return Decision::NoAction;
         };
         // Ignore a reply to a query that predates the request's current state. A cancellation is permanent,
         // so it still applies.
         if number < cx.table.at(handle).state_sequence && errno != ECANCELED {
-            return Decision::Wait;
+            return Decision::NoAction;
         }
 
         match errno {
-            0 => self.alive_at_mdt(cx, handle, number, effects),
+            SUCCESS => self.keepalive_succeeded(cx, handle, number, effects),
+            // A user has cancelled the request, and that cancel has not been delivered yet.
             ECANCELED => Decision::Cancel(handle),
-            ENOENT => self.unknown_at_mdt(cx, handle, number, effects),
+            ENOENT => self.mdt_lacks_request(cx, handle, number, effects),
 
             // The MDT could not answer, which says nothing about the request.
             _ => {
@@ -337,9 +354,8 @@ impl Mdt {
                         "keepalive to an MDT failed; the MDT may time out its requests"
                     );
                 }
-                // If an investigation was waiting for this reply, it repeats the keepalive later.
-                self.not_answered(cx, handle, number);
-                Decision::Wait
+                self.repeat_keepalive_if_investigated(cx, handle, number);
+                Decision::NoAction
             }
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::index::Near;
 use lustreapi_sys::Fid;
 
 use super::queries::OpenQueries;
@@ -19,50 +20,56 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(7 * 86_400);
 
 /// The current step in the investigation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LostStage {
+pub(crate) enum InvestigationStage {
     /// The MDT did not know the request. Query the file's state to see whether the action is still needed.
-    First,
+    CheckFileBeforeConfirming,
     /// The MDT did not know a request from a saved list. Check whether it is in the MDT's log.
-    Logged,
+    CheckLogForUnconfirmed,
     /// Send another keepalive to confirm that the MDT does not know the request.
-    Confirm,
+    ConfirmLoss,
     /// The loss is confirmed. Query the file's state again to see whether the action is still needed.
-    StillNeeded,
+    CheckFileAfterLoss,
     /// With failover, check that the MDT's log has a REMOVE for the file before resubmitting one.
-    StillLogged,
+    CheckLogBeforeResubmit,
     /// Wait for the MDT to deliver a restore again, until a timeout.
-    Redelivery,
+    AwaitRedelivery,
     /// The mover reported an error such as ENOENT that may have come from the MDT. Query the file's state to
     /// see whether the action is still needed.
-    CheckFile,
+    CheckFileAfterAttempt,
     /// A mover failed a restore. Send keepalives to see whether the MDT received the completion or still has
     /// the request.
-    Acknowledged,
+    ConfirmErrorArrived,
     /// Resubmit the request.
     Resubmit,
     /// Resubmit an ARCHIVE that the MDT still has, and then end the old request.
-    Renew,
+    ReplaceArchive,
     /// Report success to the MDT for a REMOVE whose copy is gone.
     ReportRemoval,
 }
 
 /// The stages whose query is a keepalive.
-pub(super) const KEEPALIVE_STAGES: [LostStage; 3] =
-    [LostStage::Confirm, LostStage::Redelivery, LostStage::Acknowledged];
+pub(super) const KEEPALIVE_STAGES: [InvestigationStage; 3] = [
+    InvestigationStage::ConfirmLoss,
+    InvestigationStage::AwaitRedelivery,
+    InvestigationStage::ConfirmErrorArrived,
+];
 
 /// The stages whose query is for the file's HSM state.
-pub(super) const FILE_STATE_STAGES: [LostStage; 3] =
-    [LostStage::First, LostStage::StillNeeded, LostStage::CheckFile];
+pub(super) const FILE_STATE_STAGES: [InvestigationStage; 3] = [
+    InvestigationStage::CheckFileBeforeConfirming,
+    InvestigationStage::CheckFileAfterLoss,
+    InvestigationStage::CheckFileAfterAttempt,
+];
 
 /// The investigation of one request.
 #[derive(Debug)]
-pub(crate) struct LostRequest {
-    pub(super) stage: LostStage,
+pub(crate) struct Investigation {
+    pub(super) stage: InvestigationStage,
     pub(super) since: Mono,
     pub(super) tries: u32,
     /// The MDT delivered the request again during a resubmission or a state query.
     pub(super) was_redelivered: bool,
-    /// In the stage `Acknowledged`, the MDT has already reported the request as unknown once.
+    /// In the stage `ConfirmErrorArrived`, the MDT has already reported the request as unknown once.
     pub(super) was_unknown_once: bool,
     /// The errno that the mover reported.
     pub(super) status: i32,
@@ -75,13 +82,13 @@ pub(crate) struct LostRequest {
     pub was_rejected: bool,
 }
 
-impl LostRequest {
+impl Investigation {
     /// Starts the investigation of a request that the MDT has probably forgotten.
     pub(crate) fn forgotten() -> Self {
-        Self::new(LostStage::First)
+        Self::new(InvestigationStage::CheckFileBeforeConfirming)
     }
 
-    pub(super) fn new(stage: LostStage) -> Self {
+    pub(super) fn new(stage: InvestigationStage) -> Self {
         Self {
             stage,
             since: Mono(0),
@@ -98,17 +105,28 @@ impl LostRequest {
 
 /// All requests under investigation.
 #[derive(Debug, Default)]
-pub(crate) struct LostRequests {
-    pub(super) of: BTreeMap<Handle, LostRequest>,
-    pub(super) due: Deadlines<Handle>,
+pub(crate) struct Investigations {
+    pub(super) by_request: BTreeMap<Handle, Investigation>,
+    pub(super) next_query: Deadlines<Handle>,
     pub(super) open_queries: OpenQueries<Handle>,
     pub(super) recent_investigations: RecentInvestigations,
     pub(super) second_copytool: SecondCopytoolDetector,
 }
 
-/// Identifies an investigated error by file, kind, and whether the error was an eviction (`true`) or an
-/// unknown request (`false`).
-type InvestigatedError = (Fid, Kind, bool);
+/// An error of a mover that has caused an investigation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct InvestigatedError {
+    pub fid: Fid,
+    pub kind: Kind,
+    /// The error may mean that the MDT evicted the mover. Otherwise, the MDT may not have known the request.
+    pub may_be_evicted: bool,
+}
+
+impl Near for InvestigatedError {
+    fn near(&self) -> u64 {
+        self.fid.near()
+    }
+}
 
 /// Recently investigated errors. A repeated error is final; otherwise a copytool that always returns it would
 /// be retried forever.
@@ -164,42 +182,58 @@ impl SecondCopytoolDetector {
     }
 }
 
-impl LostRequests {
+impl Investigations {
     pub(super) fn is_full(&self) -> bool {
-        self.of.len() >= MAX_INVESTIGATIONS
+        self.by_request.len() >= MAX_INVESTIGATIONS
     }
 
     /// Returns whether the investigation is recent enough to keep retrying.
     pub(super) fn may_keep_retrying(&self, handle: Handle, now: Mono) -> bool {
-        self.of.get(&handle).is_some_and(|lost| now.since(lost.since) < GIVE_UP_AFTER)
+        self.by_request
+            .get(&handle)
+            .is_some_and(|investigation| now.since(investigation.since) < GIVE_UP_AFTER)
     }
 
     pub(super) fn remove(&mut self, handle: Handle) {
-        self.of.remove(&handle);
-        self.due.clear(&handle);
+        self.by_request.remove(&handle);
+        self.next_query.clear(&handle);
         self.open_queries.withdraw(&handle);
+    }
+
+    /// Returns whether the MDT may have delivered the request again during the last query, and clears that
+    /// mark.
+    pub(super) fn take_redelivery(&mut self, handle: Handle) -> bool {
+        self.by_request
+            .get_mut(&handle)
+            .is_some_and(|investigation| std::mem::take(&mut investigation.was_redelivered))
     }
 
     /// Closes the open query of a request if it is in one of `stages`, and returns its stage. Returns `None`
     /// if the reply belongs to another or an older query.
-    pub(super) fn answered(
+    pub(super) fn close_query(
         &mut self,
         handle: Handle,
         number: u64,
-        stages: &[LostStage],
-    ) -> Option<LostStage> {
-        let stage = self.of.get(&handle).map(|lost| lost.stage).filter(|stage| stages.contains(stage))?;
+        stages: &[InvestigationStage],
+    ) -> Option<InvestigationStage> {
+        let stage = self
+            .by_request
+            .get(&handle)
+            .map(|investigation| investigation.stage)
+            .filter(|stage| stages.contains(stage))?;
         self.open_queries.take(&handle, number).map(|()| stage)
     }
 
     pub(super) fn check(&self) {
         assert!(
-            self.of.keys().all(|handle| self.due.is_set(handle) != self.open_queries.get(handle).is_some()),
+            self.by_request
+                .keys()
+                .all(|handle| self.next_query.is_set(handle) != self.open_queries.get(handle).is_some()),
             "each investigated request must have either a timer or an open query"
         );
         assert_eq!(
-            self.of.len(),
-            self.due.len() + self.open_queries.len(),
+            self.by_request.len(),
+            self.next_query.len() + self.open_queries.len(),
             "number of timers and open queries"
         );
     }

@@ -13,7 +13,7 @@ use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
 use super::failed_request::{Failure, RetryStage};
-use super::lost_requests::LostRequest;
+use super::lost_requests::Investigation;
 use super::queries::MdtReply;
 use super::retries::FollowUp;
 use super::{Completion, Decision, Mdt};
@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::mdt::lost_requests;
-use crate::outcome::UntriedMover;
+use crate::outcome::{MoverSetChange, UntriedMover};
 
 /// Files whose copies are missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -54,8 +54,12 @@ impl Failure {
     /// Returns the path of the released file if the search for its copy has stopped without finding one.
     fn stopped_search(&self) -> Option<&String> {
         let no_copy = self.attempts.back().is_some_and(|attempt| NO_COPY.contains(&attempt.errno));
-        let has_stopped = self.stage == RetryStage::GivenUp && no_copy && !self.without_copy.is_empty();
-        if has_stopped { self.unconfirmed.as_ref().or(self.missing.as_ref()) } else { None }
+        let has_stopped = self.stage == RetryStage::GivenUp && no_copy && !self.tried_movers.is_empty();
+        if has_stopped {
+            self.path_of_unfound_copy.as_ref().or(self.path_of_lost_copy.as_ref())
+        } else {
+            None
+        }
     }
 }
 
@@ -65,7 +69,7 @@ impl Mdt {
         if self.failed.all.is_empty() {
             return &[];
         }
-        self.failed.all.get(&cx.table.target(handle)).map_or(&[], |failure| &failure.without_copy)
+        self.failed.all.get(&cx.table.target(handle)).map_or(&[], |failure| &failure.tried_movers)
     }
 
     /// Returns the movers that missed the copy of a request that has just succeeded. The list is empty if the
@@ -75,8 +79,9 @@ impl Mdt {
             return Vec::new();
         }
         let failure = self.failed.all.get(&cx.table.target(handle));
-        let failure = failure.filter(|failure| failure.missing.is_none() && failure.unconfirmed.is_none());
-        failure.map_or_else(Vec::new, |failure| failure.without_copy.clone())
+        let failure = failure
+            .filter(|failure| failure.path_of_lost_copy.is_none() && failure.path_of_unfound_copy.is_none());
+        failure.map_or_else(Vec::new, |failure| failure.tried_movers.clone())
     }
 
     /// Adjusts the list of tried movers for a request that has just arrived.
@@ -87,12 +92,12 @@ impl Mdt {
         let Some(failure) = self.failed.all.get_mut(&cx.table.target(handle)) else { return };
         if failure.stage == RetryStage::GivenUp {
             // A user sent this request. The archive may have been repaired, so every mover is tried again.
-            failure.without_copy.clear();
-            failure.unconfirmed = None;
+            failure.tried_movers.clear();
+            failure.path_of_unfound_copy = None;
         } else if failure.item.cookie == cx.table.at(handle).cookie {
             // The MDT restarted and sent the request again: the last ENOENT may have come from the MDT, not
             // from the archive.
-            failure.without_copy.pop();
+            failure.tried_movers.pop();
         }
     }
 
@@ -110,19 +115,19 @@ impl Mdt {
         &mut self,
         cx: &mut Context,
         search: CopySearch<'_>,
-        then: FollowUp,
+        follow_up: FollowUp,
         effects: &mut Effects,
     ) {
         let CopySearch { handle, tried, status } = search;
         let mover = tried.last().map_or("", String::as_str);
-        self.record_failure(cx, Completion { handle, mover, status }, then, effects);
+        self.record_failure(cx, Completion { handle, mover, status }, follow_up, effects);
         let target = cx.table.target(handle);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         // These attempts do not count against `retry_limit`.
-        failure.spared += 1;
+        failure.uncounted_failures += 1;
         for mover in tried {
-            if !failure.without_copy.contains(mover) {
-                failure.without_copy.push(mover.clone());
+            if !failure.tried_movers.contains(mover) {
+                failure.tried_movers.push(mover.clone());
             }
         }
         self.store_failure(cx, &target, effects);
@@ -142,12 +147,12 @@ impl Mdt {
         handle: Handle,
         tried: &[String],
         effects: &mut Effects,
-    ) -> Option<LostRequest> {
+    ) -> Option<Investigation> {
         if !self.can_investigate(cx) || !self.can_resubmit(cx) {
             return None;
         }
         self.record_tried_movers(cx, CopySearch { handle, tried, status: ENOENT }, effects);
-        Some(LostRequest::new(lost_requests::LostStage::CheckFile))
+        Some(Investigation::new(lost_requests::InvestigationStage::CheckFileAfterAttempt))
     }
 
     /// Drops the record of a search whose request is no longer needed.
@@ -158,8 +163,8 @@ impl Mdt {
     }
 
     /// Call after a request has completed at its MDT. If it is a restore that found no copy, queries whether
-    /// the file is still released; [`Decision::NoCopy`] follows if it is.
-    pub(crate) fn check_missing_copy(
+    /// the file is still released; [`Decision::CopyNotFound`] follows if it is.
+    pub(crate) fn search_on_if_copy_missing(
         &mut self,
         cx: &mut Context,
         search: CopySearch<'_>,
@@ -169,7 +174,7 @@ impl Mdt {
         if !is_restore_without_copy(cx, handle, search.status) {
             return;
         }
-        self.record_no_copy(cx, search, FollowUp::NoCopy, effects);
+        self.record_no_copy(cx, search, FollowUp::AwaitCopySearch, effects);
         let key = cx.table.at(handle).key();
         let target = cx.table.target(handle);
         if self.failed.all.contains_key(&target) {
@@ -186,11 +191,11 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: released } = reply;
-        let Some(target) = self.failed.release_queries.take(&key, number) else { return Decision::Wait };
+        let Some(target) = self.failed.release_queries.take(&key, number) else { return Decision::NoAction };
         match released {
             Ok(Some(path)) => {
                 let path = if path.is_empty() { key.fid.to_string() } else { path };
-                return Decision::NoCopy(ReleasedFile { target, path });
+                return Decision::CopyNotFound(ReleasedFile { target, path });
             }
             Ok(None) | Err(ENOENT) => self.clear_failure(target, effects),
             Err(errno) => {
@@ -200,14 +205,14 @@ impl Mdt {
                 )
             }
         }
-        Decision::Wait
+        Decision::NoAction
     }
 
     /// Decides the next step for a released file of which the tried movers found no copy.
     ///
     /// The restore is resubmitted for another mover, or the search stops until one is available, or the copy
-    /// is recorded as lost. `untried` tells whether a mover is left besides those that it is given. Does
-    /// nothing if the request is no longer in the list of failed requests.
+    /// is recorded as lost. `untried` returns whether the archive has a mover besides the ones that it is
+    /// given. Does nothing if the request is no longer in the list of failed requests.
     pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
@@ -217,10 +222,10 @@ impl Mdt {
     ) {
         let can_resubmit = self.can_resubmit(cx);
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
-        let fid = target.0;
-        let tried = failure.without_copy.join(", ");
+        let (fid, _, _) = target;
+        let tried = failure.tried_movers.join(", ");
 
-        match untried(target, &failure.without_copy) {
+        match untried(target, &failure.tried_movers) {
             // With truncated data, the resubmission would not be the request that the user made.
             UntriedMover::Available if can_resubmit && !failure.truncated => {
                 tracing::info!(%fid, tried, "restore found no copy; resubmitting it for another mover");
@@ -234,7 +239,7 @@ impl Mdt {
                     %fid, path, tried,
                     "restore found no copy, and the archive's other movers cannot be tried now"
                 );
-                failure.unconfirmed = Some(path);
+                failure.path_of_unfound_copy = Some(path);
                 self.store_failure(cx, &target, effects);
             }
 
@@ -247,32 +252,38 @@ impl Mdt {
                 );
 
                 // Other failures must not displace the report of a lost copy from the list.
-                failure.unconfirmed = None;
-                failure.missing = Some(path);
+                failure.path_of_unfound_copy = None;
+                failure.path_of_lost_copy = Some(path);
                 self.failed.expendable.remove(&failure.order);
                 self.store_failure(cx, &target, effects);
             }
         }
     }
 
-    /// Continues stopped searches for which a mover has become available. With `mover_forgotten`, also
-    /// reports the loss of the copies whose last untried mover is gone. Takes time in proportion to the
-    /// number of failed requests.
+    /// Reconsiders the restores whose search for a copy has stopped, after the movers have changed. Takes
+    /// time in proportion to the number of failed requests.
+    ///
+    /// `untried` returns whether the archive has a mover besides the ones that it is given.
     pub(crate) fn review_missing_copies(
         &mut self,
         cx: &Context,
         untried: impl Fn(Target, &[String]) -> UntriedMover,
-        mover_forgotten: bool,
+        change: MoverSetChange,
         effects: &mut Effects,
     ) {
         let can_resubmit = self.can_resubmit(cx);
         let mut changed = Vec::new();
         for (&target, failure) in &self.failed.all {
             let Some(path) = failure.stopped_search() else { continue };
-            let has_changed = match untried(target, &failure.without_copy) {
+            let has_changed = match untried(target, &failure.tried_movers) {
+                // The search can continue, unless the request's data is incomplete and cannot be resubmitted.
                 UntriedMover::Available => can_resubmit && !failure.truncated,
                 UntriedMover::Unavailable => false,
-                UntriedMover::NoneLeft => mover_forgotten && failure.unconfirmed.is_some(),
+                // The last untried mover is gone for good, so a copy that was only not found now counts as
+                // lost.
+                UntriedMover::NoneLeft => {
+                    change == MoverSetChange::Removal && failure.path_of_unfound_copy.is_some()
+                }
             };
             if has_changed {
                 changed.push(ReleasedFile { target, path: path.clone() });

@@ -33,8 +33,8 @@ use dispatch_checks::Checks;
 pub use failed_request::FailedRequest;
 pub(super) use inspection::MdtView;
 use keepalive::KeepAlive;
-pub(super) use lost_requests::LostRequest;
-use lost_requests::LostRequests;
+pub(super) use lost_requests::Investigation;
+use lost_requests::Investigations;
 pub use missing_copies::MissingCopies;
 pub(super) use missing_copies::{CopySearch, ReleasedFile};
 use pending_completions::PendingCompletions;
@@ -56,7 +56,7 @@ use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::{Handle, MoverId};
 use crate::outcome::Outcome;
-use crate::table::{COMPLETED_BEFORE, State};
+use crate::table::{MAY_BE_DUPLICATE, State};
 
 /// The state of all exchanges with the MDTs.
 #[derive(Debug, Default)]
@@ -66,9 +66,9 @@ pub(super) struct Mdt {
     resubmitted: ResubmittedRemoves,
     reused_cookies: ReusedCookies,
     restart_checks: RestartChecks,
-    lost: LostRequests,
-    bound: BoundRestores,
-    removed: RemovedCopies,
+    investigations: Investigations,
+    bound_restores: BoundRestores,
+    removed_copies: RemovedCopies,
     pending_completions: PendingCompletions,
     keepalive: KeepAlive,
     failed: Failures,
@@ -84,19 +84,19 @@ pub(super) struct Mdt {
 #[must_use]
 pub(crate) enum Decision {
     /// No action is needed now.
-    Wait,
+    NoAction,
     /// The request may be dispatched. If it was set aside for its check, it returns near the head of its
     /// queue.
-    Dispatch(Handle),
-    /// The check found that the MDT does not know the request. Requeue it as for `Dispatch`, then call
+    PassedCheck(Handle),
+    /// The check found that the MDT does not know the request. Requeue it as for `PassedCheck`, then call
     /// [`Mdt::lost_before_dispatch`].
-    Lost(Handle),
+    UnknownAtCheck(Handle),
     /// The MDT knows the request after all, so it returns to the head of its queue.
-    Requeue(Handle),
+    RequeueAtFront(Handle),
     /// The MDT has released the restore's binding to a mover, so any mover may run it.
-    RunAgain(Handle),
+    RequeueUnbound(Handle),
     /// Remove the request from its queue and pass it to [`Mdt::investigate`].
-    Investigate(Handle, LostRequest),
+    Investigate(Handle, Investigation),
     /// A user has cancelled the request, but the cancel has not arrived. It may be stuck behind
     /// `max_requests`.
     Cancel(Handle),
@@ -105,7 +105,7 @@ pub(crate) enum Decision {
     /// Drop the request: the MDT no longer has it, or has it only under a new cookie.
     Drop(Handle),
     /// Drop the request, and record this outcome and status.
-    DropAs(Handle, Outcome, i32),
+    DropWithOutcome(Handle, Outcome, i32),
     /// The error that the request's mover reported is final.
     ErrorIsFinal(Handle, i32),
     /// The request must not run. Fail it with this errno, in the coordinator and at the MDT.
@@ -113,7 +113,7 @@ pub(crate) enum Decision {
     /// Cancel the REMOVE, because its file has a newer ARCHIVE.
     Supersede(Handle),
     /// A restore found no copy, and its file is still released. Call [`Mdt::decide_missing_copy`].
-    NoCopy(ReleasedFile),
+    CopyNotFound(ReleasedFile),
 }
 
 /// The timers of the calls to the MDTs. Timers with equal deadlines fire in the order of the variants.
@@ -128,7 +128,7 @@ pub(super) enum MdtTimer {
     /// The next keepalives are sent.
     KeepAlive,
     /// Requests that an MDT may have forgotten are checked.
-    LostRequest,
+    Investigation,
     /// Failed requests are resubmitted.
     Retry,
 }
@@ -138,7 +138,7 @@ impl Mdt {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::due`] follows.
+    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
     pub(crate) fn disarm(&mut self, timer: MdtTimer) {
         self.timers.clear(&timer);
     }
@@ -150,7 +150,7 @@ impl Mdt {
     /// Updates the state for a request that has entered the table.
     pub(crate) fn admitted(&mut self, cx: &mut Context, handle: Handle) {
         if self.tombstones.remove(&cx.table.at(handle).key()) {
-            cx.table.set(handle, COMPLETED_BEFORE, true);
+            cx.table.set_flags(handle, MAY_BE_DUPLICATE);
         } else {
             self.count_delivery(cx, handle);
         }
@@ -161,8 +161,8 @@ impl Mdt {
     /// Detaches a request that this part had set aside.
     pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         match cx.table.at(handle).state {
-            State::Lost => self.lost.remove(handle),
-            State::Bound => self.bound.remove(handle),
+            State::Investigating => self.investigations.remove(handle),
+            State::BoundToLostMover => self.bound_restores.remove(handle),
             _ => {
                 self.checks.aside.remove(&handle);
             }
@@ -175,7 +175,7 @@ impl Mdt {
         self.forget_check(handle);
         let request = cx.table.at(handle);
         if request.kind == Kind::Archive {
-            self.forget_removed(request.fid, effects);
+            self.forget_removed_copy(request.fid, effects);
         }
     }
 
@@ -218,7 +218,7 @@ impl Mdt {
     }
 
     /// Handles an expired timer. Call it repeatedly until it returns `None`.
-    pub(crate) fn due(
+    pub(crate) fn timer_expired(
         &mut self,
         cx: &mut Context,
         timer: MdtTimer,
@@ -226,12 +226,12 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Option<Decision> {
         match timer {
-            MdtTimer::PendingCompletion => self.completions_due(cx, effects),
-            MdtTimer::Checks => return self.check_due(cx, effects),
-            MdtTimer::Bound => self.bound_due(cx, effects),
+            MdtTimer::PendingCompletion => self.resend_completions(cx, effects),
+            MdtTimer::Checks => return self.repeat_due_check(cx, effects),
+            MdtTimer::Bound => self.advance_bound_restores(cx, effects),
             MdtTimer::KeepAlive => self.keepalive_step(cx, is_mover_alive, effects),
-            MdtTimer::LostRequest => self.send_investigation_queries(cx, effects),
-            MdtTimer::Retry => self.retry_due(cx, effects),
+            MdtTimer::Investigation => self.send_investigation_queries(cx, effects),
+            MdtTimer::Retry => self.resubmit_due_failures(cx, effects),
         }
         None
     }
@@ -247,14 +247,16 @@ impl Mdt {
     ) -> Decision {
         match answer {
             LustreAnswer::KeptAlive { key, number, errno } => {
-                self.kept_alive(cx, MdtReply { key, number, value: errno }, effects)
+                self.keepalive_answered(cx, MdtReply { key, number, value: errno }, effects)
             }
             LustreAnswer::State { key, number, state } => {
-                self.state_answered(cx, MdtReply { key, number, value: state }, effects)
+                self.file_state_answered(cx, MdtReply { key, number, value: state }, effects)
             }
+            // The action that the MDT's persistent log has for the file.
             LustreAnswer::Logged { key, number, logged } => {
                 self.log_answered(cx, MdtReply { key, number, value: logged })
             }
+            // Whether a file is still released. This is asked only after its restore has found no copy.
             LustreAnswer::Released { key, number, released } => {
                 self.missing_copy_answered(MdtReply { key, number, value: released }, effects)
             }
@@ -273,28 +275,31 @@ impl Mdt {
         reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
-        if let Some(decision) = self.bound_requested(cx, reply) {
+        if let Some(decision) = self.bound_resubmission_answered(cx, reply) {
             return decision;
         }
         if self.retry_answered(cx, reply, effects) {
-            return Decision::Wait;
+            return Decision::NoAction;
         }
-        self.request_answered(cx, reply, effects)
+        self.lost_resubmission_answered(cx, reply, effects)
     }
 
     /// # Panics
     /// If an invariant is violated.
     pub(crate) fn check(&self, cx: &Context) {
         self.checks.check(&cx.table);
-        self.bound.check();
-        self.removed.check();
+        self.bound_restores.check();
+        self.removed_copies.check();
         self.pending_completions.check();
-        self.lost.check();
+        self.investigations.check();
         for handle in cx.table.handles() {
             let state = cx.table.at(handle).state;
-            assert_eq!(state == State::Lost, self.lost.of.contains_key(&handle));
+            assert_eq!(state == State::Investigating, self.investigations.by_request.contains_key(&handle));
             assert_eq!(state == State::Checking, self.checks.aside.contains(&handle));
-            assert_eq!(state == State::Bound, self.bound.of.contains_key(&handle));
+            assert_eq!(
+                state == State::BoundToLostMover,
+                self.bound_restores.by_request.contains_key(&handle)
+            );
         }
     }
 }

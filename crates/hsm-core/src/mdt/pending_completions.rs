@@ -24,6 +24,7 @@ use super::MdtTimer;
 use super::{Decision, Mdt};
 use crate::context::{Context, SLICE_SIZE};
 use crate::effect::{Effect, Effects};
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::CancelledBy;
 
@@ -44,16 +45,16 @@ struct PendingCompletion {
     /// Whether the request was cancelled.
     cancelled: bool,
     /// Whether the store has a record of this completion.
-    recorded: bool,
+    has_store_record: bool,
     tries: u32,
 }
 
 /// All pending completions.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCompletions {
-    of: BTreeMap<RequestKey, PendingCompletion>,
+    by_key: BTreeMap<RequestKey, PendingCompletion>,
     /// The completions to send when the timer expires, because they failed or were recovered from the store.
-    again: BTreeSet<RequestKey>,
+    to_resend: BTreeSet<RequestKey>,
     /// Recovered records of pending completions that are to be deleted. Their requests were still in the
     /// store, so they continue as ordinary requests.
     obsolete_records: Vec<RequestKey>,
@@ -73,11 +74,11 @@ impl PendingCompletion {
 
 impl PendingCompletions {
     pub(super) fn len(&self) -> usize {
-        self.of.len()
+        self.by_key.len()
     }
 
     pub(super) fn contains(&self, key: &RequestKey) -> bool {
-        self.of.contains_key(key)
+        self.by_key.contains_key(key)
     }
 
     /// Returns whether a pending completion would damage this file if the file were archived first.
@@ -89,23 +90,23 @@ impl PendingCompletions {
         if completion.is_harmful() {
             self.harmful.insert((key.fid, key.cookie));
         }
-        self.of.insert(key, completion);
+        self.by_key.insert(key, completion);
     }
 
     fn remove(&mut self, key: &RequestKey) -> Option<PendingCompletion> {
-        self.again.remove(key);
+        self.to_resend.remove(key);
         self.harmful.remove(&(key.fid, key.cookie));
-        self.of.remove(key)
+        self.by_key.remove(key)
     }
 
     /// # Panics
     /// If an invariant is violated.
     pub(super) fn check(&self) {
         assert!(
-            self.again.iter().all(|key| self.of.contains_key(key)),
+            self.to_resend.iter().all(|key| self.by_key.contains_key(key)),
             "every completion to be resent must be pending"
         );
-        let harmful = self.of.iter().filter(|(_, completion)| completion.is_harmful());
+        let harmful = self.by_key.iter().filter(|(_, completion)| completion.is_harmful());
         let harmful: BTreeSet<_> = harmful.map(|(key, _)| (key.fid, key.cookie)).collect();
         assert_eq!(harmful, self.harmful, "index of harmful completions");
     }
@@ -148,8 +149,8 @@ impl Mdt {
             return;
         }
 
-        let recorded = self.store_completion(cx, &item, errno, effects);
-        self.send_completion(item, errno, recorded, effects);
+        let has_store_record = self.store_completion(cx, &item, errno, effects);
+        self.send_completion(item, errno, has_store_record, effects);
     }
 
     /// Fails a waiting request at its MDT with `errno`, or with EALREADY if `errno` could damage its file.
@@ -167,7 +168,7 @@ impl Mdt {
     ) {
         let key = item.key();
         self.fail_at_mdt(cx, item, errno, effects);
-        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
+        if let Some(completion) = self.pending_completions.by_key.get_mut(&key) {
             completion.cancelled = true;
         }
     }
@@ -184,6 +185,12 @@ impl Mdt {
             CancelledBy::Operator if cx.table.at(handle).kind == Kind::Archive => EALREADY,
             CancelledBy::Operator => ENOSYS,
         }
+    }
+
+    /// Fails a cancelled request at its MDT with the errno for a cancel of which the MDT has no record.
+    pub(crate) fn fail_without_cancel_record(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+        let errno = self.cancel_error(cx, handle, CancelledBy::Operator);
+        self.fail_at_mdt(cx, cx.table.item(handle), errno, effects);
     }
 
     /// Writes the store record for a pending completion. Call this before the request is removed. Returns
@@ -203,8 +210,8 @@ impl Mdt {
         true
     }
 
-    /// Sends an error completion to the MDT and retries until the MDT replies conclusively. `recorded` is the
-    /// result of [`Self::store_completion`].
+    /// Sends an error completion to the MDT and retries until the MDT replies conclusively.
+    /// `has_store_record` is the result of [`Self::store_completion`].
     ///
     /// # Panics
     /// If `errno` is not positive. Only the mover that did the work may report success; for a restore, the
@@ -214,22 +221,22 @@ impl Mdt {
         &mut self,
         item: ActionItem,
         errno: i32,
-        recorded: bool,
+        has_store_record: bool,
         effects: &mut Effects,
     ) {
         assert!(errno > 0, "the coordinator must not report success for a request");
         let key = item.key();
-        if let Some(completion) = self.pending_completions.of.get_mut(&key) {
-            completion.recorded |= recorded;
+        if let Some(completion) = self.pending_completions.by_key.get_mut(&key) {
+            completion.has_store_record |= has_store_record;
             return;
         }
         effects.visible.push(Effect::EndAtLustre { item: Box::new(item.clone()), errno });
         let cancelled = errno == ECANCELED;
         self.pending_completions
-            .insert(key, PendingCompletion { item, errno, cancelled, recorded, tries: 1 });
+            .insert(key, PendingCompletion { item, errno, cancelled, has_store_record, tries: 1 });
     }
 
-    /// Handles the MDT's reply to a completion.
+    /// Handles the MDT's reply to a completion that the coordinator itself has sent, without a mover.
     ///
     /// `errno` is the result of that call, not the error with which the request was completed. After a
     /// transient error, the completion is sent again, up to `MAX_ATTEMPTS` times in all. Any other reply ends
@@ -241,56 +248,60 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        // The only other completion is the success of a REMOVE whose copy was already gone.
-        let Some(completion) = self.pending_completions.of.get(&key) else {
+        // Only error completions are pending here. The coordinator reports a success only for a REMOVE whose
+        // copy was already gone.
+        let Some(completion) = self.pending_completions.by_key.get(&key) else {
             return self.removal_report_answered(cx, key, errno, effects);
         };
 
         if TRANSIENT_ERRNOS.contains(&errno) && completion.tries < MAX_ATTEMPTS {
-            self.pending_completions.again.insert(key);
+            self.pending_completions.to_resend.insert(key);
             if !self.timers.is_set(&MdtTimer::PendingCompletion) {
                 self.timers.set(MdtTimer::PendingCompletion, cx.now.mono + RETRY_AFTER);
             }
-            return Decision::Wait;
+            return Decision::NoAction;
         }
 
         let cancelled = completion.cancelled || completion.item.action == Action::Cancel;
         self.remove_completion(key, effects);
         match errno {
-            0 => cx.counts.done_cancel += u64::from(cancelled),
+            SUCCESS if cancelled => cx.counts.done_cancel += 1,
+            SUCCESS => {}
             ENOENT => tracing::info!(%key, "MDT no longer knew the request when its completion was reported"),
             _ => tracing::error!(%key, errno, "MDT did not accept the completion of the request; giving up"),
         }
 
-        // If this was the failure of a bound restore, its resubmission follows.
-        self.bound_restore_failed(cx, key, errno, effects)
+        // A restore that was bound to a lost mover is failed only so that it can be resubmitted, which
+        // follows now.
+        self.resubmit_if_bound(cx, key, errno, effects)
     }
 
     fn remove_completion(&mut self, key: RequestKey, effects: &mut Effects) {
-        if self.pending_completions.remove(&key).is_some_and(|completion| completion.recorded) {
+        if self.pending_completions.remove(&key).is_some_and(|completion| completion.has_store_record) {
             effects.record(record_name(key), None);
         }
     }
 
     /// Resends pending completions and deletes obsolete records.
-    pub(super) fn completions_due(&mut self, cx: &Context, effects: &mut Effects) {
+    pub(super) fn resend_completions(&mut self, cx: &Context, effects: &mut Effects) {
         for key in self.pending_completions.obsolete_records.drain(..) {
             effects.record(record_name(key), None);
         }
 
         for _ in 0..SLICE_SIZE {
-            let Some(key) = self.pending_completions.again.pop_first() else { return };
-            let Some(completion) = self.pending_completions.of.get_mut(&key) else { continue };
+            let Some(key) = self.pending_completions.to_resend.pop_first() else { return };
+            let Some(completion) = self.pending_completions.by_key.get_mut(&key) else { continue };
             completion.tries += 1;
             let item = Box::new(completion.item.clone());
             effects.visible.push(Effect::EndAtLustre { item, errno: completion.errno });
         }
-        if !self.pending_completions.again.is_empty() {
+        if !self.pending_completions.to_resend.is_empty() {
             self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
         }
     }
 
-    /// Loads the store record of a pending completion. It is sent as soon as the store has been read.
+    /// Loads the store record of an error completion that the MDT had not accepted before the restart. It is
+    /// sent as soon as the store has been read.
     ///
     /// The stored requests must have been loaded before. If the completion's request is among them, the
     /// record is deleted instead. `name` is the record's name without its prefix.
@@ -304,6 +315,7 @@ impl Mdt {
             return;
         };
         let key = item.key();
+        // This timer sends the completion, or deletes its obsolete record.
         self.timers.set(MdtTimer::PendingCompletion, cx.now.mono);
 
         if cx.table.find(key).is_some() {
@@ -318,11 +330,12 @@ impl Mdt {
         let may_be_archive = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
         let errno = if may_be_archive { EALREADY } else { errno };
 
-        // Reject the claim of a mover that reconnects with this request.
+        // A mover that reconnects with this request must not revive it.
         self.tombstones.add(key, ());
+
         let cancelled = errno == ECANCELED;
         self.pending_completions
-            .insert(key, PendingCompletion { item, errno, cancelled, recorded: true, tries: 0 });
-        self.pending_completions.again.insert(key);
+            .insert(key, PendingCompletion { item, errno, cancelled, has_store_record: true, tries: 0 });
+        self.pending_completions.to_resend.insert(key);
     }
 }

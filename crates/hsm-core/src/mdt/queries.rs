@@ -5,10 +5,14 @@
 //! that query's number.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::RequestKey;
 
 use crate::table::Table;
+
+/// Stands in for the number of a reply that has none. It satisfies any open query.
+pub(super) const ANY_QUERY: u64 = u64::MAX;
 
 /// An MDT's reply to a query about a request.
 #[derive(Debug, Clone, Copy)]
@@ -17,6 +21,11 @@ pub(super) struct MdtReply<T> {
     /// The sequence number of the query.
     pub number: u64,
     pub value: T,
+}
+
+/// Returns the delay before a call is repeated: one second, doubled for each of the earlier `tries`.
+pub(super) fn backoff(tries: u32, longest: Duration) -> Duration {
+    Duration::from_secs(1 << tries.min(16)).min(longest)
 }
 
 /// Holds at most one open query per key, with a value that the caller needs when the reply arrives.

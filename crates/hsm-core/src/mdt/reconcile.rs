@@ -36,35 +36,37 @@ enum Phase {
     Reading,
     /// Scanning the table for requests that were not listed, from this position.
     Comparing(Cursor),
-    Asking,
+    /// Sending a keepalive for each difference.
+    Verifying,
 }
 
 /// A difference between the listing and the coordinator's state.
 #[derive(Debug)]
 enum Difference {
     /// The request is listed as started, but the coordinator does not know it.
-    Missing(Box<Listed>),
+    OnlyAtMdt(Box<Listed>),
     /// The coordinator has the request, but it is not listed.
     Unlisted,
     /// The coordinator has the request, but it is listed as completed.
-    Ended,
+    ListedAsCompleted,
     /// The coordinator has the request, but it is listed as cancelled.
-    Cancelled,
+    ListedAsCancelled,
 }
 
 #[derive(Debug)]
 pub(crate) struct Reconciliation {
-    ask: OperatorCommandId,
+    command_id: OperatorCommandId,
     listing: Listing,
     phase: Phase,
     /// Requests with a later timestamp are not expected in the listing.
-    began: i64,
+    started_at: i64,
     report: Reconciled,
     /// Counts of the requests that the MDTs have not sent to a copytool yet.
-    waiting: Undelivered,
+    undelivered: Undelivered,
     /// A bitmap of the handles of listed requests.
-    listed: Vec<u64>,
-    sequences: BTreeSet<u64>,
+    listed_handles: Vec<u64>,
+    /// The FID sequences in the listing, which show the MDTs that it covers.
+    listed_sequences: BTreeSet<u64>,
     differences: VecDeque<(RequestKey, Difference)>,
     /// The differences that are being verified.
     open_queries: OpenQueries<RequestKey, Difference>,
@@ -73,14 +75,16 @@ pub(crate) struct Reconciliation {
 impl Reconciliation {
     fn mark_listed(&mut self, handle: Handle) {
         let at = handle.index() / 64;
-        if self.listed.len() <= at {
-            self.listed.resize(at + 1, 0);
+        if self.listed_handles.len() <= at {
+            self.listed_handles.resize(at + 1, 0);
         }
-        self.listed[at] |= 1 << (handle.index() % 64);
+        self.listed_handles[at] |= 1 << (handle.index() % 64);
     }
 
     fn is_listed(&self, handle: Handle) -> bool {
-        self.listed.get(handle.index() / 64).is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
+        self.listed_handles
+            .get(handle.index() / 64)
+            .is_some_and(|bits| bits & (1 << (handle.index() % 64)) != 0)
     }
 
     fn add_difference(&mut self, key: RequestKey, difference: Difference) {
@@ -92,7 +96,7 @@ impl Reconciliation {
     }
 
     /// Records a request that the MDT has sent to a copytool and that the coordinator does not have.
-    fn add_missing(&mut self, record: Listed) {
+    fn consider_adopting(&mut self, record: Listed) {
         let key = record.item.key();
         match &self.listing.adopt {
             Adopt::Nothing => {
@@ -106,7 +110,7 @@ impl Reconciliation {
             Adopt::Agent(ours) if !record.agent.is_empty() && record.agent != *ours => {
                 self.report.elsewhere += 1
             }
-            _ => self.add_difference(key, Difference::Missing(Box::new(record))),
+            _ => self.add_difference(key, Difference::OnlyAtMdt(Box::new(record))),
         }
     }
 
@@ -118,23 +122,24 @@ impl Reconciliation {
 }
 
 impl Mdt {
-    /// Handles one step of reading a listing.
+    /// Handles one step of reading an MDT's listing of its requests, which is to be compared with the table.
     ///
-    /// `ask` identifies the listing. After the last step, `reconcile_slice` continues the reconciliation and
+    /// After the last step, `reconcile_slice` continues the reconciliation and
     /// sends the reply.
-    pub(crate) fn reconcile(
+    pub(crate) fn read_listing(
         &mut self,
         cx: &Context,
-        ask: OperatorCommandId,
+        command_id: OperatorCommandId,
         step: Reconcile,
         effects: &mut Effects,
     ) {
         if let Reconcile::Begin(listing) = step {
-            return self.begin_reconciling(cx, ask, listing, effects);
+            return self.begin_reconciling(cx, command_id, listing, effects);
         }
 
         // Ignore the steps of a listing that was refused or replaced.
-        let reading = self.reconciling.take_if(|run| run.ask == ask && run.phase == Phase::Reading);
+        let reading =
+            self.reconciling.take_if(|run| run.command_id == command_id && run.phase == Phase::Reading);
         let Some(mut run) = reading else { return };
 
         match step {
@@ -145,10 +150,9 @@ impl Mdt {
                     self.compare_listed(cx, &mut run, record);
                 }
             }
-            // The listing has this many requests of other file systems.
-            Reconcile::Elsewhere(count) => {
-                run.report.listed += count;
-                run.report.other_file_systems += count;
+            Reconcile::Elsewhere(of_other_file_systems) => {
+                run.report.listed += of_other_file_systems;
+                run.report.other_file_systems += of_other_file_systems;
             }
             Reconcile::End => run.phase = Phase::Comparing(Cursor::default()),
             Reconcile::Abort(reason) => {
@@ -158,7 +162,7 @@ impl Mdt {
                     "reconciliation aborted: the MDT's request listing is incomplete"
                 );
                 // `run` is not put back, so the reconciliation ends here.
-                return refuse(ask, CommandError::ListingAborted(reason), effects);
+                return refuse(command_id, CommandError::ListingAborted(reason), effects);
             }
         }
         self.reconciling = Some(run);
@@ -170,30 +174,30 @@ impl Mdt {
     fn begin_reconciling(
         &mut self,
         cx: &Context,
-        ask: OperatorCommandId,
+        command_id: OperatorCommandId,
         listing: Listing,
         effects: &mut Effects,
     ) {
         match self.reconciling.take() {
             Some(run) if run.phase != Phase::Reading => {
-                refuse(ask, CommandError::ListingInProgress(run.listing.source.clone()), effects);
+                refuse(command_id, CommandError::ListingInProgress(run.listing.source.clone()), effects);
                 self.reconciling = Some(run);
                 return;
             }
-            Some(run) => refuse(run.ask, CommandError::ListingReplaced, effects),
+            Some(run) => refuse(run.command_id, CommandError::ListingReplaced, effects),
             None => {}
         }
 
         let report = Reconciled { source: listing.source.clone(), ..Reconciled::default() };
         self.reconciling = Some(Box::new(Reconciliation {
-            ask,
+            command_id,
             listing,
             phase: Phase::Reading,
-            began: cx.now.wall.0,
+            started_at: cx.now.wall.0,
             report,
-            waiting: Undelivered::default(),
-            listed: Vec::new(),
-            sequences: BTreeSet::new(),
+            undelivered: Undelivered::default(),
+            listed_handles: Vec::new(),
+            listed_sequences: BTreeSet::new(),
             differences: VecDeque::new(),
             open_queries: OpenQueries::default(),
         }));
@@ -205,7 +209,7 @@ impl Mdt {
     fn compare_listed(&self, cx: &Context, run: &mut Reconciliation, record: Listed) {
         let key = record.item.key();
         run.report.listed += 1;
-        run.sequences.insert(key.fid.seq);
+        run.listed_sequences.insert(key.fid.seq);
 
         // Skip cancels: keepalives for the cancelled request reveal them.
         if record.item.action == Action::Cancel {
@@ -218,17 +222,17 @@ impl Mdt {
         // The coordinator does not have the request. The listing may be older than the request's completion.
         match record.status {
             ListedStatus::Cancelled | ListedStatus::Ended => {}
+            // The MDT has not delivered the request yet. It is only counted, for the status.
             ListedStatus::Waiting => {
                 run.report.waiting += 1;
                 if !self.has_completed(key) {
-                    run.waiting.add(key, record.item.action);
+                    run.undelivered.add(key, record.item.action);
                 }
             }
+            // The MDT has sent the request to a copytool, so the daemon may have lost it.
             ListedStatus::Started | ListedStatus::Cancelling => {
                 if !self.has_completed(key) && !self.pending_completions.contains(&key) {
-                    // This becomes a difference only if the listing's `adopt` setting allows adopting the
-                    // request.
-                    run.add_missing(record);
+                    run.consider_adopting(record);
                 }
             }
         }
@@ -241,7 +245,7 @@ impl Mdt {
         let action = request.kind.action();
         self.waiting_at_mdts.delivered(key, action);
         if let Some(run) = &mut self.reconciling {
-            run.waiting.delivered(key, action);
+            run.undelivered.delivered(key, action);
         }
     }
 
@@ -256,15 +260,15 @@ impl Mdt {
         };
 
         // Find the requests that the listing lacks.
-        if let Phase::Comparing(mut at) = run.phase {
-            while let Some(handle) = at.next(&cx.table, budget) {
-                check_unlisted(cx, &mut run, handle);
+        if let Phase::Comparing(mut cursor) = run.phase {
+            while let Some(handle) = cursor.next(&cx.table, budget) {
+                add_difference_if_unlisted(cx, &mut run, handle);
             }
-            run.phase = at.unless_finished(&cx.table).map_or(Phase::Asking, Phase::Comparing);
+            run.phase = cursor.unless_finished(&cx.table).map_or(Phase::Verifying, Phase::Comparing);
         }
 
         // The listing is older than the table, so verify each difference with a keepalive.
-        if run.phase == Phase::Asking {
+        if run.phase == Phase::Verifying {
             while run.open_queries.len() < MAX_UNANSWERED
                 && let Some((key, difference)) = run.differences.pop_front()
             {
@@ -274,8 +278,8 @@ impl Mdt {
 
             // All differences are verified.
             if run.open_queries.len() == 0 {
-                self.waiting_at_mdts = std::mem::take(&mut run.waiting);
-                report(*run, effects);
+                self.waiting_at_mdts = std::mem::take(&mut run.undelivered);
+                send_report(*run, effects);
                 return;
             }
         }
@@ -300,7 +304,8 @@ impl Mdt {
     }
 }
 
-/// Acts on a difference whose request the MDT still has. `errno` is ECANCELED if a user has cancelled it.
+/// Acts on a difference between the listing and the table, after a keepalive has shown that the MDT still has
+/// the request. `errno` is ECANCELED if a user has cancelled it.
 ///
 /// Returns `None` if the reconciliation takes no action. The reply is then handled like that of any
 /// keepalive.
@@ -314,7 +319,7 @@ fn resolve_known_at_mdt(
     let handle = cx.table.find(key);
     match difference {
         // Check the table again, because the request may have arrived since it was listed.
-        Difference::Missing(record) if handle.is_none() => {
+        Difference::OnlyAtMdt(record) if handle.is_none() => {
             let action = record.item.action;
             run.report.adopted += 1;
             run.add_example(format_args!("{key}: {action} was unknown to the coordinator; adopted"));
@@ -323,9 +328,9 @@ fn resolve_known_at_mdt(
             Some(Decision::Adopt { item: Box::new(adopted(*record)), cancelled: errno == ECANCELED })
         }
 
-        // The keepalive can still succeed: a purge that reached no copytool leaves the request in the MDT's
-        // memory (Lustre `hsm_cancel_all_actions`).
-        Difference::Cancelled => {
+        // Trust the listing even if the keepalive has succeeded: a purge that reached no copytool leaves the
+        // request in the MDT's memory (Lustre `hsm_cancel_all_actions`).
+        Difference::ListedAsCancelled => {
             let handle = handle?;
             run.report.dropped += 1;
             run.add_example(format_args!("{key}: cancelled at the MDT; cancelling it in the coordinator"));
@@ -333,14 +338,16 @@ fn resolve_known_at_mdt(
             Some(Decision::Cancel(handle))
         }
 
-        Difference::Missing(_) | Difference::Unlisted | Difference::Ended => {
+        // The listing was outdated: both the MDT and the coordinator have the request.
+        Difference::OnlyAtMdt(_) | Difference::Unlisted | Difference::ListedAsCompleted => {
             run.report.alive += 1;
             None
         }
     }
 }
 
-/// Acts on a difference whose request the MDT does not have.
+/// Acts on a difference between the listing and the table, after a keepalive has shown that the MDT does not
+/// have the request.
 ///
 /// Returns `None` if the reconciliation takes no action. The reply is then handled like that of any
 /// keepalive.
@@ -351,7 +358,9 @@ fn resolve_unknown_at_mdt(
     difference: Difference,
 ) -> Option<Decision> {
     match difference {
-        Difference::Missing(record) => {
+        // The request has completed since it was listed, or predates a restart of the MDT. There is nothing
+        // to adopt.
+        Difference::OnlyAtMdt(record) => {
             let action = record.item.action;
             run.report.stale += 1;
             run.add_example(format_args!(
@@ -361,7 +370,7 @@ fn resolve_unknown_at_mdt(
         }
 
         // A running request stays with its mover until that mover sends `done`.
-        Difference::Ended | Difference::Cancelled => {
+        Difference::ListedAsCompleted | Difference::ListedAsCancelled => {
             let handle = cx.table.find(key).filter(|&handle| cx.table.at(handle).state != State::Running)?;
             run.report.dropped += 1;
             run.add_example(format_args!("{key}: already completed at the MDT; dropped"));
@@ -379,11 +388,11 @@ fn resolve_unknown_at_mdt(
     }
 }
 
-fn refuse(ask: OperatorCommandId, error: CommandError, effects: &mut Effects) {
-    effects.visible.push(Effect::Operator { ask, reply: error.into() });
+fn refuse(command_id: OperatorCommandId, error: CommandError, effects: &mut Effects) {
+    effects.visible.push(Effect::Operator { ask: command_id, reply: error.into() });
 }
 
-fn report(run: Reconciliation, effects: &mut Effects) {
+fn send_report(run: Reconciliation, effects: &mut Effects) {
     let report = run.report;
     tracing::info!(
         source = report.source,
@@ -396,7 +405,7 @@ fn report(run: Reconciliation, effects: &mut Effects) {
         "reconciled with the MDTs"
     );
     let reply = OperatorReply::Reconciled(Box::new(report));
-    effects.visible.push(Effect::Operator { ask: run.ask, reply });
+    effects.visible.push(Effect::Operator { ask: run.command_id, reply });
 }
 
 /// Converts a listed request into the item that the kernel pipe would have delivered.
@@ -425,22 +434,24 @@ fn compare_known(cx: &Context, run: &mut Reconciliation, handle: Handle, record:
 
     match record.status {
         ListedStatus::Waiting | ListedStatus::Started => {}
-        ListedStatus::Cancelling | ListedStatus::Cancelled => run.add_difference(key, Difference::Cancelled),
-        ListedStatus::Ended => run.add_difference(key, Difference::Ended),
+        ListedStatus::Cancelling | ListedStatus::Cancelled => {
+            run.add_difference(key, Difference::ListedAsCancelled)
+        }
+        ListedStatus::Ended => run.add_difference(key, Difference::ListedAsCompleted),
     }
 }
 
 /// Records a difference if the request should have been in the listing but was not.
-fn check_unlisted(cx: &Context, run: &mut Reconciliation, handle: Handle) {
+fn add_difference_if_unlisted(cx: &Context, run: &mut Reconciliation, handle: Handle) {
     let request = cx.table.at(handle);
     // Lost and bound requests are already being handled with the MDT.
-    if matches!(request.state, State::Lost | State::Bound)
-        || request.timestamp >= run.began
+    if matches!(request.state, State::Investigating | State::BoundToLostMover)
+        || request.timestamp >= run.started_at
         || run.is_listed(handle)
     {
         return;
     }
-    if run.listing.all_mdts || run.sequences.contains(&request.fid.seq) {
+    if run.listing.all_mdts || run.listed_sequences.contains(&request.fid.seq) {
         run.add_difference(request.key(), Difference::Unlisted);
     }
 }

@@ -13,13 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_hsm_protocol::action::{Kind, RequestKey};
-use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, TRANSIENT_ERRNOS};
+use coordinatool_hsm_protocol::errno::ENOENT;
 use lustreapi_sys::Fid;
 
-use super::lost_requests::{LostRequest, LostStage};
+use super::lost_requests::{Investigation, InvestigationStage};
+use super::queries::ANY_QUERY;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
 
@@ -41,23 +43,23 @@ struct RemovedCopy {
 /// Files whose copy was removed without the MDT's knowledge.
 #[derive(Debug, Default)]
 pub(crate) struct RemovedCopies {
-    of: BTreeMap<Fid, RemovedCopy>,
+    by_file: BTreeMap<Fid, RemovedCopy>,
     by_age: BTreeSet<(i64, Fid)>,
 }
 
 impl RemovedCopies {
     pub(super) fn contains(&self, fid: Fid) -> bool {
-        self.of.contains_key(&fid)
+        self.by_file.contains_key(&fid)
     }
 
     fn insert(&mut self, fid: Fid, gone: RemovedCopy) {
         self.remove(fid);
-        self.of.insert(fid, gone);
+        self.by_file.insert(fid, gone);
         self.by_age.insert((gone.since, fid));
     }
 
     fn remove(&mut self, fid: Fid) -> bool {
-        let Some(gone) = self.of.remove(&fid) else { return false };
+        let Some(gone) = self.by_file.remove(&fid) else { return false };
         self.by_age.remove(&(gone.since, fid));
         true
     }
@@ -65,9 +67,9 @@ impl RemovedCopies {
     /// # Panics
     /// If an invariant is violated.
     pub(super) fn check(&self) {
-        let ages: BTreeSet<_> = self.of.iter().map(|(&fid, gone)| (gone.since, fid)).collect();
+        let ages: BTreeSet<_> = self.by_file.iter().map(|(&fid, gone)| (gone.since, fid)).collect();
         assert_eq!(ages, self.by_age, "index of removed copies by age");
-        assert!(self.of.len() <= MAX_ENTRIES);
+        assert!(self.by_file.len() <= MAX_ENTRIES);
     }
 }
 
@@ -80,37 +82,40 @@ impl Mdt {
     fn record_removed(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let (fid, _, archive_id) = cx.table.target(handle);
         let gone = RemovedCopy { archive_id, since: cx.now.wall.0 };
-        self.removed.insert(fid, gone);
+        self.removed_copies.insert(fid, gone);
         let value = format!("{archive_id} {}", gone.since);
         effects.record(record_name(fid), Some(value));
 
         let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
-        while let Some(&(since, fid)) = self.removed.by_age.first()
-            && (since < oldest || self.removed.of.len() > MAX_ENTRIES)
+        while let Some(&(since, fid)) = self.removed_copies.by_age.first()
+            && (since < oldest || self.removed_copies.by_file.len() > MAX_ENTRIES)
         {
             tracing::warn!(
                 %fid,
                 "discarding an old record of a removed copy; the MDT may still mark this file as archived"
             );
-            self.forget_removed(fid, effects);
+            self.forget_removed_copy(fid, effects);
         }
     }
 
     /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
-    pub(crate) fn forget_removed(&mut self, fid: Fid, effects: &mut Effects) {
-        if self.removed.remove(fid) {
+    pub(crate) fn forget_removed_copy(&mut self, fid: Fid, effects: &mut Effects) {
+        if self.removed_copies.remove(fid) {
             effects.record(record_name(fid), None);
         }
     }
 
     /// Returns whether the request is a REMOVE whose copy is already gone.
     pub(crate) fn is_copy_gone(&self, cx: &Context, handle: Handle) -> bool {
-        if self.removed.of.is_empty() || cx.table.at(handle).kind != Kind::Remove {
+        if self.removed_copies.by_file.is_empty() || cx.table.at(handle).kind != Kind::Remove {
             return false;
         }
         let (fid, _, archive_id) = cx.table.target(handle);
         let oldest = cx.now.wall.0.saturating_sub(RETENTION.as_nanos() as i64);
-        self.removed.of.get(&fid).is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
+        self.removed_copies
+            .by_file
+            .get(&fid)
+            .is_some_and(|gone| gone.archive_id == archive_id && gone.since >= oldest)
     }
 
     /// Loads the store record of a removed copy.
@@ -119,7 +124,9 @@ impl Mdt {
             Some(RemovedCopy { archive_id: archive_id.parse().ok()?, since: since.parse().ok()? })
         });
         match (fid.parse(), gone) {
-            (Ok(fid), Some(gone)) if self.removed.of.len() < MAX_ENTRIES => self.removed.insert(fid, gone),
+            (Ok(fid), Some(gone)) if self.removed_copies.by_file.len() < MAX_ENTRIES => {
+                self.removed_copies.insert(fid, gone)
+            }
             _ => tracing::error!(
                 name,
                 value,
@@ -132,19 +139,33 @@ impl Mdt {
     /// Handles a successful REMOVE whose completion the MDT rejected with `errno`. Returns an investigation
     /// that repeats the completion, or that resubmits the request if the MDT did not know it. Returns `None`
     /// if too many investigations are in progress.
-    pub(crate) fn unacknowledged_remove(
+    pub(crate) fn record_unacknowledged_remove(
         &mut self,
         cx: &Context,
         handle: Handle,
         errno: i32,
         effects: &mut Effects,
-    ) -> Option<LostRequest> {
+    ) -> Option<Investigation> {
         self.clear_failure(cx.table.target(handle), effects);
         self.record_removed(cx, handle, effects);
-        if self.lost.is_full() {
+        if self.investigations.is_full() {
             return None;
         }
-        Some(LostRequest::new(if errno == ENOENT { LostStage::CheckFile } else { LostStage::ReportRemoval }))
+        Some(Investigation::new(if errno == ENOENT {
+            InvestigationStage::CheckFileAfterAttempt
+        } else {
+            InvestigationStage::ReportRemoval
+        }))
+    }
+
+    /// Ends a REMOVE whose success the MDT has accepted from the coordinator. The MDT now knows that the copy
+    /// is gone, so the record of the removal is no longer needed.
+    fn removal_accepted(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> Decision {
+        // This counts the removes that the coordinator has completed without a mover.
+        cx.counts.removes_told += 1;
+        self.clear_failure(cx.table.target(handle), effects);
+        self.forget_removed_copy(cx.table.at(handle).fid, effects);
+        Decision::DropWithOutcome(handle, Outcome::Done, SUCCESS)
     }
 
     /// Handles the MDT's reply to a success that the coordinator itself has reported for a REMOVE whose copy
@@ -156,25 +177,21 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        // The reply to a completion has no query number, and `u64::MAX` satisfies any open query.
-        let Some(handle) = self.lost_answered(cx, key, u64::MAX, LostStage::ReportRemoval) else {
-            return Decision::Wait;
+        // The reply to a completion has no query number.
+        let Some(handle) =
+            self.close_investigation_query(cx, key, ANY_QUERY, InvestigationStage::ReportRemoval)
+        else {
+            return Decision::NoAction;
         };
-        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
 
         match errno {
-            0 => {
-                cx.counts.removes_told += 1;
-                self.clear_failure(cx.table.target(handle), effects);
-                self.forget_removed(key.fid, effects);
-                return Decision::DropAs(handle, Outcome::Done, 0);
-            }
+            SUCCESS => return self.removal_accepted(cx, handle, effects),
 
             // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
-            ENOENT => self.query_now(cx, handle, LostStage::CheckFile),
-            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+            ENOENT => self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterAttempt),
+            _ if self.should_repeat_call(cx, handle, errno) => {
                 cx.counts.unanswered += 1;
-                self.query_later(cx, handle);
+                self.repeat_query_later(cx, handle);
             }
 
             // The file may still be marked as archived. As a failed request, the REMOVE raises an alert.
@@ -186,9 +203,9 @@ impl Mdt {
                 );
                 cx.counts.given_up += 1;
                 self.add_to_failed(cx, handle, errno, effects);
-                return Decision::DropAs(handle, Outcome::Dropped, errno);
+                return Decision::DropWithOutcome(handle, Outcome::Dropped, errno);
             }
         }
-        Decision::Wait
+        Decision::NoAction
     }
 }

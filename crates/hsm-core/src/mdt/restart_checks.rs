@@ -51,7 +51,7 @@ impl RestartChecks {
     }
 
     /// Records that the MDT knew this ARCHIVE when it was queried at `asked`.
-    pub(super) fn confirm(&mut self, request: &Request, asked: Mono) {
+    pub(super) fn record_no_restart(&mut self, request: &Request, asked: Mono) {
         if self.is_confirmed(request, asked) {
             return;
         }

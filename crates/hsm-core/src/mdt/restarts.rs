@@ -22,15 +22,18 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 
 use super::MdtTimer;
-use super::lost_requests::{FILE_STATE_STAGES, KEEPALIVE_STAGES, LostRequest, LostStage};
+use super::lost_requests::{FILE_STATE_STAGES, Investigation, InvestigationStage, KEEPALIVE_STAGES};
 use super::queries::MdtReply;
 use super::superseded::has_newer_remove;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::{COMPLETED_BEFORE, LISTED, LOST_AT_MDT, MAX_REQUESTS_PER_FILE, State};
+use crate::table::{
+    MAX_REQUESTS_PER_FILE, MAY_BE_DUPLICATE, Request, State, UNCONFIRMED_BY_MDT, UNKNOWN_TO_MDT,
+};
 
 /// The maximum number of unanswered queries about lost requests.
 const MAX_UNANSWERED: usize = 128;
@@ -41,28 +44,28 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 
 impl Mdt {
     /// Sets a detached request aside until it is known whether the MDT still has it.
-    pub(crate) fn investigate(&mut self, cx: &mut Context, handle: Handle, lost: LostRequest) {
+    pub(crate) fn investigate(&mut self, cx: &mut Context, handle: Handle, investigation: Investigation) {
         self.forget_check(handle);
-        cx.table.enter(handle, State::Lost);
-        self.lost.of.insert(handle, LostRequest { since: cx.now.mono, ..lost });
-        self.lost.due.set(handle, cx.now.mono);
-        self.arm_investigations(cx);
+        cx.table.enter(handle, State::Investigating);
+        self.investigations.by_request.insert(handle, Investigation { since: cx.now.mono, ..investigation });
+        self.investigations.next_query.set(handle, cx.now.mono);
+        self.schedule_investigations(cx);
     }
 
     /// Returns whether another investigation can start.
     pub(crate) fn can_investigate(&self, cx: &Context) -> bool {
-        cx.keepalive_interval().is_some() && !self.lost.is_full()
+        cx.keepalive_interval().is_some() && !self.investigations.is_full()
     }
 
-    /// Starts to investigate a detached request that the MDT reported as unknown while it was running. Most
-    /// likely it completed and its `done` was lost with the mover. Returns `false` if too many investigations
-    /// are in progress.
-    pub(crate) fn investigate_requeued(&mut self, cx: &mut Context, handle: Handle) -> bool {
-        let has_room = !self.lost.is_full();
-        if has_room {
-            self.investigate(cx, handle, LostRequest::new(LostStage::First));
-        }
-        has_room
+    pub(crate) fn has_room_for_investigation(&self) -> bool {
+        !self.investigations.is_full()
+    }
+
+    /// Returns whether an investigation should repeat a call that has failed with `errno`. ENOSYS means that
+    /// there is no MDT to call.
+    pub(super) fn should_repeat_call(&self, cx: &Context, handle: Handle, errno: i32) -> bool {
+        (TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS)
+            && self.investigations.may_keep_retrying(handle, cx.now.mono)
     }
 
     /// Marks the waiting ARCHIVEs that are older than a successful REMOVE of their file as already completed.
@@ -70,121 +73,131 @@ impl Mdt {
     ///
     /// Age is compared by cookie, which the file's MDT assigns in ascending order. Time would not work,
     /// because a mover may report the REMOVE long after the MDT has accepted newer requests.
-    pub(crate) fn copy_removed(&mut self, cx: &mut Context, remove: RequestKey) {
+    pub(crate) fn mark_older_archives_as_duplicates(&mut self, cx: &mut Context, remove: RequestKey) {
         for handle in cx.table.of_file(remove.fid, MAX_REQUESTS_PER_FILE) {
             let request = cx.table.at(handle);
             let older = request.cookie < remove.cookie;
             if older && request.kind == Kind::Archive && request.state != State::Running {
-                cx.table.set(handle, COMPLETED_BEFORE, true);
+                cx.table.set_flags(handle, MAY_BE_DUPLICATE);
             }
         }
     }
 
     /// Schedules the next investigation step, unless too many queries are unanswered.
-    pub(crate) fn arm_investigations(&mut self, cx: &Context) {
-        if self.lost.open_queries.len() < MAX_UNANSWERED
-            && let Some(at) = self.lost.due.next()
+    pub(crate) fn schedule_investigations(&mut self, cx: &Context) {
+        if self.investigations.open_queries.len() < MAX_UNANSWERED
+            && let Some(at) = self.investigations.next_query.next()
         {
             // Use a deadline after now, so that the work runs in a separate step.
-            self.timers.set(MdtTimer::LostRequest, at.max(Mono(cx.now.mono.0 + 1)));
+            self.timers.set(MdtTimer::Investigation, at.max(Mono(cx.now.mono.0 + 1)));
         }
     }
 
     /// Schedules the request's next query with exponential backoff.
-    pub(super) fn query_later(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn repeat_query_later(&mut self, cx: &Context, handle: Handle) {
         let longest = cx.keepalive_interval().unwrap_or(CONFIRM_AFTER).max(FIRST_RETRY);
-        if let Some(lost) = self.lost.of.get_mut(&handle) {
-            let wait = FIRST_RETRY.saturating_mul(1 << lost.tries.min(16)).min(longest);
-            lost.tries += 1;
-            self.lost.due.set(handle, cx.now.mono + wait);
+        if let Some(investigation) = self.investigations.by_request.get_mut(&handle) {
+            let wait = FIRST_RETRY.saturating_mul(1 << investigation.tries.min(16)).min(longest);
+            investigation.tries += 1;
+            self.investigations.next_query.set(handle, cx.now.mono + wait);
         }
-        self.arm_investigations(cx);
+        self.schedule_investigations(cx);
     }
 
-    pub(super) fn query_now(&mut self, cx: &Context, handle: Handle, stage: LostStage) {
-        if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = stage;
-            lost.tries = 0;
-            self.lost.due.set(handle, cx.now.mono);
+    pub(super) fn enter_stage(&mut self, cx: &Context, handle: Handle, stage: InvestigationStage) {
+        if let Some(investigation) = self.investigations.by_request.get_mut(&handle) {
+            investigation.stage = stage;
+            investigation.tries = 0;
+            self.investigations.next_query.set(handle, cx.now.mono);
         }
-        self.arm_investigations(cx);
+        self.schedule_investigations(cx);
     }
 
     /// Makes the next call to the MDT for each investigation that is due, until `MAX_UNANSWERED` calls are
     /// unanswered. Depending on the stage, the call is a query, a resubmission, or the successful completion
     /// of a REMOVE.
     pub(super) fn send_investigation_queries(&mut self, cx: &mut Context, effects: &mut Effects) {
-        while self.lost.open_queries.len() < MAX_UNANSWERED {
-            let Some(handle) = self.lost.due.pop(cx.now.mono) else { break };
-            let Some(lost) = self.lost.of.get(&handle) else { continue };
+        while self.investigations.open_queries.len() < MAX_UNANSWERED {
+            let Some(handle) = self.investigations.next_query.pop(cx.now.mono) else { break };
+            let Some(investigation) = self.investigations.by_request.get(&handle) else { continue };
 
-            // The success would complete the restore that has the cookie now.
-            if lost.stage == LostStage::ReportRemoval && self.taken_cookie(handle).is_some() {
-                self.query_now(cx, handle, LostStage::CheckFile);
+            // A restarted MDT has given this REMOVE's cookie to a restore, which the success would complete.
+            // Find out instead whether the file needs a new REMOVE.
+            if investigation.stage == InvestigationStage::ReportRemoval && self.taken_cookie(handle).is_some()
+            {
+                self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterAttempt);
                 continue;
             }
 
-            let number = self.lost.open_queries.open(&mut cx.table, handle, ());
+            let number = self.investigations.open_queries.open(&mut cx.table, handle, ());
             let key = cx.table.at(handle).key();
-            let call = match lost.stage {
-                LostStage::ReportRemoval => {
+            let call = match investigation.stage {
+                InvestigationStage::ReportRemoval => {
                     let item = Box::new(cx.table.item(handle));
-                    effects.visible.push(Effect::EndAtLustre { item, errno: 0 });
+                    effects.visible.push(Effect::EndAtLustre { item, errno: SUCCESS });
                     continue;
                 }
-                LostStage::Confirm | LostStage::Redelivery | LostStage::Acknowledged => {
-                    self.reused_cookies.keepalive(cx, key, number)
+                InvestigationStage::ConfirmLoss
+                | InvestigationStage::AwaitRedelivery
+                | InvestigationStage::ConfirmErrorArrived => self.reused_cookies.keepalive(cx, key, number),
+                InvestigationStage::CheckFileBeforeConfirming
+                | InvestigationStage::CheckFileAfterLoss
+                | InvestigationStage::CheckFileAfterAttempt => LustreCall::State { key, number },
+                InvestigationStage::CheckLogForUnconfirmed | InvestigationStage::CheckLogBeforeResubmit => {
+                    LustreCall::Logged { key, number }
                 }
-                LostStage::First | LostStage::StillNeeded | LostStage::CheckFile => {
-                    LustreCall::State { key, number }
-                }
-                LostStage::Logged | LostStage::StillLogged => LustreCall::Logged { key, number },
-                LostStage::Resubmit | LostStage::Renew => {
+                InvestigationStage::Resubmit | InvestigationStage::ReplaceArchive => {
                     let mut item = Box::new(cx.table.item(handle));
+                    // A REMOVE is marked, so that its new cookie does not put it behind a newer ARCHIVE.
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }
             };
             effects.call_mdt(call);
         }
-        self.arm_investigations(cx);
+        self.schedule_investigations(cx);
     }
 
     /// Handles evidence that the MDT knows a request: a successful keepalive or a repeated delivery.
     ///
     /// A request under investigation usually returns to its queue. For any other request, this only clears
     /// the flags that mark it as unconfirmed or lost.
-    pub(super) fn known_at_mdt(&mut self, cx: &mut Context, handle: Handle) -> Decision {
-        cx.table.set(handle, LISTED, false);
+    pub(super) fn mdt_knows_request(&mut self, cx: &mut Context, handle: Handle) -> Decision {
+        cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
         let state = cx.table.at(handle).state;
         if state == State::Running {
-            cx.table.set(handle, LOST_AT_MDT, false);
+            cx.table.clear_flags(handle, UNKNOWN_TO_MDT);
         }
-        if state != State::Lost {
-            return Decision::Wait;
+        if state != State::Investigating {
+            return Decision::NoAction;
         }
 
         // In most stages, the evidence ends the investigation.
-        let has_open_query = self.lost.open_queries.get(&handle).is_some();
-        let Some(lost) = self.lost.of.get_mut(&handle) else { return Decision::Requeue(handle) };
-        match lost.stage {
-            // A resubmission is in progress and may create a second request. Wait for its reply.
-            LostStage::Resubmit if has_open_query => lost.was_redelivered = true,
-            // The MDT is expected to know the old request.
-            LostStage::Renew => {}
+        let has_open_query = self.investigations.open_queries.get(&handle).is_some();
+        let Some(investigation) = self.investigations.by_request.get_mut(&handle) else {
+            return Decision::RequeueAtFront(handle);
+        };
+        match investigation.stage {
+            // A resubmission is in progress and may create a second request. The request is requeued after
+            // its reply.
+            InvestigationStage::Resubmit if has_open_query => investigation.was_redelivered = true,
+            // This stage replaces a request that the MDT still has, so the evidence changes nothing.
+            InvestigationStage::ReplaceArchive => {}
             // A mover has completed the request, so this evidence may be outdated. Remember it, because it
             // may also be a new delivery.
-            LostStage::CheckFile | LostStage::ReportRemoval => lost.was_redelivered = true,
-            _ => return Decision::Requeue(handle),
+            InvestigationStage::CheckFileAfterAttempt | InvestigationStage::ReportRemoval => {
+                investigation.was_redelivered = true
+            }
+            _ => return Decision::RequeueAtFront(handle),
         }
-        Decision::Wait
+        Decision::NoAction
     }
 
     /// Handles a reply that the MDT does not know a request.
     ///
     /// A waiting request is investigated, unless too many investigations are in progress. `number` is that of
     /// the query, and matters only for a request that is already under investigation.
-    pub(super) fn unknown_at_mdt(
+    pub(super) fn mdt_lacks_request(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -196,238 +209,280 @@ impl Mdt {
             // The request may have just completed, with its `done` still on the way. So only mark it: the
             // mark matters if the mover fails or disappears.
             State::Running => {
-                if !request.has(LOST_AT_MDT) {
+                if !request.has(UNKNOWN_TO_MDT) {
                     tracing::info!(key = %request.key(), "MDT no longer knows a running request");
-                    cx.table.set(handle, LOST_AT_MDT, true);
+                    cx.table.set_flags(handle, UNKNOWN_TO_MDT);
                 }
-                Decision::Wait
+                Decision::NoAction
             }
 
-            State::Queued | State::Oversized | State::WaitsForFile | State::Settling | State::Limited => {
-                if request.has(COMPLETED_BEFORE) && request.kind != Kind::Restore {
-                    // This is a duplicate delivery of a completed request, so it must not be resubmitted.
+            State::Queued
+            | State::Oversized
+            | State::WaitsForFile
+            | State::AwaitingClaim
+            | State::Limited => {
+                if is_duplicate_delivery(request) {
                     self.drop_duplicate_delivery(cx, handle)
-                } else if self.lost.is_full() {
+                } else if self.investigations.is_full() {
                     // The request's next keepalive gets the same reply, and tries again.
-                    Decision::Wait
+                    Decision::NoAction
                 } else {
-                    Decision::Investigate(handle, LostRequest::forgotten())
+                    Decision::Investigate(handle, Investigation::forgotten())
                 }
             }
 
-            State::Lost => self.still_unknown_at_mdt(cx, handle, number, effects),
+            State::Investigating => self.mdt_still_lacks_request(cx, handle, number, effects),
             // These states have their own queries in progress.
-            State::Checking | State::Bound => Decision::Wait,
-            State::Free | State::Detached => Decision::Wait,
+            State::Checking | State::BoundToLostMover => Decision::NoAction,
+            State::Free | State::Detached => Decision::NoAction,
         }
     }
 
     /// Continues an investigation after a keepalive has shown that the MDT does not know the request.
     ///
     /// The reply is ignored unless the investigation is waiting for the keepalive with this `number`.
-    fn still_unknown_at_mdt(
+    fn mdt_still_lacks_request(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         number: u64,
         effects: &mut Effects,
     ) -> Decision {
-        let Some(stage) = self.lost.answered(handle, number, &KEEPALIVE_STAGES) else {
-            return Decision::Wait;
+        let Some(stage) = self.investigations.close_query(handle, number, &KEEPALIVE_STAGES) else {
+            return Decision::NoAction;
         };
         let key = cx.table.at(handle).key();
 
         match stage {
-            // A mover has failed this restore, so the reply suggests that the MDT has received that error.
-            LostStage::Acknowledged => self.completion_acknowledged(cx, handle, effects),
-            LostStage::Confirm => {
+            // A mover has failed this restore. An MDT that has received that error no longer knows the
+            // request.
+            InvestigationStage::ConfirmErrorArrived => self.failed_restore_is_unknown(cx, handle, effects),
+            InvestigationStage::ConfirmLoss => {
                 cx.counts.forgotten_at_mdt += 1;
                 tracing::info!(%key, "MDT confirmed that it does not know the request");
-                self.query_now(cx, handle, LostStage::StillNeeded);
-                Decision::Wait
+                self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterLoss);
+                Decision::NoAction
             }
 
-            // The remaining stage is `Redelivery`: a restore waits for the MDT to deliver it again.
+            // The remaining stage is `AwaitRedelivery`: a restore waits for the MDT to deliver it again.
             _ if self.has_timed_out(cx, handle) => {
                 tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }
             _ => {
-                self.query_later(cx, handle);
-                Decision::Wait
+                self.repeat_query_later(cx, handle);
+                Decision::NoAction
             }
         }
     }
 
     fn has_timed_out(&self, cx: &Context, handle: Handle) -> bool {
-        self.lost
-            .of
+        self.investigations
+            .by_request
             .get(&handle)
-            .is_some_and(|lost| cx.now.mono.since(lost.since) >= investigation_timeout(cx))
+            .is_some_and(|investigation| cx.now.mono.since(investigation.since) >= investigation_timeout(cx))
     }
 
     /// Waits for the MDT to deliver a restore again, as it does after a restart.
     fn await_redelivery(&mut self, cx: &Context, handle: Handle) {
-        if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = LostStage::Redelivery;
+        if let Some(investigation) = self.investigations.by_request.get_mut(&handle) {
+            investigation.stage = InvestigationStage::AwaitRedelivery;
         }
-        self.query_later(cx, handle);
+        self.repeat_query_later(cx, handle);
     }
 
     /// Schedules another keepalive for an investigated request after an inconclusive reply.
-    pub(super) fn not_answered(&mut self, cx: &Context, handle: Handle, number: u64) {
-        if self.lost.answered(handle, number, &KEEPALIVE_STAGES).is_some() {
-            self.query_later(cx, handle);
+    pub(super) fn repeat_keepalive_if_investigated(&mut self, cx: &Context, handle: Handle, number: u64) {
+        if self.investigations.close_query(handle, number, &KEEPALIVE_STAGES).is_some() {
+            self.repeat_query_later(cx, handle);
         }
     }
 
     /// Closes the open query of a request in `stage`. Returns the request, or `None` if it was not waiting
     /// for this reply.
-    pub(super) fn lost_answered(
+    pub(super) fn close_investigation_query(
         &mut self,
         cx: &Context,
         key: RequestKey,
         number: u64,
-        stage: LostStage,
+        stage: InvestigationStage,
     ) -> Option<Handle> {
-        cx.table.find(key).filter(|&handle| self.lost.answered(handle, number, &[stage]).is_some())
+        cx.table
+            .find(key)
+            .filter(|&handle| self.investigations.close_query(handle, number, &[stage]).is_some())
     }
 
     /// Schedules a second keepalive to confirm that the MDT does not know the request.
-    fn confirm(&mut self, cx: &Context, handle: Handle) {
+    fn confirm_loss_later(&mut self, cx: &Context, handle: Handle) {
         let after = cx.keepalive_interval().map_or(CONFIRM_AFTER, |at| at.min(CONFIRM_AFTER));
-        if let Some(lost) = self.lost.of.get_mut(&handle) {
-            lost.stage = LostStage::Confirm;
-            self.lost.due.set(handle, cx.now.mono + after);
+        if let Some(investigation) = self.investigations.by_request.get_mut(&handle) {
+            investigation.stage = InvestigationStage::ConfirmLoss;
+            self.investigations.next_query.set(handle, cx.now.mono + after);
         }
-        self.arm_investigations(cx);
+        self.schedule_investigations(cx);
     }
 
-    /// Continues an investigation with the HSM state of the request's file. The request is dropped unless its
-    /// action is still needed.
+    /// Continues the investigation of a request that the MDT may have forgotten, with the HSM state of its
+    /// file.
     ///
-    /// It is also dropped if it has completed before, or if a newer request for its file supersedes it. The
-    /// reply is ignored if no investigation is waiting for it.
-    pub(super) fn state_answered(
+    /// The request is dropped if its action is no longer needed, or if repeating it would undo a later
+    /// request. The reply is ignored if no investigation is waiting for it.
+    pub(super) fn file_state_answered(
         &mut self,
         cx: &mut Context,
         reply: MdtReply<Result<FileState, i32>>,
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: state } = reply;
-        let Some(handle) = cx.table.find(key) else { return Decision::Wait };
-        let Some(stage) = self.lost.answered(handle, number, &FILE_STATE_STAGES) else {
-            return Decision::Wait;
+        let Some(handle) = cx.table.find(key) else { return Decision::NoAction };
+        let Some(stage) = self.investigations.close_query(handle, number, &FILE_STATE_STAGES) else {
+            return Decision::NoAction;
         };
-        let kind = cx.table.at(handle).kind;
         let is_copy_gone = self.is_copy_gone(cx, handle);
 
-        let is_needed = match state {
-            Ok(state) if is_copy_gone && state.is_released() => {
-                tracing::error!(
-                    %key,
-                    "data lost: the file was released after a mover had removed its archived copy"
-                );
-                false
-            }
-            Ok(state) => is_action_needed(kind, state),
-            // The copy of a deleted file may still have to be removed.
-            Err(ENOENT) => kind == Kind::Remove && !is_copy_gone,
-            // Without evidence that the action was done, assume that it is still needed.
-            Err(_) if stage != LostStage::CheckFile => true,
-            // A mover has already run the request, so it is repeated only with evidence that it is needed.
-            Err(errno) => {
-                cx.counts.unanswered += 1;
-                if errno != ENOSYS && !self.has_timed_out(cx, handle) {
-                    self.query_later(cx, handle);
-                    return Decision::Wait;
-                }
-                tracing::warn!(
-                    %key, errno,
-                    "cannot query the file's state to find out why the request failed; treating the failure \
-                     as final"
-                );
-                false
+        let is_needed = match self.need_for_action(cx, handle, stage, state) {
+            ActionNeed::Needed => true,
+            ActionNeed::NotNeeded => false,
+            ActionNeed::QueryAgain => {
+                self.repeat_query_later(cx, handle);
+                return Decision::NoAction;
             }
         };
 
-        // Our mover has failed, and yet the action is done.
-        if stage == LostStage::CheckFile && state.is_ok() && !is_needed && !is_copy_gone {
-            self.lost.second_copytool.count_request_done_elsewhere(cx.now.mono);
+        // The action is done although our mover has failed, so a second copytool may have done it.
+        if stage == InvestigationStage::CheckFileAfterAttempt && state.is_ok() && !is_needed && !is_copy_gone
+        {
+            self.investigations.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
 
-        // Do not resubmit a request that has completed before. This does not apply to restores, which the MDT
-        // delivers again by itself.
-        let has_completed_before = kind != Kind::Restore && cx.table.at(handle).has(COMPLETED_BEFORE);
-        if !is_needed || has_completed_before {
+        if !is_needed || is_duplicate_delivery(cx.table.at(handle)) {
+            // No further REMOVE follows that would report the removal to the MDT.
             if is_copy_gone {
-                self.forget_removed(key.fid, effects);
+                self.forget_removed_copy(key.fid, effects);
             }
             self.end_copy_search(cx, handle, effects);
             return Decision::Drop(handle);
         }
 
-        // A resubmission would put the request behind a newer one that undoes it.
-        let is_outdated = match kind {
-            Kind::Remove => self.is_superseded(cx, handle),
-            Kind::Archive => stage != LostStage::First && has_newer_remove(cx, key),
-            Kind::Restore => false,
-        };
-        if is_outdated {
+        if self.would_undo_newer_request(cx, handle, stage) {
             tracing::info!(%key, "not resubmitting the request: a newer request for its file supersedes it");
             self.end_copy_search(cx, handle, effects);
             return Decision::Drop(handle);
         }
 
         self.continue_with_needed_request(cx, handle, stage);
-        Decision::Wait
+        Decision::NoAction
+    }
+
+    /// Decides whether an investigated request still has to run, from the HSM state of its file or the errno
+    /// of that query. Also logs the loss of a file's data, and counts an unanswered query.
+    fn need_for_action(
+        &self,
+        cx: &mut Context,
+        handle: Handle,
+        stage: InvestigationStage,
+        state: Result<FileState, i32>,
+    ) -> ActionNeed {
+        let key = cx.table.at(handle).key();
+        let kind = cx.table.at(handle).kind;
+        let is_copy_gone = self.is_copy_gone(cx, handle);
+
+        match state {
+            Ok(state) if is_copy_gone && state.is_released() => {
+                tracing::error!(
+                    %key,
+                    "data lost: the file was released after a mover had removed its archived copy"
+                );
+                ActionNeed::NotNeeded
+            }
+            Ok(state) if is_action_needed(kind, state) => ActionNeed::Needed,
+            Ok(_) => ActionNeed::NotNeeded,
+
+            // The file was deleted, but its copy may still have to be removed.
+            Err(ENOENT) if kind == Kind::Remove && !is_copy_gone => ActionNeed::Needed,
+            Err(ENOENT) => ActionNeed::NotNeeded,
+
+            // Without evidence that the action was done, assume that it is still needed.
+            Err(_) if stage != InvestigationStage::CheckFileAfterAttempt => ActionNeed::Needed,
+            // A mover has already run the request, so it is repeated only with evidence that it is needed.
+            Err(errno) => {
+                cx.counts.unanswered += 1;
+                // ENOSYS means that there is no MDT to query.
+                if errno != ENOSYS && !self.has_timed_out(cx, handle) {
+                    return ActionNeed::QueryAgain;
+                }
+                tracing::warn!(
+                    %key, errno,
+                    "cannot query the file's state to find out why the request failed; treating the failure \
+                     as final"
+                );
+                ActionNeed::NotNeeded
+            }
+        }
+    }
+
+    /// Returns whether a resubmission, which gets a new cookie, would run after a newer request for the file
+    /// and undo it.
+    fn would_undo_newer_request(&self, cx: &Context, handle: Handle, stage: InvestigationStage) -> bool {
+        let request = cx.table.at(handle);
+        match request.kind {
+            Kind::Remove => self.is_superseded(cx, handle),
+            // Until the loss is confirmed, the ARCHIVE may still run under its own cookie, before the REMOVE.
+            Kind::Archive => {
+                stage != InvestigationStage::CheckFileBeforeConfirming && has_newer_remove(cx, request.key())
+            }
+            Kind::Restore => false,
+        }
     }
 
     /// Starts the next stage of an investigation, after the query of `stage` has shown that the action is
     /// still needed.
-    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: LostStage) {
+    fn continue_with_needed_request(&mut self, cx: &mut Context, handle: Handle, stage: InvestigationStage) {
         let request = cx.table.at(handle);
         let key = request.key();
 
         match stage {
-            // One reply does not prove the loss. A request from a saved list may not even belong to this MDT.
-            LostStage::First if request.has(LISTED) => self.query_now(cx, handle, LostStage::Logged),
-            // Send a second keepalive after a delay.
-            LostStage::First => self.confirm(cx, handle),
+            // The MDT has reported the request as unknown once. A request from a saved list may not even
+            // belong to this MDT, which its log reveals.
+            InvestigationStage::CheckFileBeforeConfirming if request.has(UNCONFIRMED_BY_MDT) => {
+                self.enter_stage(cx, handle, InvestigationStage::CheckLogForUnconfirmed)
+            }
+            // One reply does not prove the loss: an MDT that failed to deliver a list reports its requests as
+            // unknown until it sends them again.
+            InvestigationStage::CheckFileBeforeConfirming => self.confirm_loss_later(cx, handle),
 
             // The MDT has confirmed the loss.
-            LostStage::StillNeeded => match request.kind {
+            InvestigationStage::CheckFileAfterLoss => match request.kind {
                 Kind::Restore => {
                     tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
                     self.await_redelivery(cx, handle);
                 }
-                // The REMOVE may have completed in another term, and the file may have been archived again
-                // since.
+                // With failover, the REMOVE may have completed under another daemon, and the file may have
+                // been archived again since. The MDT's log has the REMOVE only if it is still open.
                 Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
-                    self.query_now(cx, handle, LostStage::StillLogged);
+                    self.enter_stage(cx, handle, InvestigationStage::CheckLogBeforeResubmit);
                 }
                 Kind::Remove | Kind::Archive => {
                     tracing::info!(%key, "MDT has forgotten the request; resubmitting it");
-                    self.query_now(cx, handle, LostStage::Resubmit);
+                    self.enter_stage(cx, handle, InvestigationStage::Resubmit);
                 }
             },
 
-            // The remaining stage is `CheckFile`: a mover has run the request.
+            // The remaining stage is `CheckFileAfterAttempt`: a mover has run the request, and the MDT has
+            // not accepted its result.
             _ => {
-                let lost = self.lost.of.get_mut(&handle);
-                let may_be_redelivered = lost.is_some_and(|lost| std::mem::take(&mut lost.was_redelivered));
-                if may_be_redelivered {
+                if self.investigations.take_redelivery(handle) {
                     tracing::info!(
                         %key,
                         "request is still needed and the MDT may have delivered it again; checking with the \
                          MDT"
                     );
-                    self.query_now(cx, handle, LostStage::Confirm);
+                    self.enter_stage(cx, handle, InvestigationStage::ConfirmLoss);
                 } else {
                     cx.counts.forgotten_at_mdt += 1;
                     tracing::info!(%key, "request is still needed but unknown to the MDT; resubmitting it");
-                    self.query_now(cx, handle, LostStage::Resubmit);
+                    self.enter_stage(cx, handle, InvestigationStage::Resubmit);
                 }
             }
         }
@@ -443,32 +498,35 @@ impl Mdt {
     ) -> Decision {
         let MdtReply { key, number, value: logged } = reply;
         // The same query is used with failover, before a forgotten REMOVE is resubmitted.
-        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::StillLogged) {
+        if let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::CheckLogBeforeResubmit)
+        {
             return self.resubmit_if_logged(cx, handle, logged);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Logged) else {
-            return Decision::Wait;
+        let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::CheckLogForUnconfirmed)
+        else {
+            return Decision::NoAction;
         };
         let action = cx.table.at(handle).kind.action();
         match logged {
             // The request is real. Continue as for any request that the MDT has reported as unknown once.
             Ok(Some(logged)) if logged == action => {
-                cx.table.set(handle, LISTED, false);
-                self.confirm(cx, handle);
+                cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
+                self.confirm_loss_later(cx, handle);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.repeat_query_later(cx, handle),
             // The log has no action or another one for the file, or the query has failed permanently.
             _ => {
                 tracing::warn!(
                     %key, %action,
                     "dropping a request that a list or a mover reported: its MDT does not know it"
                 );
-                cx.counts.late_deliveries += 1;
-                return Decision::Drop(handle);
+                return drop_as_outdated(cx, handle);
             }
         }
-        Decision::Wait
+        Decision::NoAction
     }
 
     /// Resubmits a REMOVE that the MDT has forgotten but still logs, and drops one that has completed.
@@ -483,12 +541,12 @@ impl Mdt {
     ) -> Decision {
         let key = cx.table.at(handle).key();
         match logged {
-            // A deleted file cannot have a newer copy.
+            // The REMOVE is still open, or its file was deleted and so cannot have a newer copy.
             Ok(Some(Action::Remove)) | Err(ENOENT) => {
                 tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
-                self.query_now(cx, handle, LostStage::Resubmit);
+                self.enter_stage(cx, handle, InvestigationStage::Resubmit);
             }
-            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.query_later(cx, handle),
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.repeat_query_later(cx, handle),
 
             // Without evidence that the REMOVE is still open, a resubmission could delete a newer copy.
             _ => {
@@ -496,11 +554,10 @@ impl Mdt {
                     %key,
                     "dropping a REMOVE that is not in the MDT's log: it has probably completed"
                 );
-                cx.counts.late_deliveries += 1;
-                return Decision::Drop(handle);
+                return drop_as_outdated(cx, handle);
             }
         }
-        Decision::Wait
+        Decision::NoAction
     }
 
     /// Handles the MDT's reply to the resubmission of a lost request.
@@ -508,42 +565,48 @@ impl Mdt {
     /// The old request is dropped if the MDT has accepted the new one or has rejected it permanently. After a
     /// transient error, the resubmission is repeated for up to a week. The reply is ignored if no
     /// investigation is waiting for it.
-    pub(super) fn request_answered(
+    pub(super) fn lost_resubmission_answered(
         &mut self,
         cx: &mut Context,
         reply: MdtReply<i32>,
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
-        // An ARCHIVE that is not lost is also resubmitted, if a REMOVE has cleared its file's flag `exists`.
-        if let Some(handle) = self.lost_answered(cx, key, number, LostStage::Renew) {
-            return self.renewal_answered(cx, handle, errno, effects);
+        // The same call also replaces an ARCHIVE that the MDT still has, which is handled differently.
+        if let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::ReplaceArchive)
+        {
+            return self.replacement_answered(cx, handle, errno, effects);
         }
 
-        let Some(handle) = self.lost_answered(cx, key, number, LostStage::Resubmit) else {
-            return Decision::Wait;
+        let Some(handle) = self.close_investigation_query(cx, key, number, InvestigationStage::Resubmit)
+        else {
+            return Decision::NoAction;
         };
-        let was_redelivered = self.lost.of.get(&handle).is_some_and(|lost| lost.was_redelivered);
-        let is_transient = TRANSIENT_ERRNOS.contains(&errno) || errno == ENOSYS;
+        let was_redelivered = self
+            .investigations
+            .by_request
+            .get(&handle)
+            .is_some_and(|investigation| investigation.was_redelivered);
 
         match errno {
             // The MDT has delivered the old request in the meantime, so that one still has to run.
             _ if was_redelivered => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
-                Decision::Requeue(handle)
+                Decision::RequeueAtFront(handle)
             }
 
             // The new request arrives with a cookie of its own.
-            0 => {
+            SUCCESS => {
                 tracing::info!(%key, "resubmitted the forgotten request");
                 cx.counts.requested_again += 1;
                 Decision::Drop(handle)
             }
 
-            _ if is_transient && self.lost.may_keep_retrying(handle, cx.now.mono) => {
+            _ if self.should_repeat_call(cx, handle, errno) => {
                 cx.counts.unanswered += 1;
-                self.query_later(cx, handle);
-                Decision::Wait
+                self.repeat_query_later(cx, handle);
+                Decision::NoAction
             }
 
             ENOENT => {
@@ -561,16 +624,19 @@ impl Mdt {
                 tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;
                 self.add_to_failed(cx, handle, errno, effects);
-                Decision::DropAs(handle, Outcome::Dropped, errno)
+                Decision::DropWithOutcome(handle, Outcome::Dropped, errno)
             }
         }
     }
 
-    /// Handles the MDT's reply to the resubmission of an ARCHIVE that it still has.
+    /// Handles the MDT's reply to the new request that replaces an ARCHIVE which it still has.
+    ///
+    /// The replacement is needed because a REMOVE has cleared the file's flag `exists`. The MDT sets that
+    /// flag only when it sends a request, and never marks a file without it dirty.
     ///
     /// The old request is failed with EALREADY even if the resubmission succeeded. Only a transient error
     /// keeps it: the resubmission is then repeated for up to a week.
-    fn renewal_answered(
+    fn replacement_answered(
         &mut self,
         cx: &mut Context,
         handle: Handle,
@@ -579,10 +645,12 @@ impl Mdt {
     ) -> Decision {
         match errno {
             // ENOENT means that the file was deleted.
-            0 | ENOENT => {}
-            _ if TRANSIENT_ERRNOS.contains(&errno) && self.lost.may_keep_retrying(handle, cx.now.mono) => {
-                self.query_later(cx, handle);
-                return Decision::Wait;
+            SUCCESS | ENOENT => {}
+            _ if TRANSIENT_ERRNOS.contains(&errno)
+                && self.investigations.may_keep_retrying(handle, cx.now.mono) =>
+            {
+                self.repeat_query_later(cx, handle);
+                return Decision::NoAction;
             }
             _ => {
                 tracing::error!(
@@ -605,11 +673,32 @@ impl Mdt {
         dfid: Fid,
         effects: &mut Effects,
     ) -> Decision {
-        match self.known_at_mdt(cx, handle) {
-            Decision::Wait => self.bound_redelivered(cx, handle, dfid, effects),
+        match self.mdt_knows_request(cx, handle) {
+            Decision::NoAction => self.bound_restore_redelivered(cx, handle, dfid, effects),
             decision => decision,
         }
     }
+}
+
+/// Whether an investigated request still has to run.
+enum ActionNeed {
+    Needed,
+    NotNeeded,
+    /// The MDT could not report the file's state.
+    QueryAgain,
+}
+
+/// Returns whether a request that the MDT does not know is a second delivery of completed work, which must
+/// not be resubmitted. A restore is exempt: a restarting MDT does not yet know the ones that it will deliver
+/// again.
+fn is_duplicate_delivery(request: &Request) -> bool {
+    request.has(MAY_BE_DUPLICATE) && request.kind != Kind::Restore
+}
+
+/// Drops a request that is no longer open at its MDT. It is counted with the duplicate deliveries.
+fn drop_as_outdated(cx: &mut Context, handle: Handle) -> Decision {
+    cx.counts.late_deliveries += 1;
+    Decision::Drop(handle)
 }
 
 /// Returns whether an action is still needed for a file in this state.

@@ -21,6 +21,7 @@ use super::{Completion, Mdt};
 use crate::collections::Deadlines;
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Attempt;
 use crate::table::MAX_REQUESTS_PER_FILE;
@@ -43,19 +44,33 @@ const MAX_RESUBMISSIONS: u32 = 1440;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FollowUp {
     /// Run it again without a resubmission, because the MDT has delivered it again.
-    Again,
+    RunAgain,
     /// The mover found no copy, so try another mover.
     OtherMover,
     /// Resubmit it, up to `retry_limit` times.
     Retry,
     /// Like `Retry`, but the archive may be at fault, so ENOENT does not mean that the file was deleted.
-    Suspect,
+    RetryArchiveSuspected,
     /// Resubmit it regardless of `retry_limit`, because its archive is at fault.
-    Resume,
+    RetryWithoutLimit,
     /// Keep it for an operator.
     GiveUp,
     /// Like `GiveUp`, for a restore that found no copy.
-    NoCopy,
+    AwaitCopySearch,
+}
+
+impl FollowUp {
+    /// Returns whether the error may have come from the archive. ENOENT then does not prove that the file was
+    /// deleted.
+    fn may_involve_archive(self) -> bool {
+        match self {
+            Self::OtherMover
+            | Self::RetryArchiveSuspected
+            | Self::RetryWithoutLimit
+            | Self::AwaitCopySearch => true,
+            Self::RunAgain | Self::Retry | Self::GiveUp => false,
+        }
+    }
 }
 
 /// All failed requests.
@@ -117,7 +132,7 @@ impl Failures {
         self.next += 1;
         failure.order = self.next;
         self.order.insert(self.next, target);
-        if failure.missing.is_none() {
+        if failure.path_of_lost_copy.is_none() {
             self.expendable.insert(self.next);
         }
         let stage = failure.stage;
@@ -150,13 +165,13 @@ fn failed_attempt(cx: &Context, Completion { handle, mover, status }: Completion
 }
 
 /// Returns whether and when a request that has just failed is resubmitted.
-fn stage_after_failure(cx: &Context, failure: &Failure, then: FollowUp) -> RetryStage {
-    let counted_failures = failure.failures - failure.spared;
-    let may_retry = match then {
-        FollowUp::Again | FollowUp::OtherMover => return RetryStage::Retrying,
-        FollowUp::Retry | FollowUp::Suspect => counted_failures <= cx.config.retry_limit,
-        FollowUp::Resume => true,
-        FollowUp::GiveUp | FollowUp::NoCopy => false,
+fn stage_after_failure(cx: &Context, failure: &Failure, follow_up: FollowUp) -> RetryStage {
+    let counted_failures = failure.failures - failure.uncounted_failures;
+    let may_retry = match follow_up {
+        FollowUp::RunAgain | FollowUp::OtherMover => return RetryStage::Retrying,
+        FollowUp::Retry | FollowUp::RetryArchiveSuspected => counted_failures <= cx.config.retry_limit,
+        FollowUp::RetryWithoutLimit => true,
+        FollowUp::GiveUp | FollowUp::AwaitCopySearch => false,
     };
 
     // With truncated data, the retry would not be the request that the user made.
@@ -181,25 +196,24 @@ impl Mdt {
         self.record_failure(cx, Completion { handle, mover: "", status: errno }, FollowUp::GiveUp, effects);
     }
 
-    /// Adds a failed attempt to the list of failed requests, and schedules the retry that `then` allows.
+    /// Adds a failed attempt to the list of failed requests, and schedules the retry that `follow_up` allows.
     ///
-    /// For a cancelled request, for a deleted file, or if `dead_letters` is 0, it adds nothing and deletes
+    /// For a cancelled request, for a deleted file, or if the list is disabled, it adds nothing and deletes
     /// the existing entry instead. If the list is full, an older entry is dropped.
     pub(super) fn record_failure(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
-        then: FollowUp,
+        follow_up: FollowUp,
         effects: &mut Effects,
     ) {
         let Completion { handle, status: errno, .. } = completion;
         let target = cx.table.target(handle);
 
-        // A cancelled request and a request for a deleted file need no retry. With the other follow-ups,
-        // ENOENT may have come from the archive.
-        let is_file_deleted =
-            errno == ENOENT && matches!(then, FollowUp::Again | FollowUp::Retry | FollowUp::GiveUp);
-        if errno == ECANCELED || is_file_deleted || cx.config.dead_letters == 0 {
+        // A cancelled request and a request for a deleted file need no retry.
+        let is_file_deleted = errno == ENOENT && !follow_up.may_involve_archive();
+        let is_list_disabled = cx.config.dead_letters == 0;
+        if errno == ECANCELED || is_file_deleted || is_list_disabled {
             return self.clear_failure(target, effects);
         }
 
@@ -210,18 +224,18 @@ impl Mdt {
             self.drop_oldest_failed(cx, effects);
         }
 
-        // The new entry itself is dropped if the list is full of reports of lost copies.
+        // A full list keeps its reports of lost copies, so it may have dropped the new entry at once.
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
-        failure.failed(item, truncated, failed_attempt(cx, completion));
+        failure.add_attempt(item, truncated, failed_attempt(cx, completion));
         // The archive is at fault, so this failure does not count against `retry_limit`.
-        if then == FollowUp::Resume {
-            failure.spared += 1;
+        if follow_up == FollowUp::RetryWithoutLimit {
+            failure.uncounted_failures += 1;
         }
 
-        let stage = stage_after_failure(cx, failure, then);
+        let stage = stage_after_failure(cx, failure, follow_up);
         match stage {
-            // `decide_missing_copy` logs the result of the search for a copy.
-            RetryStage::GivenUp if then != FollowUp::NoCopy => {
+            // A restore without a copy may still be passed to another mover, so its result is logged later.
+            RetryStage::GivenUp if follow_up != FollowUp::AwaitCopySearch => {
                 tracing::warn!(
                     key = %failure.item.key(), errno, failures = failure.failures,
                     "request failed and will not be retried automatically; see `ctool request failed`"
@@ -230,8 +244,8 @@ impl Mdt {
             RetryStage::Waiting(_) => cx.counts.retries_planned += 1,
             _ => {}
         }
-        self.move_failure(cx, target, stage, effects);
-        self.arm_retries(cx);
+        self.set_and_store_stage(cx, target, stage, effects);
+        self.schedule_retries(cx);
     }
 
     /// Schedules retries for requests whose failures turned out to be caused by their archive.
@@ -241,17 +255,17 @@ impl Mdt {
             let given_up =
                 |failure: &&mut Failure| failure.stage == RetryStage::GivenUp && !failure.truncated;
             if let Some(failure) = self.failed.all.get_mut(target).filter(given_up) {
-                failure.spared = failure.failures;
-                self.move_failure(cx, *target, RetryStage::Waiting(due), effects);
+                failure.uncounted_failures = failure.failures;
+                self.set_and_store_stage(cx, *target, RetryStage::Waiting(due), effects);
             }
         }
-        self.arm_retries(cx);
+        self.schedule_retries(cx);
     }
 
     /// Resubmits a failed request without a delay.
     pub(super) fn retry_now(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
-        self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
-        self.arm_retries(cx);
+        self.set_and_store_stage(cx, target, RetryStage::Waiting(cx.now.mono), effects);
+        self.schedule_retries(cx);
     }
 
     /// Resubmits the failed ARCHIVEs of an archive that an operator has resumed, without waiting for
@@ -263,9 +277,9 @@ impl Mdt {
         let targets: Vec<Target> =
             targets.filter(|&(_, kind, id)| kind == Kind::Archive && id == archive_id).collect();
         for target in targets {
-            self.move_failure(cx, target, RetryStage::Waiting(cx.now.mono), effects);
+            self.set_and_store_stage(cx, target, RetryStage::Waiting(cx.now.mono), effects);
         }
-        self.retry_due(cx, effects);
+        self.resubmit_due_failures(cx, effects);
     }
 
     /// Corrects a failure that was marked as being retried, when the presumed new attempt was only the failed
@@ -277,10 +291,10 @@ impl Mdt {
         else {
             return;
         };
-        let again = failure.failures - failure.spared <= limit && !failure.truncated;
+        let again = failure.failures - failure.uncounted_failures <= limit && !failure.truncated;
         let stage = if again { RetryStage::Waiting(cx.now.mono) } else { RetryStage::GivenUp };
-        self.move_failure(cx, target, stage, effects);
-        self.arm_retries(cx);
+        self.set_and_store_stage(cx, target, stage, effects);
+        self.schedule_retries(cx);
     }
 
     /// Deletes a failure after its action has succeeded or is no longer needed.
@@ -321,7 +335,13 @@ impl Mdt {
         }
     }
 
-    fn move_failure(&mut self, cx: &Context, target: Target, stage: RetryStage, effects: &mut Effects) {
+    fn set_and_store_stage(
+        &mut self,
+        cx: &Context,
+        target: Target,
+        stage: RetryStage,
+        effects: &mut Effects,
+    ) {
         self.failed.set_stage(target, stage);
         self.store_failure(cx, &target, effects);
     }
@@ -340,7 +360,7 @@ impl Mdt {
                 if self.failed.all.len() < cx.config.dead_letters {
                     self.failed.remove(&target);
                     self.failed.add(target, failure);
-                    self.arm_retries(cx);
+                    self.schedule_retries(cx);
                 }
             }
             Ok(_) => tracing::error!(
@@ -357,7 +377,7 @@ impl Mdt {
         }
     }
 
-    fn arm_retries(&mut self, cx: &Context) {
+    fn schedule_retries(&mut self, cx: &Context) {
         // At the limit, the next reply from an MDT sets the timer again.
         let has_room = self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
         let due = if has_room { self.failed.due.next() } else { None };
@@ -365,13 +385,13 @@ impl Mdt {
     }
 
     /// Resubmits the failed requests that are due.
-    pub(super) fn retry_due(&mut self, cx: &mut Context, effects: &mut Effects) {
+    pub(super) fn resubmit_due_failures(&mut self, cx: &mut Context, effects: &mut Effects) {
         while self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS
             && let Some(target) = self.failed.due.pop(cx.now.mono)
         {
             self.resubmit_failed(cx, target, effects);
         }
-        self.arm_retries(cx);
+        self.schedule_retries(cx);
     }
 
     /// Resubmits a failed request whose retry is due. Nothing is sent if the table already has a request for
@@ -385,10 +405,10 @@ impl Mdt {
             return self.failed.set_stage(target, RetryStage::Retrying);
         }
 
-        // The retry would get a new cookie, and undo the newer request. If that one succeeds, it deletes this
-        // entry.
+        // A retry gets a new cookie. It would run after a newer opposite request for the file, such as a
+        // REMOVE after this ARCHIVE, and undo it. If that request succeeds, it deletes this entry.
         if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key())) {
-            return self.move_failure(cx, target, RetryStage::GivenUp, effects);
+            return self.set_and_store_stage(cx, target, RetryStage::GivenUp, effects);
         }
 
         self.failed.set_stage(target, RetryStage::Resubmitting);
@@ -400,6 +420,7 @@ impl Mdt {
             "resubmitting a failed request to the MDT"
         );
 
+        // A REMOVE is marked, so that its new cookie does not put it behind a newer ARCHIVE.
         let mut item = Box::new(failure.item.clone());
         self.prepare_resubmission(cx, &mut item, effects);
         effects.call_mdt(LustreCall::Request { item, number });
@@ -424,10 +445,10 @@ impl Mdt {
             return true;
         };
 
-        failure.refused = (errno != 0).then_some(errno);
+        failure.refused = (errno != SUCCESS).then_some(errno);
         let stage = match errno {
             // The entry stays until the new request succeeds, so that its failures add up.
-            0 => {
+            SUCCESS => {
                 failure.resubmission_count = 0;
                 cx.counts.retried += 1;
                 RetryStage::Retrying
@@ -445,10 +466,10 @@ impl Mdt {
             if stage == RetryStage::GivenUp {
                 tracing::warn!(%key, errno, "MDT rejected the retry of a failed request; giving up");
             }
-            self.move_failure(cx, target, stage, effects);
+            self.set_and_store_stage(cx, target, stage, effects);
         }
 
-        self.arm_retries(cx);
+        self.schedule_retries(cx);
         true
     }
 
@@ -467,15 +488,15 @@ impl Mdt {
             let Some(failure) = self.failed.all.get_mut(&target) else { continue };
             count += 1;
             // Reset the budget of automatic retries.
-            failure.spared = failure.failures;
+            failure.uncounted_failures = failure.failures;
             failure.resubmission_count = 0;
-            failure.without_copy.clear();
+            failure.tried_movers.clear();
             if failure.stage != RetryStage::Resubmitting {
                 self.failed.set_stage(target, RetryStage::Waiting(cx.now.mono));
             }
             self.store_failure(cx, &target, effects);
         }
-        self.retry_due(cx, effects);
+        self.resubmit_due_failures(cx, effects);
         count
     }
 
@@ -489,7 +510,7 @@ impl Mdt {
         for target in targets {
             self.clear_failure(target, effects);
         }
-        self.arm_retries(cx);
+        self.schedule_retries(cx);
         count
     }
 }

@@ -28,7 +28,7 @@ use lustreapi_sys::Fid;
 use super::Mdt;
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::errno::EINVAL;
+use crate::errno::{EINVAL, SUCCESS};
 use crate::ids::Handle;
 
 /// An MDT gives out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the
@@ -135,40 +135,45 @@ impl Mdt {
         self.reused_cookies.doubts.insert(handle, Doubt::Taken(taken));
     }
 
-    /// Converts a reply for a cookie that belongs to another request into ENOENT. Returns `None` if the reply
-    /// was for a decoy, and the keepalive for the file follows.
+    /// Corrects the reply to a keepalive whose cookie a restarted MDT may have given to another request: for
+    /// such a cookie, the result is ENOENT. Every reply must pass through here first, and those to other
+    /// calls are returned unchanged.
     ///
-    /// Every reply must pass through here first, because a keepalive may have named a decoy. The returned
-    /// reply has the key of the real request. Replies to other calls are returned unchanged.
+    /// A keepalive for a doubtful cookie names a decoy instead of the request's file, and the MDT's reply
+    /// reveals the action that has the cookie now. Returns `None` if that is the request's own action. The
+    /// keepalive is then sent again for the real file.
     pub(crate) fn verify_cookie(
         &mut self,
         cx: &Context,
         answer: LustreAnswer,
         effects: &mut Effects,
     ) -> Option<LustreAnswer> {
-        let LustreAnswer::KeptAlive { key: named, number, errno } = answer else { return Some(answer) };
-        let key = self.reused_cookies.take_decoy(named).unwrap_or(named);
+        let LustreAnswer::KeptAlive { key: sent_key, number, errno } = answer else { return Some(answer) };
+        let key = self.reused_cookies.take_decoy(sent_key).unwrap_or(sent_key);
         let reply = |errno| Some(LustreAnswer::KeptAlive { key, number, errno });
 
+        // A restore has been delivered with this cookie, so any reply is about that restore.
         if self.reused_cookies.is_taken(cx, key) {
             return reply(ENOENT);
         }
 
-        // The keepalive named no decoy. EINVAL then means that the cookie belongs to a request for another
-        // file.
-        if key == named {
+        // The keepalive named the real file. EINVAL then means that the cookie belongs to a request for
+        // another file.
+        if key == sent_key {
             return reply(if errno == EINVAL { ENOENT } else { errno });
         }
 
-        // Interpret the reply for the decoy with the table in the module's documentation.
-        match (cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind)), errno) {
-            (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), 0 | ECANCELED) => {
+        // The MDT rejects a decoy with EINVAL if an ARCHIVE has the cookie, and accepts it for the other
+        // actions.
+        let request = cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind));
+        match (request, errno) {
+            (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), SUCCESS | ECANCELED) => {
                 // The cookie belongs to a request of the expected kind, so no more decoys are needed.
                 self.reused_cookies.forget(handle);
                 effects.call_mdt(LustreCall::KeepAlive { key, number });
                 None
             }
-            (_, 0 | ECANCELED | EINVAL) => {
+            (_, SUCCESS | ECANCELED | EINVAL) => {
                 tracing::info!(
                     %key,
                     "the MDT has given the cookie of a recovered request to another request"

@@ -17,7 +17,7 @@ use super::Mdt;
 use crate::context::Context;
 use crate::effect::Effects;
 use crate::ids::Handle;
-use crate::table::{CLAIMED, COMPLETED_BEFORE, RECOVERED, State};
+use crate::table::{CLAIMED_BY_MOVER, MAY_BE_DUPLICATE, MAY_PREDATE_DAEMON, State};
 
 /// The name prefix of the store records for resubmitted removes.
 pub(super) const RECORD: &str = "resubmitted";
@@ -72,13 +72,13 @@ impl ResubmittedRemove {
 /// The resubmitted removes, by file.
 #[derive(Debug, Default)]
 pub(super) struct ResubmittedRemoves {
-    of: BTreeMap<Fid, ResubmittedRemove>,
+    by_file: BTreeMap<Fid, ResubmittedRemove>,
     by_age: BTreeSet<(i64, Fid)>,
 }
 
 impl ResubmittedRemoves {
     fn insert(&mut self, fid: Fid, remove: ResubmittedRemove) {
-        if let Some(old) = self.of.insert(fid, remove) {
+        if let Some(old) = self.by_file.insert(fid, remove) {
             self.by_age.remove(&(old.since, fid));
         }
         self.by_age.insert((remove.since, fid));
@@ -90,7 +90,7 @@ impl ResubmittedRemoves {
     }
 
     fn forget(&mut self, fid: Fid, effects: &mut Effects) {
-        if let Some(remove) = self.of.remove(&fid) {
+        if let Some(remove) = self.by_file.remove(&fid) {
             self.by_age.remove(&(remove.since, fid));
             effects.record(format!("{RECORD}/{fid}"), None);
         }
@@ -98,7 +98,8 @@ impl ResubmittedRemoves {
 
     fn forget_oldest(&mut self, cx: &Context, effects: &mut Effects) {
         while let Some(&(_, fid)) = self.by_age.first()
-            && (self.of.len() > MAX_ENTRIES || self.of.get(&fid).is_some_and(|remove| remove.has_expired(cx)))
+            && (self.by_file.len() > MAX_ENTRIES
+                || self.by_file.get(&fid).is_some_and(|remove| remove.has_expired(cx)))
         {
             self.forget(fid, effects);
         }
@@ -157,18 +158,18 @@ impl Mdt {
 
         has_newer_archive(cx, request.key(), cx.table.archive_id(handle))
             || self.is_superseded_resubmission(cx, handle)
-            || self.was_overtaken(cx, handle)
+            || self.has_newer_archive_run(cx, handle)
     }
 
     fn is_superseded_resubmission(&self, cx: &Context, handle: Handle) -> bool {
-        let record = self.resubmitted.of.get(&cx.table.at(handle).fid);
+        let record = self.resubmitted.by_file.get(&cx.table.at(handle).fid);
         record.is_some_and(|remove| remove.is_superseded && !remove.has_expired(cx))
             && cx.table.item(handle).extent_length == RESUBMITTED_LENGTH
     }
 
     /// Returns whether an ARCHIVE that is newer than this REMOVE has already been on a mover. This happens if
     /// the MDT delivered the REMOVE late, if the daemon had lost it, or if the ARCHIVE's mover claimed it.
-    pub(crate) fn was_overtaken(&self, cx: &Context, handle: Handle) -> bool {
+    pub(crate) fn has_newer_archive_run(&self, cx: &Context, handle: Handle) -> bool {
         let remove = cx.table.at(handle);
         let mut newer = cx.table.newer_requests(remove.key(), Kind::Archive);
         if newer.any(|archive| {
@@ -179,7 +180,7 @@ impl Mdt {
         }
         let Some(archive) = self.recent_changes.last_archive(remove.fid) else { return false };
 
-        let may_be_older = remove.has(RECOVERED | CLAIMED | COMPLETED_BEFORE)
+        let may_be_older = remove.has(MAY_PREDATE_DAEMON | CLAIMED_BY_MOVER | MAY_BE_DUPLICATE)
             || remove.queued <= archive.stopped
             || !have_cookies_restarted(cx, archive.cookie, remove.cookie);
         may_be_older
@@ -187,12 +188,12 @@ impl Mdt {
             && is_same_copy(cx.table.archive_id(handle), archive.archive_id)
     }
 
-    /// Call this before a request is resubmitted. A REMOVE is marked, and keeps its place among its file's
-    /// requests.
+    /// Keeps a REMOVE that is about to be resubmitted from deleting a newer copy. Other actions are left
+    /// unchanged.
     ///
-    /// The mark is a special extent length in `item`. The place is the REMOVE's original cookie, which is
-    /// written to the store together with whether a newer ARCHIVE already supersedes it. Other actions are
-    /// left unchanged.
+    /// The requests of a file are ordered by cookie, and the resubmission gets a new one. A store record
+    /// therefore keeps the original cookie, and whether a newer ARCHIVE supersedes it. `item` gets a special
+    /// extent length, by which it is recognized when the MDT delivers it.
     pub(super) fn prepare_resubmission(
         &mut self,
         cx: &Context,
@@ -207,14 +208,17 @@ impl Mdt {
         let was_resubmitted = item.extent_length == RESUBMITTED_LENGTH;
         item.extent_length = RESUBMITTED_LENGTH;
 
-        // Only a newer REMOVE from a user gives the file's resubmissions a new place.
-        let (original_cookie, was_superseded) = match self.resubmitted.of.get(&item.fid) {
+        // A file has one record. It keeps its cookie through repeated resubmissions, and is replaced only for
+        // a newer REMOVE from a user.
+        let (original_cookie, was_superseded) = match self.resubmitted.by_file.get(&item.fid) {
             Some(earlier) if was_resubmitted || item.cookie <= earlier.original_cookie => {
                 (earlier.original_cookie, earlier.is_superseded)
             }
             _ => (item.cookie, false),
         };
 
+        // The newer ARCHIVE may have run already, or may still be in the table. Cookies show which request is
+        // newer only if the MDT has not started to count again.
         let original = RequestKey { cookie: original_cookie, fid: item.fid };
         let has_newer_copy = self.recent_changes.last_archive(item.fid).is_some_and(|archive| {
             original_cookie < archive.cookie && !have_cookies_restarted(cx, archive.cookie, original_cookie)
@@ -226,9 +230,14 @@ impl Mdt {
     }
 
     /// Supersedes the resubmitted removes of a file if the request that has arrived is a newer ARCHIVE.
-    pub(crate) fn order_after_resubmission(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
+    pub(crate) fn supersede_resubmitted_removes(
+        &mut self,
+        cx: &Context,
+        handle: Handle,
+        effects: &mut Effects,
+    ) {
         let request = cx.table.at(handle);
-        let Some(&remove) = self.resubmitted.of.get(&request.fid) else { return };
+        let Some(&remove) = self.resubmitted.by_file.get(&request.fid) else { return };
 
         if request.kind == Kind::Archive && request.cookie > remove.original_cookie && !remove.is_superseded {
             self.resubmitted.store(request.fid, ResubmittedRemove { is_superseded: true, ..remove }, effects);

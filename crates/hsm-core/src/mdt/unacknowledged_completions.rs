@@ -4,17 +4,18 @@
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
-use super::lost_requests::{LostRequest, LostStage};
+use super::lost_requests::{InvestigatedError, Investigation, InvestigationStage};
 use super::missing_copies::{CopySearch, is_restore_without_copy};
 use super::retries::FollowUp;
 use super::{Decision, Mdt};
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::errno::{EIO, ENOTCONN, ESHUTDOWN};
+use crate::errno::{EIO, ENOTCONN, ESHUTDOWN, SUCCESS};
 use crate::ids::Handle;
-use crate::outcome::Blame;
+use crate::outcome::ArchiveAtFault;
 use crate::table::{
-    CLAIMED, COMPLETED_BEFORE, LOST_AT_MDT, RECOVERED, REDELIVERED, REJOINED, UNACKNOWLEDGED,
+    CLAIMED_BY_MOVER, FAILED_ONCE, MAY_BE_DUPLICATE, MAY_PREDATE_DAEMON, MOVER_RECONNECTED, REDELIVERED,
+    UNKNOWN_TO_MDT,
 };
 
 /// The errors of operations that an MDT restart interrupted. A restarting MDT evicts clients that do not
@@ -48,27 +49,27 @@ pub(crate) enum AfterCompletion {
     /// The request is complete.
     Final,
     /// Investigate the request, because the MDT may still be waiting for it.
-    Investigate(LostRequest),
+    Investigate(Investigation),
     /// Requeue the request, because the MDT has delivered it again in the meantime.
     Requeue,
     /// Fail and resubmit the restore, because it is bound to a previous mover.
-    Unbind,
+    FailAndResubmit,
 }
 
 impl Mdt {
     /// Records the result of a request that was not cancelled, and decides its next step.
     ///
-    /// A success deletes the file's failed requests that it makes obsolete. For an error, `blame` tells
-    /// whether the archive has caused it, which determines how the request is retried.
+    /// A success deletes the file's failed requests that it makes obsolete. For an error, `archive_at_fault`
+    /// tells whether the archive has caused it, which determines how the request is retried.
     pub(crate) fn completed_by_mover(
         &mut self,
         cx: &mut Context,
         completion: Completion<'_>,
-        blame: Blame,
+        archive_at_fault: ArchiveAtFault,
         effects: &mut Effects,
     ) -> AfterCompletion {
         let Completion { handle, mover, status } = completion;
-        if status == 0 {
+        if status == SUCCESS {
             self.clear_failure(cx.table.target(handle), effects);
             self.clear_opposite_failure(cx.table.target(handle), effects);
             return AfterCompletion::Final;
@@ -77,65 +78,70 @@ impl Mdt {
         let request = cx.table.at(handle);
         let kind = request.kind;
         let was_redelivered = request.has(REDELIVERED);
-        let then = match blame {
-            _ if was_redelivered => FollowUp::Again,
-            Blame::No => FollowUp::Retry,
-            Blame::Perhaps => FollowUp::Suspect,
-            Blame::Yes => FollowUp::Resume,
+        let follow_up = match archive_at_fault {
+            _ if was_redelivered => FollowUp::RunAgain,
+            ArchiveAtFault::No => FollowUp::Retry,
+            ArchiveAtFault::Perhaps => FollowUp::RetryArchiveSuspected,
+            ArchiveAtFault::Yes => FollowUp::RetryWithoutLimit,
         };
-        // `check_missing_copy` records such a failure once it is clear that the error did not come from the
-        // MDT.
+        // The ENOENT of a restore may have come from the MDT instead of the archive. That failure is recorded
+        // later, when its source is known.
         if !is_restore_without_copy(cx, handle, status) {
-            self.record_failure(cx, completion, then, effects);
+            self.record_failure(cx, completion, follow_up, effects);
         }
 
         // Readers stay blocked if the MDT has not received the error.
         if kind == Kind::Restore
-            && let Some(lost) = self.investigation_for_failed_restore(cx, handle, status)
+            && let Some(investigation) = self.investigation_for_failed_restore(cx, handle, status)
         {
-            return AfterCompletion::Investigate(LostRequest { mover: mover.to_owned(), ..lost });
+            return AfterCompletion::Investigate(Investigation { mover: mover.to_owned(), ..investigation });
         }
 
         if was_redelivered {
-            cx.table.set(handle, REDELIVERED, false);
+            cx.table.clear_flags(handle, REDELIVERED);
             // An archive or remove may have been delivered twice although it is needed only once, so have it
             // checked first. A restore is delivered again after an MDT restart, and is still needed.
-            cx.table.set(handle, COMPLETED_BEFORE, kind != Kind::Restore);
+            cx.table.assign_flags(handle, MAY_BE_DUPLICATE, kind != Kind::Restore);
             return AfterCompletion::Requeue;
         }
 
+        // The MDT accepts this restore's completion only from the mover that began it, so it needs a new
+        // request.
         if self.was_rejected_as_bound(cx, handle, status) {
-            AfterCompletion::Unbind
+            AfterCompletion::FailAndResubmit
         } else {
             AfterCompletion::Final
         }
     }
 
-    /// Returns an investigation for an archive or remove whose error may have come from the MDT. This applies
-    /// to ENOENT, to eviction errors, and to any error after the MDT had forgotten the request.
+    /// Decides whether the error of an archive or remove may have come from a restarted MDT instead of the
+    /// copytool. If so, returns an investigation that finds out whether the request must be resubmitted.
     ///
     /// Returns `None` if keepalives are disabled or too many investigations are in progress. The error is
-    /// also remembered for a day. A similar error for the same file and action is then investigated only with
-    /// evidence that the MDT has lost or rejected the request.
+    /// also remembered for a day, so that a copytool that always returns it is not retried forever.
     pub(crate) fn investigation_for_error(
         &mut self,
         cx: &Context,
         handle: Handle,
         status: i32,
         acknowledgement: Acknowledgement,
-    ) -> Option<LostRequest> {
+    ) -> Option<Investigation> {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        let lost_at_mdt = request.has(LOST_AT_MDT);
+        let lost_at_mdt = request.has(UNKNOWN_TO_MDT);
         let was_rejected = acknowledgement == Acknowledgement::Rejected;
-        // A mover with our library would have reported an error of the MDT as a rejection.
+
+        // A restarting MDT evicts its clients. A mover with our library would have reported that as a
+        // rejection.
         let may_be_evicted =
             EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
 
-        // A copytool's own error never reaches an MDT that has forgotten the request.
+        // A restarted MDT rejects a completion with ENOENT. If it is known to have forgotten the request, it
+        // has not received any other error either.
         let may_have_missed_mdt =
-            status == ENOENT || may_be_evicted || (lost_at_mdt && ![0, ECANCELED].contains(&status));
+            status == ENOENT || may_be_evicted || (lost_at_mdt && ![SUCCESS, ECANCELED].contains(&status));
+        // Restores have their own rules, because the MDT delivers them again by itself.
         if kind == Kind::Restore || !may_have_missed_mdt || !self.can_investigate(cx) {
             return None;
         }
@@ -146,8 +152,8 @@ impl Mdt {
         }
 
         // Without evidence against the MDT, a repeated error is the copytool's own, and is final.
-        let is_new_error =
-            self.lost.recent_investigations.insert((key.fid, kind, may_be_evicted), cx.now.mono);
+        let error = InvestigatedError { fid: key.fid, kind, may_be_evicted };
+        let is_new_error = self.investigations.recent_investigations.insert(error, cx.now.mono);
         if !is_new_error && !lost_at_mdt && !was_rejected {
             return None;
         }
@@ -157,20 +163,17 @@ impl Mdt {
             "request failed; checking whether the MDT received the completion"
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
-        Some(LostRequest::new(if may_be_evicted && !lost_at_mdt {
-            LostStage::Confirm
+        Some(Investigation::new(if may_be_evicted && !lost_at_mdt {
+            InvestigationStage::ConfirmLoss
         } else {
-            LostStage::CheckFile
+            InvestigationStage::CheckFileAfterAttempt
         }))
     }
 
     /// Returns an investigation for a failed restore that the MDT may still be waiting for.
     ///
     /// The error may have come from the MDT, if it restarted or the copytool reported to the wrong MDT. Few
-    /// movers can detect this. The mover may also have started the restore before the daemon started, or
-    /// before it claimed the restore or reconnected. A repeated delivery in that time can be missed: the
-    /// previous run knew of it, it arrived while the restore was queued, or the mover repeats an earlier
-    /// `done` whose reply it lost.
+    /// movers can detect this.
     ///
     /// If the MDT still has the restore, it is run once more. If the MDT is still waiting after that, the
     /// coordinator reports the error itself, so that readers do not have to wait for the MDT's timeout.
@@ -179,65 +182,86 @@ impl Mdt {
         cx: &mut Context,
         handle: Handle,
         status: i32,
-    ) -> Option<LostRequest> {
+    ) -> Option<Investigation> {
         // No investigation can start if keepalives are disabled or too many are in progress.
-        if !self.can_investigate(cx) || [0, ECANCELED].contains(&status) {
+        if !self.can_investigate(cx) || [SUCCESS, ECANCELED].contains(&status) {
             return None;
         }
 
-        // A restore that was delivered again is rerun without querying the MDT, and a bound one is
-        // resubmitted. That is not enough if a delivery may have been missed.
+        // The coordinator has not followed this attempt from its start if it began before the daemon started,
+        // or before its mover claimed it or reconnected. It may then have missed that the MDT delivered the
+        // restore again.
         let request = cx.table.at(handle);
         let key = request.key();
-        let may_have_missed_delivery = request.has(RECOVERED | CLAIMED | REJOINED);
+        let may_have_missed_delivery = request.has(MAY_PREDATE_DAEMON | CLAIMED_BY_MOVER | MOVER_RECONNECTED);
+
+        // No query is needed for a restore that is rerun anyway because it was delivered again, or
+        // resubmitted because it is bound to another mover.
         let has_next_step = request.has(REDELIVERED) || self.was_rejected_as_bound(cx, handle, status);
         if has_next_step && !may_have_missed_delivery {
             return None;
         }
 
-        // Only an attempt that the coordinator has followed from its start counts as one of the two.
-        // `UNACKNOWLEDGED` is set when the first one fails.
-        let is_second_attempt = !may_have_missed_delivery && request.has(UNACKNOWLEDGED);
-        cx.table.set(handle, RECOVERED, false);
+        // Only an attempt that the coordinator has followed from its start counts as one of the two. The next
+        // one will start under this daemon.
+        let is_second_attempt = !may_have_missed_delivery && request.has(FAILED_ONCE);
+        cx.table.clear_flags(handle, MAY_PREDATE_DAEMON);
         if !may_have_missed_delivery {
-            cx.table.set(handle, UNACKNOWLEDGED, true);
+            cx.table.set_flags(handle, FAILED_ONCE);
         }
 
         tracing::info!(%key, status, "restore failed; checking whether the MDT received the completion");
-        Some(LostRequest {
+        Some(Investigation {
             status,
             is_last_attempt: is_second_attempt,
-            ..LostRequest::new(LostStage::Acknowledged)
+            ..Investigation::new(InvestigationStage::ConfirmErrorArrived)
         })
     }
 
     /// Returns the mover and the errno of a failed request that is being investigated.
     fn reported_failure(&self, handle: Handle) -> (Option<String>, i32) {
-        self.lost.of.get(&handle).map_or((None, ENOENT), |lost| (Some(lost.mover.clone()), lost.status))
+        self.investigations
+            .by_request
+            .get(&handle)
+            .map_or((None, ENOENT), |investigation| (Some(investigation.mover.clone()), investigation.status))
     }
 
     fn was_rejected(&self, handle: Handle) -> bool {
-        self.lost.of.get(&handle).is_some_and(|lost| lost.was_rejected)
+        self.investigations.by_request.get(&handle).is_some_and(|investigation| investigation.was_rejected)
     }
 
     /// Handles a successful keepalive, which shows that the MDT knows the request.
     ///
     /// If the request is a restore whose last attempt has failed, the MDT should no longer have it. The
     /// coordinator then fails the restore at the MDT itself, and the error is final.
-    pub(super) fn alive_at_mdt(
+    pub(super) fn keepalive_succeeded(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         number: u64,
         effects: &mut Effects,
     ) -> Decision {
-        let lost = self.lost.of.get(&handle);
-        let has_failed_twice =
-            lost.is_some_and(|lost| lost.stage == LostStage::Acknowledged && lost.is_last_attempt);
-        if !has_failed_twice || self.lost.answered(handle, number, &[LostStage::Acknowledged]).is_none() {
-            return self.known_at_mdt(cx, handle);
+        let investigation = self.investigations.by_request.get(&handle);
+        let has_failed_twice = investigation.is_some_and(|investigation| {
+            investigation.stage == InvestigationStage::ConfirmErrorArrived && investigation.is_last_attempt
+        });
+        if !has_failed_twice {
+            return self.mdt_knows_request(cx, handle);
+        }
+        // Only the reply to a keepalive from after the failure shows that the MDT has missed the error.
+        if self
+            .investigations
+            .close_query(handle, number, &[InvestigationStage::ConfirmErrorArrived])
+            .is_none()
+        {
+            return self.mdt_knows_request(cx, handle);
         }
 
+        self.report_restore_error(cx, handle, effects)
+    }
+
+    /// Fails a restore at its MDT with the error of its last mover.
+    fn report_restore_error(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> Decision {
         // The errors of the movers do not reach the MDT, and readers would wait until its timeout.
         let (mover, status) = self.reported_failure(handle);
         let item = cx.table.item(handle);
@@ -247,11 +271,16 @@ impl Mdt {
              directly"
         );
 
-        let recorded = self.store_completion(cx, &item, status, effects);
+        let has_store_record = self.store_completion(cx, &item, status, effects);
+        // An error that came from the MDT says nothing about the copy.
         if !self.was_rejected(handle) {
-            self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+            self.search_on_if_copy_missing(
+                cx,
+                CopySearch { handle, tried: mover.as_slice(), status },
+                effects,
+            );
         }
-        self.send_completion(item, status, recorded, effects);
+        self.send_completion(item, status, has_store_record, effects);
         Decision::ErrorIsFinal(handle, status)
     }
 
@@ -260,30 +289,31 @@ impl Mdt {
     ///
     /// The mover's error is final after two such replies. If the MDT had rejected the completion, the
     /// investigation continues instead.
-    pub(super) fn completion_acknowledged(
+    pub(super) fn failed_restore_is_unknown(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         effects: &mut Effects,
     ) -> Decision {
-        if let Some(lost) = self.lost.of.get_mut(&handle)
-            && !lost.was_unknown_once
+        if let Some(investigation) = self.investigations.by_request.get_mut(&handle)
+            && !investigation.was_unknown_once
         {
             // Require a second such reply: the first may belong to a query from before the MDT delivered the
             // restore again.
-            lost.was_unknown_once = true;
-            self.query_later(cx, handle);
-            return Decision::Wait;
+            investigation.was_unknown_once = true;
+            self.repeat_query_later(cx, handle);
+            return Decision::NoAction;
         }
+
+        // If the MDT rejected the mover's completion, it had forgotten the restore before. It delivers the
+        // restore again if a restart was the cause.
         if self.was_rejected(handle) {
-            // The MDT has forgotten the restore instead, and delivers it again if a restart was the cause.
-            self.query_now(cx, handle, LostStage::StillNeeded);
-            return Decision::Wait;
+            self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterLoss);
+            return Decision::NoAction;
         }
 
         let (mover, status) = self.reported_failure(handle);
-        // This has an effect only if the error means that the mover found no copy.
-        self.check_missing_copy(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        self.search_on_if_copy_missing(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
         Decision::ErrorIsFinal(handle, status)
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const NO_REPORT: u64 = u64::MAX;
 
 /// The movers that may take a request, apart from restrictions by archive id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub(crate) enum Place {
+pub(crate) enum HostFilter {
     /// Any mover.
     #[default]
     Any,
@@ -34,12 +34,13 @@ pub(crate) struct Data {
     /// Only the start of the user's data is known.
     pub truncated: bool,
     refs: u32,
-    /// The configuration version for which `place`, `sent` and `label` were computed; 0 if they were not.
-    pub planned: u32,
+    /// The configuration version for which `host_filter`, `rewritten` and `label` were computed; 0 if they
+    /// were not.
+    pub mapping_version: u32,
     /// The movers that may take archive requests with this data.
-    pub place: Place,
+    pub host_filter: HostFilter,
     /// The data that movers receive, or `NONE` if it equals `bytes`.
-    pub sent: DataId,
+    pub rewritten: DataId,
     /// The batch tag, which is the data that movers receive without trailing NULs, or `NONE` if it equals
     /// `bytes`.
     pub label: DataId,
@@ -76,8 +77,11 @@ impl DataTable {
         &mut self.chunks[id.index() / CHUNK][id.index() % CHUNK]
     }
 
-    /// Returns the entry for these bytes and takes a reference to it. [`Table::add`] transfers the reference
-    /// to a request.
+    /// Returns the entry for these bytes, which is created if necessary, and takes a reference to it.
+    /// [`Table::add`] transfers the reference to a request.
+    ///
+    /// `truncated` means that the bytes are only the start of the user's data. They are then treated
+    /// differently by host mappings, and get an entry of their own.
     pub(crate) fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
         let hash = hash_data(bytes, truncated);
         let found = self.index.find(hash, |at| {
@@ -85,17 +89,18 @@ impl DataTable {
             data.truncated == truncated && *data.bytes == *bytes
         });
         if let Some(id) = found.map(DataId::new) {
-            self.hold(id);
+            self.add_reference(id);
             return id;
         }
 
+        // The derived fields stay empty until the host mappings and the reporting hint are applied.
         let data = Data {
             bytes: SmallVec::from_slice(bytes),
             truncated,
             refs: 1,
-            planned: 0,
-            place: Place::Any,
-            sent: DataId::NONE,
+            mapping_version: 0,
+            host_filter: HostFilter::Any,
+            rewritten: DataId::NONE,
             label: DataId::NONE,
             report: NO_REPORT,
         };
@@ -122,7 +127,7 @@ impl DataTable {
     }
 
     /// Takes another reference.
-    pub(crate) fn hold(&mut self, id: DataId) {
+    pub(crate) fn add_reference(&mut self, id: DataId) {
         self.at_mut(id).refs += 1;
     }
 
@@ -133,14 +138,14 @@ impl DataTable {
         if data.refs > 0 {
             return;
         }
-        let sent = data.sent;
+        let rewritten = data.rewritten;
         let label = data.label;
         let hash = hash_data(&data.bytes, data.truncated);
         self.index.remove(hash, id.raw());
         self.at_mut(id).bytes = SmallVec::new();
         self.free.push(id);
         // The recursion is shallow: a referenced entry refers at most to its own label.
-        for other in [sent, label] {
+        for other in [rewritten, label] {
             if other.is_some() {
                 self.release(other);
             }
@@ -157,7 +162,7 @@ impl Table {
     /// Returns the request's data as movers receive it.
     pub(crate) fn sent_data(&self, handle: Handle) -> &[u8] {
         let data = self.data.at(self.at(handle).data);
-        if data.sent.is_none() { &data.bytes } else { &self.data.at(data.sent).bytes }
+        if data.rewritten.is_none() { &data.bytes } else { &self.data.at(data.rewritten).bytes }
     }
 
     /// Returns the entry for this data as movers receive it, without trailing NULs.
@@ -170,41 +175,50 @@ impl Table {
         self.data.at_mut(id).report = report;
     }
 
-    /// Caches the result of the host mappings for this data: its place, and the rewritten data that movers
-    /// receive.
+    /// Caches the result of the host mappings for this data: its host filter, and the rewritten data that
+    /// movers receive.
     ///
-    /// `version` is the configuration version that the result is valid for. `sent` is `None` if movers
+    /// `version` is the configuration version that the result is valid for. `rewritten` is `None` if movers
     /// receive the data unchanged.
-    pub(crate) fn plan(&mut self, data: DataId, version: u32, place: Place, sent: Option<Box<[u8]>>) {
-        let sent = sent.map_or(DataId::NONE, |sent| self.data.intern(&sent, false));
+    pub(crate) fn cache_host_mapping(
+        &mut self,
+        data: DataId,
+        version: u32,
+        host_filter: HostFilter,
+        rewritten: Option<Box<[u8]>>,
+    ) {
+        let rewritten = rewritten.map_or(DataId::NONE, |bytes| self.data.intern(&bytes, false));
+        let label = self.hold_batch_tag(data, rewritten);
 
-        // The label is what movers receive, without trailing NULs. It needs an entry of its own only if there
-        // are such NULs.
-        let received = if sent.is_none() { data } else { sent };
-        let label = without_nuls(&self.data.at(received).bytes);
-        let label = if label.len() == self.data.at(received).bytes.len() {
-            // An entry must not hold a reference to itself, or it would never be freed.
-            if sent.is_some() {
-                self.data.hold(sent);
-            }
-            sent
-        } else {
-            let label = label.to_vec();
-            self.data.intern(&label, false)
-        };
-
-        // Release the entries of the previous plan last, because the new plan may use the same ones.
+        // Release the entries of the previous result last, because the new result may use the same ones.
         let entry = self.data.at_mut(data);
-        let old = [entry.sent, entry.label];
-        entry.planned = version;
-        entry.place = place;
-        entry.sent = sent;
+        let old = [entry.rewritten, entry.label];
+        entry.mapping_version = version;
+        entry.host_filter = host_filter;
+        entry.rewritten = rewritten;
         entry.label = label;
         for id in old {
             if id.is_some() {
                 self.data.release(id);
             }
         }
+    }
+
+    /// Returns the entry of the batch tag for `data`, and takes a reference to it. Returns `NONE` if `data`
+    /// is its own tag: an entry that held a reference to itself would never be freed.
+    fn hold_batch_tag(&mut self, data: DataId, rewritten: DataId) -> DataId {
+        // The tag is what movers receive, without trailing NULs.
+        let received = &self.data.at(if rewritten.is_none() { data } else { rewritten }).bytes;
+        let tag = without_nuls(received);
+        if tag.len() < received.len() {
+            let tag = tag.to_vec();
+            return self.data.intern(&tag, false);
+        }
+
+        if rewritten.is_some() {
+            self.data.add_reference(rewritten);
+        }
+        rewritten
     }
 }
 

@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use lustreapi_sys::Fid;
 
 use super::Table;
-use super::request::{LISTED, RELEASED, Request, State};
+use super::request::{NEXT_FOR_FILE, Request, State, UNCONFIRMED_BY_MDT};
 use crate::ids::{ClassId, Handle, Id};
 
 /// The maximum number of requests for one file that are examined.
@@ -20,13 +20,13 @@ pub(crate) type FileWait = (Fid, ClassId, i64, Handle);
 impl Table {
     /// Returns the running requests for a file.
     pub(crate) fn running_for(&self, fid: Fid) -> impl Iterator<Item = &Request> {
-        self.busy.get(&fid).into_iter().flatten().map(|&handle| self.at(handle))
+        self.running_by_file.get(&fid).into_iter().flatten().map(|&handle| self.at(handle))
     }
 
     /// Returns whether a running request for the file blocks a request of this kind. A restore never waits
     /// for an archive, because the archive may itself be blocked reading the released file.
     pub(crate) fn is_blocked_by_file(&self, fid: Fid, kind: Kind) -> bool {
-        let Some(running) = self.busy.get(&fid) else {
+        let Some(running) = self.running_by_file.get(&fid) else {
             return false;
         };
         running.iter().any(|&other| !(kind == Kind::Restore && self.at(other).kind == Kind::Archive))
@@ -55,7 +55,7 @@ impl Table {
     /// `key`. A request from a saved list does not count until its MDT has confirmed it.
     pub(crate) fn newer_requests(&self, key: RequestKey, kind: Kind) -> impl Iterator<Item = Handle> {
         let newer = self.requests_of(key.fid, kind, key.cookie.saturating_add(1)..=u64::MAX);
-        newer.filter(|&handle| !self.at(handle).has(LISTED))
+        newer.filter(|&handle| !self.at(handle).has(UNCONFIRMED_BY_MDT))
     }
 
     /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not
@@ -74,7 +74,7 @@ impl Table {
         {
             return Vec::new();
         }
-        let running = self.busy.get(&fid).into_iter().flatten().copied();
+        let running = self.running_by_file.get(&fid).into_iter().flatten().copied();
         running.filter(|&handle| self.at(handle).kind == Kind::Archive).collect()
     }
 
@@ -100,55 +100,55 @@ impl Table {
         self.file_waits.range((from, Bound::Unbounded)).copied()
     }
 
-    /// Detaches and returns the first request that waits for the file and is no longer blocked, from `class`
-    /// or a later class.
+    /// Detaches and returns a request that has waited for the file and is no longer blocked. The caller must
+    /// queue it. Classes are searched in the order of their ids, starting at `from`.
     ///
-    /// The request becomes the next of its class for this file, and the caller must queue it. A class that
-    /// already has such a request is skipped. Only the first `MAX_REQUESTS_PER_FILE` waiting requests of each
-    /// class are examined.
-    pub(crate) fn release_next(&mut self, fid: Fid, mut class: ClassId) -> Option<Handle> {
+    /// Only one request per file and class returns to its queue at a time. The others would only be set aside
+    /// again as soon as it runs.
+    pub(crate) fn take_next_file_waiter(&mut self, fid: Fid, mut from: ClassId) -> Option<Handle> {
         loop {
             let waiting = self
                 .file_waits
-                .range((fid, class, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
-            let &(_, next_class, _, _) = waiting.clone().next()?;
+                .range((fid, from, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
+            let &(_, class, _, _) = waiting.clone().next()?;
 
-            // Requests can arrive in another order than that of their cookies, so the first may wait for a
-            // later one.
-            let ready = waiting
-                .take_while(|wait| wait.1 == next_class)
+            // Requests can arrive in another order than that of their cookies, so the first one that waits
+            // may be blocked by a later one.
+            let unblocked = waiting
+                .take_while(|&&(_, other_class, _, _)| other_class == class)
                 .take(MAX_REQUESTS_PER_FILE)
                 .map(|&(_, _, _, handle)| handle)
                 .find(|&handle| !self.must_wait_for_file(handle));
-            if let Some(handle) = ready
-                && self.next_of_file(fid, next_class).is_none()
+
+            if let Some(handle) = unblocked
+                && self.next_of_file(fid, class).is_none()
             {
                 self.leave(handle);
-                self.released.insert((fid, next_class), handle);
-                self.set(handle, RELEASED, true);
+                self.next_for_file.insert((fid, class), handle);
+                self.set_flags(handle, NEXT_FOR_FILE);
                 return Some(handle);
             }
-            class = next_class.advanced(1);
+            from = class.advanced(1);
         }
     }
 
-    /// Returns the request that was released for this file and class. The other requests of the class wait
+    /// Returns the request that has the turn for this file and class. The other requests of the class wait
     /// behind it.
     pub(crate) fn next_of_file(&self, fid: Fid, class: ClassId) -> Option<Handle> {
-        self.released.get(&(fid, class)).copied()
+        self.next_for_file.get(&(fid, class)).copied()
     }
 
-    /// Clears the [`RELEASED`] flag of a request that leaves its queue, so that it no longer blocks the next
-    /// request for its file. Returns whether the flag was set.
-    pub(crate) fn clear_released(&mut self, handle: Handle) -> bool {
+    /// Clears the [`NEXT_FOR_FILE`] flag of a request that leaves its queue, so that it no longer blocks the
+    /// next request for its file. Returns whether the flag was set.
+    pub(crate) fn give_up_file_turn(&mut self, handle: Handle) -> bool {
         let request = self.slab.at_mut(handle);
-        if !request.has(RELEASED) {
+        if !request.has(NEXT_FOR_FILE) {
             return false;
         }
-        request.set(RELEASED, false);
+        request.set(NEXT_FOR_FILE, false);
         let fid = request.fid;
         let class = request.class;
-        self.released.remove(&(fid, class));
+        self.next_for_file.remove(&(fid, class));
         true
     }
 }

@@ -61,15 +61,15 @@ pub(crate) enum MappedHosts {
     No,
     /// Any host of the mapping with this index may run the request.
     Any(usize),
-    /// One host of one mapping must run the request. `sent` is the data for the mover, if it was rewritten.
-    Host { mapping: usize, host: usize, sent: Option<Box<[u8]>> },
+    /// One host of one mapping must run the request. `rewritten` is the data for the mover, if it was
+    /// rewritten.
+    Host { mapping: usize, host: usize, rewritten: Option<Box<[u8]>> },
 }
 
-/// Applies `mappings`, starting with the last. A value that may be incomplete because the data is `truncated`
-/// is neither hashed nor rewritten, because its hash would select the wrong host.
+/// Returns the hosts that may run an ARCHIVE with this data. If the tags of several mappings occur in the
+/// data, the last of these mappings applies.
 ///
-/// The first mapping whose tag matches decides. With an incomplete value, any host of that mapping may run
-/// the request.
+/// `truncated` means that only the start of the data is known.
 pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {
@@ -80,7 +80,7 @@ pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) 
 
         let modulus = match mapping.choice {
             HostChoice::Any if mapping.hosts.len() == 1 => {
-                return MappedHosts::Host { mapping: index, host: 0, sent: None };
+                return MappedHosts::Host { mapping: index, host: 0, rewritten: None };
             }
             HostChoice::Any => return MappedHosts::Any(index),
             HostChoice::Hash { modulus } => modulus,
@@ -89,16 +89,14 @@ pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) 
         // The value follows the tag, and extends to the next comma.
         let start = tag_start + mapping.tag.len();
         let end = memchr::memchr(b',', &text[start..]).map_or(text.len(), |len| start + len);
+        // The value may be incomplete, and its hash would then select the wrong host.
         if truncated && end == text.len() {
             return MappedHosts::Any(index);
         }
 
-        let (hash, sent) = hash_value(data, start..end, modulus);
-        return MappedHosts::Host {
-            mapping: index,
-            host: (hash % mapping.hosts.len() as u64) as usize,
-            sent,
-        };
+        let (hash, rewritten) = hash_value(data, start..end, modulus);
+        let host = (hash % mapping.hosts.len() as u64) as usize;
+        return MappedHosts::Host { mapping: index, host, rewritten };
     }
     MappedHosts::No
 }
@@ -197,21 +195,21 @@ mod tests {
         assert_eq!(map_hosts(&mappings, b"tag=none", false), MappedHosts::No);
         assert_eq!(
             map_hosts(&mappings, b"a,grouping=test0,b", false),
-            MappedHosts::Host { mapping: 2, host: 1, sent: Some((*b"a,grouping=7,b").into()) }
+            MappedHosts::Host { mapping: 2, host: 1, rewritten: Some((*b"a,grouping=7,b").into()) }
         );
         // Robinhood's trailing NUL must not change the hash, as it does in the C coordinatool.
         assert_eq!(
             map_hosts(&mappings, b"grouping=test1\0", false),
-            MappedHosts::Host { mapping: 2, host: 2, sent: Some((*b"grouping=8\0").into()) }
+            MappedHosts::Host { mapping: 2, host: 2, rewritten: Some((*b"grouping=8\0").into()) }
         );
         assert_eq!(
             map_hosts(&mappings, b"g2=test2", false),
-            MappedHosts::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, rewritten: None }
         );
         assert_eq!(map_hosts(&mappings, b"g2=te", true), MappedHosts::Any(3));
         assert_eq!(
             map_hosts(&mappings, b"g2=test2,x", true),
-            MappedHosts::Host { mapping: 3, host: 2, sent: None }
+            MappedHosts::Host { mapping: 3, host: 2, rewritten: None }
         );
     }
 }

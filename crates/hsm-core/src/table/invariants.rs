@@ -6,7 +6,7 @@ use coordinatool_hsm_protocol::action::Kind;
 use lustreapi_sys::Fid;
 
 use super::Table;
-use super::request::{CLAIMED, RELEASED, State};
+use super::request::{CLAIMED_BY_MOVER, NEXT_FOR_FILE, State};
 use super::slab::List;
 use crate::ids::Handle;
 
@@ -26,7 +26,7 @@ impl Table {
                 "request {} must be indexed by its key",
                 request.key()
             );
-            assert_eq!(request.state == State::Settling, settling.contains(&handle));
+            assert_eq!(request.state == State::AwaitingClaim, settling.contains(&handle));
             let wait = (request.fid, request.class, request.timestamp, handle);
             assert_eq!(request.state == State::WaitsForFile, self.file_waits.contains(&wait));
         }
@@ -55,27 +55,32 @@ impl Table {
 
     /// Checks the rules between the requests of each file, and the indexes that enforce them.
     fn check_files(&self) {
-        let mut busy: BTreeMap<_, Vec<Handle>> = BTreeMap::new();
+        // Collect the running requests of each file from scratch.
+        let mut running_by_file: BTreeMap<_, Vec<Handle>> = BTreeMap::new();
         for handle in self.handles() {
             let request = self.at(handle);
             if request.state == State::Running {
-                busy.entry(request.fid).or_default().push(handle);
+                running_by_file.entry(request.fid).or_default().push(handle);
             }
-            if request.has(RELEASED) {
-                assert_eq!(self.released.get(&(request.fid, request.class)), Some(&handle));
+            if request.has(NEXT_FOR_FILE) {
+                assert_eq!(self.next_for_file.get(&(request.fid, request.class)), Some(&handle));
             }
         }
 
-        assert_eq!(busy.len(), self.busy.len());
-        for (fid, running) in busy {
-            let mut indexed = self.busy.get(&fid).map(|indexed| indexed.to_vec()).unwrap_or_default();
+        // The index must have the same requests, and they must be allowed to run together.
+        assert_eq!(running_by_file.len(), self.running_by_file.len());
+        for (fid, running) in running_by_file {
+            let mut indexed =
+                self.running_by_file.get(&fid).map(|indexed| indexed.to_vec()).unwrap_or_default();
             indexed.sort_unstable();
             assert_eq!(indexed, running, "running requests of file {fid}");
             self.check_no_conflict(fid, &running);
         }
 
+        // Only the completion of another request ends a wait, so without one the request would wait forever.
         for &(fid, class, _, handle) in &self.file_waits {
-            let is_blocked = self.must_wait_for_file(handle) || self.released.contains_key(&(fid, class));
+            let is_blocked =
+                self.must_wait_for_file(handle) || self.next_for_file.contains_key(&(fid, class));
             assert!(
                 is_blocked,
                 "request {} waits for its file, but no other request blocks it",
@@ -89,7 +94,7 @@ impl Table {
         // Claimed requests are exempt, because the coordinator did not choose to run them.
         let requests = running.iter().map(|&handle| self.at(handle));
         let chosen: Vec<Kind> =
-            requests.filter(|request| !request.has(CLAIMED)).map(|request| request.kind).collect();
+            requests.filter(|request| !request.has(CLAIMED_BY_MOVER)).map(|request| request.kind).collect();
 
         let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
         let archives = chosen.len() - others;

@@ -19,13 +19,14 @@ use by_cookie::ByCookie;
 use by_file::ByFile;
 use coordinatool_hsm_protocol::action::{ActionItem, Target};
 use data::DataTable;
-pub(super) use data::{NO_REPORT, Place};
+pub(super) use data::{HostFilter, NO_REPORT};
 pub(super) use file_order::{FileWait, MAX_REQUESTS_PER_FILE};
 pub(super) use hints::{MappedHosts, find_tag, has_hint, hint_value, map_hosts, report_name, without_nuls};
 use lustreapi_sys::Fid;
 pub(super) use request::{
-    ASSIGNED, CANCELLING, CLAIMED, COMPLETED_BEFORE, LISTED, LOST_AT_MDT, MOVED, RECOVERED, REDELIVERED,
-    REJOINED, REPORTED, Request, STORED, State, UNACKNOWLEDGED,
+    ASSIGNMENT_STORED, CANCELLING, CLAIMED_BY_MOVER, FAILED_ONCE, HAS_REPORT_FILE, MAY_BE_DUPLICATE,
+    MAY_PREDATE_DAEMON, MOVER_RECONNECTED, NO_FLAGS, RAN_ON_OTHER_MOVER, REDELIVERED, Request, STORED, State,
+    UNCONFIRMED_BY_MDT, UNKNOWN_TO_MDT,
 };
 use request::{HandleList, RareFields};
 use rustc_hash::FxHashMap;
@@ -50,17 +51,17 @@ pub(super) struct Table {
     /// Requests whose data FID differs from the file's FID, by (cookie, data FID).
     aliases: FxHashMap<(u64, Fid), Handle>,
     /// Running requests whose data FIDs differ from the file's FID, by data FID.
-    running: FxHashMap<Fid, HandleList>,
+    running_by_data_fid: FxHashMap<Fid, HandleList>,
     rare: FxHashMap<Handle, Box<RareFields>>,
     /// The archive id and `hal_flags` of each class, which all its requests share.
     headers: SideTable<ClassId, (u32, u64)>,
     pub data: DataTable,
     /// The running requests of each file.
-    busy: FxHashMap<Fid, HandleList>,
+    running_by_file: FxHashMap<Fid, HandleList>,
     file_waits: BTreeSet<FileWait>,
     /// For each file and class, the request that was requeued after waiting for the file. The others of that
     /// class wait behind it.
-    released: FxHashMap<(Fid, ClassId), Handle>,
+    next_for_file: FxHashMap<(Fid, ClassId), Handle>,
     settling: List,
     /// Requests that are not stored because the store was full.
     unpersisted: BTreeSet<Handle>,
@@ -93,13 +94,14 @@ impl Table {
         (request.fid, request.kind, self.archive_id(handle))
     }
 
-    /// Returns the time by which requests of one priority class are ordered.
-    pub(crate) fn due(&self, handle: Handle) -> u64 {
+    /// Returns when the request was admitted, in nanoseconds on the monotonic clock. Requests of one priority
+    /// class are ordered by this time.
+    pub(crate) fn waiting_since(&self, handle: Handle) -> u64 {
         self.at(handle).queued.0
     }
 
     /// Returns the number of bytes that the request needs in a mover's buffer.
-    pub(crate) fn cost(&self, handle: Handle) -> u64 {
+    pub(crate) fn buffer_bytes(&self, handle: Handle) -> u64 {
         ITEM_BYTES + self.sent_data(handle).len() as u64
     }
 
@@ -134,8 +136,17 @@ impl Table {
         }
     }
 
-    /// Sets or clears flags of a request, such as [`STORED`].
-    pub(crate) fn set(&mut self, handle: Handle, bits: u16, on: bool) {
+    /// Sets flags of a request, such as [`STORED`].
+    pub(crate) fn set_flags(&mut self, handle: Handle, bits: u16) {
+        self.assign_flags(handle, bits, true);
+    }
+
+    pub(crate) fn clear_flags(&mut self, handle: Handle, bits: u16) {
+        self.assign_flags(handle, bits, false);
+    }
+
+    /// Sets the flags if `on` is true, and clears them otherwise.
+    pub(crate) fn assign_flags(&mut self, handle: Handle, bits: u16, on: bool) {
         self.slab.at_mut(handle).set(bits, on);
     }
 
@@ -174,7 +185,7 @@ impl Table {
             State::WaitsForFile => {
                 self.file_waits.remove(&(request.fid, request.class, request.timestamp, handle));
             }
-            State::Settling => {
+            State::AwaitingClaim => {
                 self.move_bookmarks(handle);
                 self.slab.unlink(&mut self.settling, handle);
             }
@@ -187,7 +198,7 @@ impl Table {
 
     /// Holds a detached request back until movers have had time to claim it.
     pub(crate) fn hold_for_claims(&mut self, handle: Handle) {
-        self.enter(handle, State::Settling);
+        self.enter(handle, State::AwaitingClaim);
         self.slab.insert_before(&mut self.settling, Handle::NONE, handle);
     }
 

@@ -26,54 +26,56 @@ pub(crate) enum State {
     /// Waiting for another request for the same file to complete.
     WaitsForFile,
     /// Recovered without an assigned mover, and held back so that a mover can claim it.
-    Settling,
+    AwaitingClaim,
     /// Waiting for the result of its pre-dispatch check.
     Checking,
     /// A restore that is bound to a mover that is gone. It is being failed at its MDT and resubmitted.
-    Bound,
+    BoundToLostMover,
     /// The MDT may have forgotten the request, so it is being investigated.
-    Lost,
+    Investigating,
     /// Waiting because a hint or user limit is reached.
     Limited,
     /// Running on a mover.
     Running,
 }
 
+/// The flags of a request that the MDT has just delivered.
+pub(crate) const NO_FLAGS: u16 = 0;
 /// The MDT delivered the request again while it was running.
 pub(crate) const REDELIVERED: u16 = 1;
 /// A bookmark points to the request.
 pub(crate) const BOOKMARKED: u16 = 2;
 /// The request has a [`RareFields`] entry in the side table.
-pub(super) const RARE: u16 = 4;
+pub(super) const HAS_RARE_FIELDS: u16 = 4;
 /// The request is in the store.
 pub(crate) const STORED: u16 = 8;
 /// The request's mover assignment is in the store.
-pub(crate) const ASSIGNED: u16 = 16;
+pub(crate) const ASSIGNMENT_STORED: u16 = 16;
 /// The request is being cancelled.
 pub(crate) const CANCELLING: u16 = 32;
 /// The request was requeued after waiting for its file, and is the next of its class to run for that file.
-pub(crate) const RELEASED: u16 = 64;
+pub(crate) const NEXT_FOR_FILE: u16 = 64;
 /// A mover claimed the request, so the dispatch rules were not applied.
-pub(crate) const CLAIMED: u16 = 128;
+pub(crate) const CLAIMED_BY_MOVER: u16 = 128;
 /// The request's mover reconnected while it ran. The next `done` may therefore be a repetition from an
 /// earlier attempt.
-pub(crate) const REJOINED: u16 = 0x400;
+pub(crate) const MOVER_RECONNECTED: u16 = 0x400;
 /// The request is counted in its reporting file.
-pub(crate) const REPORTED: u16 = 256;
-/// The request has completed before and was delivered again, or it is an ARCHIVE whose file's copy has since
-/// been removed.
-pub(crate) const COMPLETED_BEFORE: u16 = 0x4000;
+pub(crate) const HAS_REPORT_FILE: u16 = 256;
+/// The request may be a second delivery of work that is done: its key has completed before, or it is an
+/// ARCHIVE that is older than a successful REMOVE of its file.
+pub(crate) const MAY_BE_DUPLICATE: u16 = 0x4000;
 /// The request came from a saved list, or is a REMOVE that only a mover has reported. Its MDT has not
 /// confirmed it yet.
-pub(crate) const LISTED: u16 = 0x8000;
+pub(crate) const UNCONFIRMED_BY_MDT: u16 = 0x8000;
 /// The request may predate the daemon's start, so earlier changes to its file are unknown.
-pub(crate) const RECOVERED: u16 = 0x2000;
+pub(crate) const MAY_PREDATE_DAEMON: u16 = 0x2000;
 /// The request has run on another mover before.
-pub(crate) const MOVED: u16 = 0x1000;
+pub(crate) const RAN_ON_OTHER_MOVER: u16 = 0x1000;
 /// A mover failed this restore, and it was rerun because its MDT still had it.
-pub(crate) const UNACKNOWLEDGED: u16 = 0x800;
+pub(crate) const FAILED_ONCE: u16 = 0x800;
 /// The request is running, but the MDT has reported it as unknown.
-pub(crate) const LOST_AT_MDT: u16 = 512;
+pub(crate) const UNKNOWN_TO_MDT: u16 = 512;
 
 /// The fields that every request has.
 #[derive(Debug, Clone)]
@@ -94,7 +96,7 @@ pub(crate) struct Request {
     /// Interned data.
     pub data: DataId,
     /// The mover that runs the request, or `NONE`.
-    pub owner: MoverId,
+    pub mover: MoverId,
     /// Incremented each time this slab entry is freed, so that stale handles can be detected.
     pub generation: u32,
     pub state: State,
@@ -152,11 +154,11 @@ impl State {
         match self {
             Self::Oversized => RequestState::Oversized,
             Self::WaitsForFile => RequestState::Held,
-            Self::Settling => RequestState::Settling,
+            Self::AwaitingClaim => RequestState::Settling,
             Self::Limited => RequestState::Limited,
-            Self::Lost => RequestState::Doubtful,
+            Self::Investigating => RequestState::Doubtful,
             Self::Checking => RequestState::Asking,
-            Self::Bound => RequestState::Bound,
+            Self::BoundToLostMover => RequestState::Bound,
             Self::Running => RequestState::Running,
             Self::Queued | Self::Detached | Self::Free => RequestState::Queued,
         }

@@ -7,7 +7,10 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use super::Table;
-use super::request::{CLAIMED, HandleList, LOST_AT_MDT, RARE, REJOINED, RareFields, Request, STORED, State};
+use super::request::{
+    CLAIMED_BY_MOVER, HAS_RARE_FIELDS, HandleList, MOVER_RECONNECTED, RareFields, Request, STORED, State,
+    UNKNOWN_TO_MDT,
+};
 use crate::ids::{ClassId, DataId, Handle, MoverId};
 
 impl Table {
@@ -40,26 +43,32 @@ impl Table {
         self.by_file.all(&self.slab, fid, max_count)
     }
 
-    /// Returns the request that `owner` is running, given the cookie and data FID that the mover reported.
-    pub(crate) fn find_running(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
+    /// Returns the request that `mover` is running, given the cookie and data FID that the mover reported.
+    pub(crate) fn find_running(&self, cookie: u64, dfid: Fid, mover: MoverId) -> Option<Handle> {
         self.find_any(cookie, dfid)
-            .filter(|&handle| self.runs_on(handle, owner))
-            .or_else(|| self.find_alias(cookie, dfid).filter(|&handle| self.runs_on(handle, owner)))
-            .or_else(|| self.find_truncated(cookie, dfid, owner))
+            .filter(|&handle| self.runs_on(handle, mover))
+            .or_else(|| self.find_alias(cookie, dfid).filter(|&handle| self.runs_on(handle, mover)))
+            .or_else(|| self.find_truncated(cookie, dfid, mover))
     }
 
-    fn runs_on(&self, handle: Handle, owner: MoverId) -> bool {
+    fn runs_on(&self, handle: Handle, mover: MoverId) -> bool {
         let request = self.at(handle);
-        request.state == State::Running && request.owner == owner
+        request.state == State::Running && request.mover == mover
     }
 
-    /// Returns the request that `owner` is running under this FID or data FID, comparing only the low 32 bits
+    /// Returns the request that `mover` is running under this FID or data FID, comparing only the low 32 bits
     /// of the cookie. Movers with the C library truncate cookies.
-    fn find_truncated(&self, cookie: u64, dfid: Fid, owner: MoverId) -> Option<Handle> {
-        let mut running = self.busy.get(&dfid).into_iter().chain(self.running.get(&dfid)).flatten().copied();
+    fn find_truncated(&self, cookie: u64, dfid: Fid, mover: MoverId) -> Option<Handle> {
+        let mut running = self
+            .running_by_file
+            .get(&dfid)
+            .into_iter()
+            .chain(self.running_by_data_fid.get(&dfid))
+            .flatten()
+            .copied();
         running.find(|&handle| {
             let request = self.at(handle);
-            request.owner == owner && request.cookie as u32 == cookie as u32
+            request.mover == mover && request.cookie as u32 == cookie as u32
         })
     }
 
@@ -96,20 +105,28 @@ impl Table {
         self.by_file.insert(&self.slab, handle);
         self.by_cookie.insert(&self.slab, handle);
 
-        // Most requests concern a whole file under its own FID, and need no entry in the side table.
+        self.keep_rare_fields(handle, item);
+        handle
+    }
+
+    /// Keeps the fields of a new request that differ from their usual values. Most requests concern a whole
+    /// file under its own FID, and need no entry in the side table.
+    fn keep_rare_fields(&mut self, handle: Handle, item: &ActionItem) {
         let is_usual = item.dfid == item.fid
             && item.extent_offset == 0
             && item.extent_length == u64::MAX
             && item.gid == 0
             && item.extra.is_empty();
-        if !is_usual {
-            self.rare.insert(handle, RareFields::of(item));
-            self.slab.at_mut(handle).set(RARE, true);
-            if item.dfid != item.fid {
-                self.aliases.entry((item.cookie, item.dfid)).or_insert(handle);
-            }
+        if is_usual {
+            return;
         }
-        handle
+
+        self.rare.insert(handle, RareFields::of(item));
+        self.slab.at_mut(handle).set(HAS_RARE_FIELDS, true);
+        // A mover may report the request under its data FID.
+        if item.dfid != item.fid {
+            self.aliases.entry((item.cookie, item.dfid)).or_insert(handle);
+        }
     }
 
     /// Records an additional data FID of a request.
@@ -121,7 +138,7 @@ impl Table {
             return;
         }
 
-        request.set(RARE, true);
+        request.set(HAS_RARE_FIELDS, true);
         let usual = || RareFields::of(&ActionItem::new(kind.action(), fid, cookie, 0));
         let rare = self.rare.entry(handle).or_insert_with(usual);
         if rare.dfid == dfid || rare.aliases.contains(&dfid) || rare.aliases.len() >= MAX_ALIASES {
@@ -131,12 +148,12 @@ impl Table {
         rare.aliases.push(dfid);
         self.aliases.entry((cookie, dfid)).or_insert(handle);
         if state == State::Running {
-            self.running.entry(dfid).or_default().push(handle);
+            self.running_by_data_fid.entry(dfid).or_default().push(handle);
         }
     }
 
     pub(crate) fn rare(&self, handle: Handle) -> Option<&RareFields> {
-        if !self.at(handle).has(RARE) {
+        if !self.at(handle).has(HAS_RARE_FIELDS) {
             return None;
         }
         self.rare.get(&handle).map(|rare| &**rare)
@@ -155,37 +172,37 @@ impl Table {
         first.into_iter().chain(rare.aliases.iter().copied()).collect()
     }
 
-    /// Marks a request as running on `owner`.
-    pub(crate) fn start(&mut self, handle: Handle, owner: MoverId, now: Mono) {
-        self.clear_released(handle);
+    /// Marks a request as running on `mover`.
+    pub(crate) fn start(&mut self, handle: Handle, mover: MoverId, now: Mono) {
+        self.give_up_file_turn(handle);
         self.enter(handle, State::Running);
         for fid in self.other_fids(handle) {
-            self.running.entry(fid).or_default().push(handle);
+            self.running_by_data_fid.entry(fid).or_default().push(handle);
         }
         let request = self.slab.at_mut(handle);
-        request.owner = owner;
+        request.mover = mover;
         request.waited_ms =
             u32::try_from(now.0.saturating_sub(request.queued.0) / 1_000_000).unwrap_or(u32::MAX);
-        self.busy.entry(request.fid).or_default().push(handle);
+        self.running_by_file.entry(request.fid).or_default().push(handle);
     }
 
     /// Takes a request from its mover and leaves it detached.
     pub(crate) fn stop(&mut self, handle: Handle) {
         for fid in self.other_fids(handle) {
-            remove_from(&mut self.running, fid, handle);
+            remove_from(&mut self.running_by_data_fid, fid, handle);
         }
         let request = self.slab.at_mut(handle);
-        request.owner = MoverId::NONE;
+        request.mover = MoverId::NONE;
         request.state = State::Detached;
-        request.set(CLAIMED | REJOINED | LOST_AT_MDT, false);
-        remove_from(&mut self.busy, request.fid, handle);
+        request.set(CLAIMED_BY_MOVER | MOVER_RECONNECTED | UNKNOWN_TO_MDT, false);
+        remove_from(&mut self.running_by_file, request.fid, handle);
     }
 
     /// Removes a detached request.
     pub(crate) fn remove(&mut self, handle: Handle) {
         assert_eq!(self.at(handle).state, State::Detached, "only a detached request can be removed");
         let cookie = self.at(handle).cookie;
-        if self.at(handle).has(RARE) {
+        if self.at(handle).has(HAS_RARE_FIELDS) {
             for dfid in self.other_fids(handle) {
                 if self.aliases.get(&(cookie, dfid)) == Some(&handle) {
                     self.aliases.remove(&(cookie, dfid));
@@ -256,7 +273,11 @@ mod tests {
         assert_eq!(requests.find_any(7, fid(20)), None);
         assert_eq!(requests.find_any(0xf_692f_08f6, fid(10)), None);
         assert_eq!(requests.slab.len(), 0);
-        assert!(requests.aliases.is_empty() && requests.running.is_empty() && requests.rare.is_empty());
+        assert!(
+            requests.aliases.is_empty()
+                && requests.running_by_data_fid.is_empty()
+                && requests.rare.is_empty()
+        );
     }
 
     #[test]

@@ -150,7 +150,7 @@ fn free_entry(next: Handle) -> Request {
         prev: Handle::NONE,
         waited_ms: 0,
         data: DataId::NONE,
-        owner: MoverId::NONE,
+        mover: MoverId::NONE,
         generation: 0,
         state: State::Free,
         kind: Kind::Archive,

@@ -24,6 +24,11 @@ impl Cursor {
         None
     }
 
+    /// Returns how far the scan has come, on a scale from 0 to `complete`. The scan must be unfinished.
+    pub(crate) fn progress(self, table: &Table, complete: u32) -> u32 {
+        (u64::from(self.0) * u64::from(complete) / u64::from(table.capacity())) as u32
+    }
+
     /// Returns the cursor, or `None` if the scan has reached the end.
     pub(crate) fn unless_finished(self, table: &Table) -> Option<Self> {
         (self.0 < table.capacity()).then_some(self)
@@ -54,7 +59,7 @@ impl Table {
     }
 
     pub(crate) fn bookmark(&mut self, at: Handle) -> Bookmark {
-        self.set(at, BOOKMARKED, true);
+        self.set_flags(at, BOOKMARKED);
         let unused = self.bookmarks.iter().position(Option::is_none).unwrap_or_else(|| {
             self.bookmarks.push(None);
             self.bookmarks.len() - 1

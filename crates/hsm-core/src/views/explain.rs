@@ -2,7 +2,7 @@
 
 use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_hsm_protocol::message::{Lock, Recv};
 
 use super::Inspector;
 use super::reason::Reason;
@@ -10,7 +10,7 @@ use super::{Explanation, Find, Position};
 use crate::dispatch::movers::{MoverTimer, Quarantine};
 use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
 use crate::ids::{Handle, Id, MoverId, TagId, TapeId};
-use crate::table::{CANCELLING, Place, REDELIVERED, Request, STORED, State};
+use crate::table::{CANCELLING, HostFilter, REDELIVERED, Request, STORED, State};
 
 /// The maximum number of requests, movers or slots that an explanation lists.
 const MAX_LISTED: usize = 64;
@@ -31,7 +31,7 @@ impl Inspector<'_> {
     /// Explains one request. It gets at least one reason, and a position only if it is in a queue.
     fn explain_one(&self, handle: Handle) -> Explanation {
         let request = self.cx.table.at(handle);
-        let tag = self.queues.classes.at(request.class).key.tag;
+        let batch_tag = self.queues.classes.at(request.class).key.tag;
         let position = (request.state == State::Queued).then(|| self.position(handle));
 
         let mut reasons = Vec::new();
@@ -46,16 +46,14 @@ impl Inspector<'_> {
             reasons.push(Reason::NextStep);
         }
 
+        let is_cancel_sent = self.movers.cancel_of(handle).is_some_and(|cancel| cancel.sent);
         Explanation {
             request: self.request_view(handle),
             position,
-            tag: tag.is_some().then(|| self.label(tag).into()),
+            tag: batch_tag.is_some().then(|| self.label(batch_tag).into()),
             reasons,
-            // `Some` while the request is being cancelled, and `true` once the mover has been sent the
-            // cancel.
-            cancel: request
-                .has(CANCELLING)
-                .then(|| self.movers.cancel_of(handle).is_some_and(|cancel| cancel.sent)),
+            // `None` unless the request is being cancelled.
+            cancel: request.has(CANCELLING).then_some(is_cancel_sent),
             durable: request.has(STORED),
             redelivered: request.has(REDELIVERED),
             attempts: self.mdt.attempts(self.cx, handle),
@@ -111,13 +109,13 @@ impl Inspector<'_> {
 
         // In the first three states, it is not yet known whether the request will need a mover at all.
         match state {
-            State::Settling => {
-                let until = self.wall_time(self.settle_until).unwrap_or(self.cx.now.wall);
+            State::AwaitingClaim => {
+                let until = self.wall_time(self.claim_period_end).unwrap_or(self.cx.now.wall);
                 return reasons.push(Reason::Settling { until });
             }
             // `Doubtful` means that the MDT may have forgotten the request.
-            State::Lost => return reasons.push(Reason::Doubtful),
-            State::Bound => return reasons.push(Reason::Bound),
+            State::Investigating => return reasons.push(Reason::Doubtful),
+            State::BoundToLostMover => return reasons.push(Reason::Bound),
             // `Asking` means that the request is waiting for its pre-dispatch check.
             State::Checking => reasons.push(Reason::Asking),
             _ => {}
@@ -126,6 +124,7 @@ impl Inspector<'_> {
         // Other requests for the same file.
         self.why_file(handle, reasons);
         if state == State::WaitsForFile {
+            // An earlier request for the file may be back in its queue, with this one waiting behind it.
             if let Some(other) = self.cx.table.next_of_file(fid, class) {
                 reasons.push(Reason::FileTurn { key: self.cx.table.at(other).key() });
             }
@@ -137,6 +136,7 @@ impl Inspector<'_> {
             let until = self.wall_time(reached.until);
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
+        // A request that is set aside for a limit is offered to no mover, so the movers are not its obstacle.
         if state != State::Limited {
             self.why_no_mover(handle, self.queues.classes.at(class).key, reasons);
         }
@@ -144,9 +144,9 @@ impl Inspector<'_> {
 
     fn why_running(&self, handle: Handle) -> Reason {
         let request = self.cx.table.at(handle);
-        let entry = self.movers.at(request.owner);
+        let entry = self.movers.at(request.mover);
         if !entry.is_connected() {
-            return self.away(request.owner);
+            return self.away(request.mover);
         }
         let waited = i64::from(request.waited_ms).saturating_mul(1_000_000);
         Reason::Running { mover: entry.id.to_string(), since: Wall(request.timestamp.saturating_add(waited)) }
@@ -175,7 +175,7 @@ impl Inspector<'_> {
             }
             let key = other.key();
             let action = other.kind.action();
-            let mover = self.name(other.owner);
+            let mover = self.name(other.mover);
             reasons.push(Reason::FileBusy { key, action, mover });
         }
     }
@@ -222,13 +222,13 @@ impl Inspector<'_> {
     /// Only the host mapping or location and the archive id count here. A returned mover may still be busy,
     /// drained or paused.
     fn serving_movers(&self, key: ClassKey, reasons: &mut Vec<Reason>) -> Vec<MoverId> {
-        let at_place: Vec<MoverId> = match key.place {
-            Place::Any => {
+        let connected: Vec<MoverId> = match key.host_filter {
+            HostFilter::Any => {
                 self.movers.connected_movers().filter(|&mover| self.movers.at(mover).is_present()).collect()
             }
-            _ => self.movers.connected_of(self.dispatch.hosts_at(&key.place)).collect(),
+            _ => self.movers.connected_of(self.dispatch.hosts_at(&key.host_filter)).collect(),
         };
-        let serving: Vec<MoverId> = at_place
+        let serving: Vec<MoverId> = connected
             .iter()
             .copied()
             .filter(|&mover| self.dispatch.serves_archive(mover, key.archive_id))
@@ -237,12 +237,13 @@ impl Inspector<'_> {
             return serving;
         }
 
-        if at_place.is_empty() {
+        // Either none of the allowed hosts is connected, or none of them serves the archive.
+        if connected.is_empty() {
             reasons.push(self.no_connected_mover(key));
-        } else if key.place == Place::Any {
+        } else if key.host_filter == HostFilter::Any {
             self.why_archive_has_no_mover(key.archive_id, reasons);
         } else {
-            for mover in at_place.into_iter().take(MAX_LISTED) {
+            for mover in connected.into_iter().take(MAX_LISTED) {
                 reasons.push(Reason::NotServed { mover: self.name(mover), archive_id: key.archive_id });
             }
         }
@@ -272,20 +273,23 @@ impl Inspector<'_> {
         candidates: &[MoverId],
         reasons: &mut Vec<Reason>,
     ) {
-        let mut cost = self.cx.table.cost(handle);
+        let mut buffer_bytes = self.cx.table.buffer_bytes(handle);
         let buffers = candidates.iter().filter_map(|&mover| self.movers.at(mover).recv);
         if let Some(largest) = buffers.map(|recv| recv.max_bytes).max()
-            && largest < cost
+            && largest < buffer_bytes
         {
-            reasons.push(Reason::TooLarge { bytes: cost, largest });
+            reasons.push(Reason::TooLarge { bytes: buffer_bytes, largest });
             // Cap the size, so that `TooLarge` is not repeated for each mover.
-            cost = largest;
+            buffer_bytes = largest;
         }
 
         // If any mover has no obstacle, report none: that mover is about to take this request or those ahead
         // of it.
-        let obstacles: Option<Vec<Reason>> =
-            candidates.iter().take(MAX_LISTED).map(|&mover| self.obstacle(mover, key, cost)).collect();
+        let obstacles: Option<Vec<Reason>> = candidates
+            .iter()
+            .take(MAX_LISTED)
+            .map(|&mover| self.obstacle(mover, key, buffer_bytes))
+            .collect();
         reasons.extend(obstacles.into_iter().flatten());
     }
 
@@ -303,8 +307,7 @@ impl Inspector<'_> {
         if key.tape.is_none() {
             return Some(serving);
         }
-        if key.tape == TapeId::PENDING {
-            // The locator has not replied yet.
+        if key.tape == TapeId::AWAITING_LOCATOR {
             reasons.push(Reason::Locating);
             return None;
         }
@@ -312,6 +315,7 @@ impl Inspector<'_> {
         let entry = self.queues.tape(key.tape);
         let tape = entry.name.to_string();
         match entry.state {
+            // The tape is mounted only after requests for it have been collected for a while.
             TapeState::Idle | TapeState::Gathering => {
                 let until = self.wall_time(self.dispatch.timers().at(&DispatchTimer::Tape(key.tape)));
                 reasons.push(Reason::TapeGathers { tape, until });
@@ -323,13 +327,15 @@ impl Inspector<'_> {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: false });
                 Some(serving.into_iter().filter(|&other| other == mover).collect())
             }
+            // The mover takes no further requests for the tape, and releases it for another one that is
+            // waiting.
             TapeState::Draining { mover } => {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: true });
                 None
             }
 
             // Any mover that may hold another tape can mount this one.
-            TapeState::Ready => {
+            TapeState::AwaitingMover => {
                 let (free, busy): (Vec<MoverId>, Vec<MoverId>) =
                     serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
                 let busy = busy.into_iter().take(MAX_LISTED);
@@ -340,14 +346,14 @@ impl Inspector<'_> {
     }
 
     fn no_connected_mover(&self, key: ClassKey) -> Reason {
-        match key.place {
-            Place::Any => Reason::NoMover { archive_id: key.archive_id },
-            Place::Host(host) => {
+        match key.host_filter {
+            HostFilter::Any => Reason::NoMover { archive_id: key.archive_id },
+            HostFilter::Host(host) => {
                 let entry = self.movers.host(host);
                 let since = entry.mover.is_some().then(|| self.movers.at(entry.mover).disconnected_at);
                 Reason::HostAbsent { mover: entry.name.to_string(), since: since.filter(|at| at.0 > 0) }
             }
-            Place::Set(set) => {
+            HostFilter::Set(set) => {
                 let hosts = self.queues.sets[set.index()].hosts.iter().take(MAX_LISTED);
                 let movers = hosts.map(|&host| self.movers.host(host).name.to_string()).collect();
                 Reason::HostsAbsent { movers }
@@ -358,33 +364,25 @@ impl Inspector<'_> {
     /// Returns the first reason why this mover does not take a request, in the scheduler's order, or `None`
     /// if there is none.
     ///
-    /// `cost` is the number of bytes that the request needs in the mover's buffer. The caller must already
-    /// have checked the mover's archive ids, pauses, tapes and batch slots.
-    fn obstacle(&self, mover: MoverId, key: ClassKey, cost: u64) -> Option<Reason> {
+    /// `buffer_bytes` is the number of bytes that the request needs in the mover's buffer. The caller must
+    /// already have checked the mover's archive ids, pauses, tapes and batch slots.
+    fn obstacle(&self, mover: MoverId, key: ClassKey, buffer_bytes: u64) -> Option<Reason> {
         // The mover gets no requests at all.
         if let Some(barred) = self.why_barred(mover) {
             return Some(barred);
         }
         let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
+        // After a quarantine, it runs a single trial request.
         if matches!(quarantine, Some(Quarantine::Trial(trial)) if trial.is_some()) {
             return Some(Reason::OnTrial { mover: self.name(mover) });
         }
         let entry = self.movers.at(mover);
+        // It has not asked for work since it connected.
         let Some(recv) = entry.recv else { return Some(Reason::MoverNotAsking { mover: self.name(mover) }) };
 
         // It has no capacity for this kind of request, because of its own limit or one of the coordinator's.
-        let kind = key.kind.at();
-        if entry.room(kind) == 0 {
-            let running = entry.running[kind];
-            return Some(match [recv.max_restore, recv.max_remove, recv.max_archive][kind] {
-                Some(most) if running >= most => Reason::MoverFull { mover: self.name(mover), running, most },
-                // The cause is a configured limit, an operator's limit, or the slow start of ARCHIVEs.
-                _ => Reason::MoverLimit {
-                    mover: self.name(mover),
-                    running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
-                    until: self.wall_time(self.movers.rate_limit_opens_at(self.cx, mover)),
-                },
-            });
+        if entry.room(key.kind.at()) == 0 {
+            return Some(self.why_no_room(mover, key.kind, recv));
         }
 
         // It has no capacity for this particular request.
@@ -393,14 +391,35 @@ impl Inspector<'_> {
         if key.tag.is_some() && running >= most {
             return Some(Reason::BatchFull { mover: self.name(mover), running, most });
         }
-        if recv.max_bytes < cost {
-            return Some(Reason::TooLarge { bytes: cost, largest: recv.max_bytes });
+        if recv.max_bytes < buffer_bytes {
+            return Some(Reason::TooLarge { bytes: buffer_bytes, largest: recv.max_bytes });
         }
 
+        // It could take the request, but has not asked for more work since its last list.
         if entry.waiting.is_none() {
             return Some(Reason::MoverNotAsking { mover: self.name(mover) });
         }
         None
+    }
+
+    /// Returns the limit that keeps a mover from taking another request of this kind. `recv` has the limits
+    /// that the mover has set itself.
+    fn why_no_room(&self, mover: MoverId, kind: Kind, recv: Recv) -> Reason {
+        let entry = self.movers.at(mover);
+        let running = entry.running[kind.at()];
+        let own_limit = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
+        if let Some(most) = own_limit
+            && running >= most
+        {
+            return Reason::MoverFull { mover: self.name(mover), running, most };
+        }
+
+        // The cause is a configured limit, an operator's limit, or the slow start of ARCHIVEs.
+        Reason::MoverLimit {
+            mover: self.name(mover),
+            running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
+            until: self.wall_time(self.movers.rate_limit_opens_at(self.cx, mover)),
+        }
     }
 
     /// Returns a reason if the mover is unresponsive, drained or in quarantine.
@@ -433,11 +452,12 @@ impl Inspector<'_> {
             reasons.extend(self.why_barred(mover));
 
             let slots = &self.queues.capacities.at(mover).slots;
-            for slot in slots.iter().filter(|slot| slot.tag.is_some() && !slot.lapsed) {
+            for slot in slots.iter().filter(|slot| slot.tag.is_some() && !slot.has_idled_out) {
                 // An idle batch loses its slot after the idle time, and a busy one after the maximum time.
                 let holder = self.queues.tags.at(slot.tag);
                 let is_idle = holder.queued == 0 && holder.running == 0;
-                let until = self.wall_time(if is_idle { Some(slot.idle_at) } else { slot.max_at });
+                let until =
+                    self.wall_time(if is_idle { Some(slot.idle_deadline) } else { slot.yield_deadline });
                 reasons.push(Reason::SlotHeld {
                     mover: self.name(mover),
                     tag: self.label(slot.tag).into(),

@@ -71,27 +71,31 @@ pub struct FeedEvent {
 /// The events of the current step.
 #[derive(Debug, Default)]
 pub(super) struct Feed {
-    on: bool,
-    happened: Vec<FeedEvent>,
+    has_subscribers: bool,
+    events: Vec<FeedEvent>,
 }
 
 impl Views {
     pub(crate) fn watch(&mut self, on: bool) {
-        self.feed.on = on;
+        self.feed.has_subscribers = on;
         if !on {
-            self.feed.happened = Vec::new();
+            self.feed.events = Vec::new();
         }
     }
 
     pub(crate) fn take_happened(&mut self) -> std::vec::Drain<'_, FeedEvent> {
-        self.feed.happened.drain(..)
+        self.feed.events.drain(..)
+    }
+
+    /// Logs and publishes a change of a request that no mover is involved in.
+    pub(crate) fn announce_request(&mut self, cx: &Context, handle: Handle, change: RequestChange) {
+        self.request_changed(cx, handle, None, change);
     }
 
     /// Logs a change of a request and adds it to the feed. `mover` runs the request, or ran it until this
     /// step.
     ///
-    /// Only an admission and a dispatch are logged here. The feed gets the change only while a client is
-    /// subscribed.
+    /// The feed gets the change only while a client is subscribed.
     pub(crate) fn request_changed(
         &mut self,
         cx: &Context,
@@ -99,13 +103,15 @@ impl Views {
         mover: Option<&Arc<str>>,
         change: RequestChange,
     ) {
+        // The log follows a request from its admission over its dispatch to its completion. The caller logs
+        // the completion, with details that the feed lacks.
         match (change, mover) {
             (RequestChange::Admitted, _) => log_admitted(cx, handle),
             (RequestChange::Sent, Some(mover)) => log_sent(cx, handle, mover),
             _ => {}
         }
 
-        if !self.feed.on {
+        if !self.feed.has_subscribers {
             return;
         }
         let request = cx.table.at(handle);
@@ -116,14 +122,14 @@ impl Views {
             mover: mover.cloned(),
             change,
         };
-        self.feed.happened.push(FeedEvent { at: cx.now.wall, subject });
+        self.feed.events.push(FeedEvent { at: cx.now.wall, subject });
     }
 
     /// Adds a change of a mover to the feed.
     pub(crate) fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
-        if self.feed.on {
+        if self.feed.has_subscribers {
             let subject = Subject::Mover { id: id.into(), change };
-            self.feed.happened.push(FeedEvent { at: cx.now.wall, subject });
+            self.feed.events.push(FeedEvent { at: cx.now.wall, subject });
         }
     }
 }

@@ -28,19 +28,29 @@ const MAX_DATA_BYTES: usize = 128;
 /// The maximum number of (action, archive id) pairs, errnos or owners that are counted separately.
 const MAX_COUNTED_KEYS: usize = 4096;
 
+/// The key under which the errnos beyond `MAX_COUNTED_KEYS` are counted.
+const OTHER_ERRNOS: i32 = i32::MAX;
+
 /// The result of the request that is about to be removed.
 #[derive(Debug)]
 pub(crate) struct PendingOutcome {
     handle: Handle,
-    /// The last mover that ran the request, and for how long.
-    pub ran: Option<(Arc<str>, Duration)>,
+    /// `None` unless the request has ended on a mover.
+    pub last_run: Option<LastRun>,
     pub outcome: Outcome,
     pub status: i32,
 }
 
+/// The last attempt at a request.
+#[derive(Debug)]
+pub(crate) struct LastRun {
+    pub mover: Arc<str>,
+    pub duration: Duration,
+}
+
 impl Default for PendingOutcome {
     fn default() -> Self {
-        Self { handle: Handle::NONE, ran: None, outcome: Outcome::Dropped, status: 0 }
+        Self { handle: Handle::NONE, last_run: None, outcome: Outcome::Dropped, status: 0 }
     }
 }
 
@@ -101,8 +111,8 @@ fn history_entry(
         archive_id: cx.table.archive_id(handle),
         data: SmallVec::from_slice(&data[..data.len().min(MAX_DATA_BYTES)]),
         queued: Wall(request.timestamp),
-        sent: result.ran.is_some().then_some(Wall(request.timestamp.saturating_add(waited_ns))),
-        mover: result.ran.map(|(mover, _)| mover),
+        sent: result.last_run.is_some().then_some(Wall(request.timestamp.saturating_add(waited_ns))),
+        mover: result.last_run.map(|run| run.mover),
         ended: cx.now.wall,
         outcome: result.outcome,
         status: result.status,
@@ -122,7 +132,7 @@ impl Views {
 
     /// Counts a newly admitted request.
     pub(crate) fn admitted(&mut self, cx: &mut Context, handle: Handle) {
-        self.report_join(cx, handle);
+        self.join_report_file(cx, handle);
         self.flow(cx, handle).waiting += 1;
     }
 
@@ -138,8 +148,9 @@ impl Views {
     pub(crate) fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
-        let mover = movers.at(request.owner).id.clone();
-        self.history.pending_outcome_of(handle).ran = Some((mover, cx.now.mono.since(since)));
+        let mover = movers.at(request.mover).id.clone();
+        self.history.pending_outcome_of(handle).last_run =
+            Some(LastRun { mover, duration: cx.now.mono.since(since) });
         let flow = self.flow(cx, handle);
         flow.running = flow.running.saturating_sub(1);
         flow.waiting += 1;
@@ -167,11 +178,10 @@ impl Views {
     /// outcome is `Dropped`. This also adds the event to the feed, and collects the entry for the record
     /// files if recording is on.
     pub(crate) fn completed(&mut self, cx: &Context, dispatch: &Dispatch, mdt: MdtView<'_>, handle: Handle) {
-        // This writes nothing. It releases the request's reference to its reporting file.
-        self.report_completed(cx, handle);
+        self.leave_report_file(cx, handle);
         let result = std::mem::take(self.history.pending_outcome_of(handle));
         log_completed(cx, handle, &result);
-        let mover = result.ran.as_ref().map(|(mover, _)| mover);
+        let mover = result.last_run.as_ref().map(|run| &run.mover);
         self.request_changed(
             cx,
             handle,
@@ -182,6 +192,19 @@ impl Views {
         self.count_completed(cx, handle, &result);
         self.count_owner(cx, dispatch, handle, &result);
 
+        self.add_to_history(cx, dispatch, mdt, handle, result);
+    }
+
+    /// Adds a completed request to the history in memory, and to the entries for the record files. Either can
+    /// be turned off.
+    fn add_to_history(
+        &mut self,
+        cx: &Context,
+        dispatch: &Dispatch,
+        mdt: MdtView<'_>,
+        handle: Handle,
+        result: PendingOutcome,
+    ) {
         // A reload may have turned the history off. The entry is then built only for the record files.
         let history_size = cx.config.history_size;
         if history_size == 0 {
@@ -207,12 +230,12 @@ impl Views {
     /// Its waiting and running times count only if it ended on a mover.
     fn count_completed(&mut self, cx: &Context, handle: Handle, pending_outcome: &PendingOutcome) {
         let request = cx.table.at(handle);
-        let at = self.history.flow_key(request.kind, cx.table.archive_id(handle));
-        let good = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
-        self.history.paces.entry(at).or_default().add(RATE_WINDOW, cx.now.mono, good);
+        let key = self.history.flow_key(request.kind, cx.table.archive_id(handle));
+        let has_succeeded = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
+        self.history.paces.entry(key).or_default().add(RATE_WINDOW, cx.now.mono, has_succeeded);
 
-        let flow = self.history.flows.entry(at).or_default();
-        // A request that was running counts as waiting again since `stopped`.
+        // Every request ends as a waiting one, because a running one is first taken from its mover.
+        let flow = self.history.flows.entry(key).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {
             (Outcome::Done, 0) => flow.done += 1,
@@ -221,15 +244,16 @@ impl Views {
             (Outcome::Dropped, _) => flow.dropped += 1,
         }
 
-        if let Some((_, ran)) = &pending_outcome.ran {
+        if let Some(run) = &pending_outcome.last_run {
             flow.waited.add(Duration::from_millis(u64::from(request.waited_ms)));
-            flow.ran.add(*ran);
+            flow.ran.add(run.duration);
         }
+
+        // Only the errors of movers are counted by errno.
         if pending_outcome.outcome == Outcome::Done && pending_outcome.status != 0 {
             let errors = &mut self.history.errors;
-            *errors
-                .entry(key_or_overflow(errors, MAX_COUNTED_KEYS, pending_outcome.status, i32::MAX))
-                .or_insert(0) += 1;
+            let errno = key_or_overflow(errors, MAX_COUNTED_KEYS, pending_outcome.status, OTHER_ERRNOS);
+            *errors.entry(errno).or_insert(0) += 1;
         }
     }
 

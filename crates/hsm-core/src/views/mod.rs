@@ -63,7 +63,7 @@ impl Views {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::due`] follows.
+    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
     pub(crate) fn disarm(&mut self, timer: ViewTimer) {
         self.timers.clear(&timer);
     }
@@ -81,7 +81,7 @@ pub(super) struct Inspector<'a> {
     /// The number of requests loaded so far, while the store is being read.
     pub read_so_far: Option<u64>,
     /// When recovered requests without a mover are released to their queues.
-    pub settle_until: Option<Mono>,
+    pub claim_period_end: Option<Mono>,
 }
 
 impl Inspector<'_> {

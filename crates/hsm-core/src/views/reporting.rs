@@ -13,14 +13,14 @@ use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::effect::{Effect, Effects};
 use crate::ids::{ClassId, Handle, Id, MoverId, ReportId};
-use crate::table::{Bookmark, NO_REPORT, Place, REPORTED, report_name};
+use crate::table::{Bookmark, HAS_REPORT_FILE, HostFilter, NO_REPORT, report_name};
 
 /// An event that is written to a reporting file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ReportLine {
     New,
-    /// The request was queued. This is reported only if the queue belongs to a single mover.
-    Assign,
+    /// The request was queued. This is reported, as `assign`, only if the queue belongs to a single mover.
+    Queued,
     /// The request was dispatched to this mover. If several movers of a mapping were eligible, an `assign`
     /// line precedes it.
     Sent(MoverId),
@@ -46,27 +46,27 @@ struct ProgressScan {
     /// The classes that remain to be scanned, each with the queue name to report.
     classes: VecDeque<(ClassId, String)>,
     name: String,
-    at: Option<Bookmark>,
+    bookmark: Option<Bookmark>,
     position: u64,
     totals: BTreeMap<String, u64>,
     /// Requests that were queued after this sequence number are skipped.
     up_to: u64,
     /// Whether another interval must follow this scan.
-    rearm: bool,
+    needs_another_interval: bool,
 }
 
 impl ProgressScan {
     /// Adds the classes of all queued restores to the scan.
     fn add_restore_queues(&mut self, dispatch: &Dispatch) {
         let queues = dispatch.view();
-        for &(place, kind, class) in queues.shown {
+        for &(host_filter, kind, class) in queues.shown {
             if kind != Kind::Restore as u8 {
                 continue;
             }
 
-            let name = match place {
-                Place::Host(host) => dispatch.movers.host(host).name.to_string(),
-                Place::Any | Place::Set(_) => "global_queue".to_owned(),
+            let name = match host_filter {
+                HostFilter::Host(host) => dispatch.movers.host(host).name.to_string(),
+                HostFilter::Any | HostFilter::Set(_) => "global_queue".to_owned(),
             };
             *self.totals.entry(name.clone()).or_insert(0) += u64::from(queues.classes.at(class).list.len);
             self.classes.push_back((class, name));
@@ -95,7 +95,7 @@ impl ProgressScan {
 pub(crate) struct Reports {
     files: Interned<ReportId, String, ReportFile>,
     /// Files that no request reports to.
-    ended: BTreeSet<ReportId>,
+    awaiting_removal: BTreeSet<ReportId>,
     /// The number of files that at least one request reports to.
     in_use: u64,
     serial: u32,
@@ -126,58 +126,59 @@ impl Reports {
     fn forget(&mut self, id: ReportId) -> String {
         let file = std::mem::take(self.files.at_mut(id));
         self.files.remove(&file.name);
-        self.ended.remove(&id);
+        self.awaiting_removal.remove(&id);
         file.name
     }
 }
 
 impl Views {
-    /// Counts a new request in its reporting file, if it has one.
+    /// Counts a new request in its reporting file, in which its user can follow its progress.
     ///
-    /// It has one if its data contains `reporting_hint` with a valid name. This writes no line, but keeps the
-    /// file from being removed and starts the periodic reports.
-    pub(super) fn report_join(&mut self, cx: &mut Context, handle: Handle) {
+    /// A request has such a file if its data contains `reporting_hint` with a valid name. This writes no
+    /// line, but keeps the file from being removed and starts the periodic reports.
+    pub(super) fn join_report_file(&mut self, cx: &mut Context, handle: Handle) {
         let Some(prefix) = &cx.config.reporting_hint else {
             return;
         };
 
         // Requests with the same data share the reporting file, so its name is parsed only once.
-        let data = cx.table.at(handle).data;
-        let mut report = cx.table.data.at(data).report;
-        if self.reports.get(report).is_none() {
-            let known = cx.table.data.at(data);
-            let Some(name) = report_name(&known.bytes, prefix, known.truncated) else {
+        let data_id = cx.table.at(handle).data;
+        let data = cx.table.data.at(data_id);
+        let mut cached_file = data.report;
+        if self.reports.get(cached_file).is_none() {
+            let Some(name) = report_name(&data.bytes, prefix, data.truncated) else {
                 return;
             };
-            report = self.reports.intern(name);
-            cx.table.set_report(data, report);
+            cached_file = self.reports.intern(name);
+            cx.table.set_report(data_id, cached_file);
         }
 
-        let Some((id, file)) = self.reports.get(report) else {
+        let Some((id, file)) = self.reports.get(cached_file) else {
             return;
         };
         file.refs += 1;
+        // A file that had no requests may have been waiting for its removal.
         if file.refs == 1 {
             self.reports.in_use += 1;
-            self.reports.ended.remove(&id);
+            self.reports.awaiting_removal.remove(&id);
         }
-        cx.table.set(handle, REPORTED, true);
-        self.arm_report(cx);
+        cx.table.set_flags(handle, HAS_REPORT_FILE);
+        self.schedule_reports(cx);
     }
 
     /// Starts the next interval, or arranges for it to start when the running scan ends.
-    fn arm_report(&mut self, cx: &Context) {
+    fn schedule_reports(&mut self, cx: &Context) {
         if let Some(scan) = &mut self.reports.scan {
-            scan.rearm = true;
+            scan.needs_another_interval = true;
         } else if !cx.config.reporting_interval.is_zero() && !self.timers.is_set(&ViewTimer::Report) {
             self.timers.set(ViewTimer::Report, cx.now.mono + cx.config.reporting_interval);
         }
     }
 
     /// Releases a completed request's reference to its reporting file.
-    pub(super) fn report_completed(&mut self, cx: &Context, handle: Handle) {
+    pub(super) fn leave_report_file(&mut self, cx: &Context, handle: Handle) {
         let request = cx.table.at(handle);
-        if !request.has(REPORTED) {
+        if !request.has(HAS_REPORT_FILE) {
             return;
         }
         let report = cx.table.data.at(request.data).report;
@@ -193,14 +194,13 @@ impl Views {
         if cx.config.reporting_interval.is_zero() {
             self.reports.forget(id);
         } else {
-            self.reports.ended.insert(id);
-            self.arm_report(cx);
+            self.reports.awaiting_removal.insert(id);
+            self.schedule_reports(cx);
         }
     }
 
-    /// Writes a line to the reporting file of a request, if it has one.
-    ///
-    /// `Assign` writes nothing unless the request is queued for a single host.
+    /// Writes a line to the file in which a user follows a request, if it has one. The lines are those of the
+    /// C coordinatool, in which `assign` names the one mover that is going to run the request.
     pub(crate) fn report(
         &mut self,
         cx: &Context,
@@ -209,7 +209,7 @@ impl Views {
         line: ReportLine,
         effects: &mut Effects,
     ) {
-        if !cx.table.at(handle).has(REPORTED) {
+        if !cx.table.at(handle).has(HAS_REPORT_FILE) {
             return;
         }
 
@@ -217,16 +217,17 @@ impl Views {
         let movers = &dispatch.movers;
         let mut write = |line| self.write_report(cx, handle, line, effects);
 
-        match (line, dispatch.key_of(cx, handle).place) {
+        match (line, dispatch.key_of(cx, handle).host_filter) {
             (ReportLine::New, _) => write(format!("new {dfid}")),
-            (ReportLine::Assign, Place::Host(host)) => {
+            (ReportLine::Queued, HostFilter::Host(host)) => {
                 write(format!("assign {dfid} {}", movers.host(host).name))
             }
-            (ReportLine::Assign, _) => {}
-            (ReportLine::Sent(mover), place) => {
+            // Several movers are eligible, so there is none to name yet.
+            (ReportLine::Queued, _) => {}
+            (ReportLine::Sent(mover), host_filter) => {
                 // Among the hosts of a mapping, the mover is chosen only now, so its `assign` line is still
                 // missing.
-                if let Place::Set(_) = place {
+                if let HostFilter::Set(_) = host_filter {
                     write(format!("assign {dfid} {}", movers.at(mover).id));
                 }
                 write(format!("sent {dfid} {}", movers.at(mover).id));
@@ -251,9 +252,15 @@ impl Views {
 
     /// Handles the end of a reporting interval: removes unused files and starts to report the progress of
     /// queued restores.
-    pub(crate) fn due(&mut self, cx: &Context, dispatch: &Dispatch, timer: ViewTimer, effects: &mut Effects) {
+    pub(crate) fn timer_expired(
+        &mut self,
+        cx: &Context,
+        dispatch: &Dispatch,
+        timer: ViewTimer,
+        effects: &mut Effects,
+    ) {
         let ViewTimer::Report = timer;
-        for id in self.reports.ended.clone() {
+        for id in self.reports.awaiting_removal.clone() {
             let file = self.reports.files.at_mut(id);
             file.left -= 1;
             if file.left == 0 {
@@ -263,18 +270,20 @@ impl Views {
         }
 
         // Files that are still waiting for their removal need another interval.
-        let rearm = !self.reports.ended.is_empty();
-        let mut scan = ProgressScan { up_to: cx.table.sequence(), rearm, ..ProgressScan::default() };
+        let needs_another_interval = !self.reports.awaiting_removal.is_empty();
+        let mut scan =
+            ProgressScan { up_to: cx.table.sequence(), needs_another_interval, ..ProgressScan::default() };
         if self.reports.in_use > 0 {
             scan.add_restore_queues(dispatch);
         }
         self.reports.scan = Some(scan);
     }
 
-    /// Continues to write `progress` lines, within `budget`.
+    /// Continues the periodic scan that writes the queue position of each restore to its user's reporting
+    /// file.
     ///
-    /// Does nothing unless `due` has started a scan. Each queued restore uses one unit of the budget, even if
-    /// it has no reporting file.
+    /// Does nothing unless the timer has started a scan. Each queued restore uses one unit of the budget,
+    /// even if it has no reporting file.
     pub(crate) fn report_slice(
         &mut self,
         cx: &mut Context,
@@ -283,7 +292,8 @@ impl Views {
         effects: &mut Effects,
     ) {
         let Some(mut scan) = self.reports.scan.take() else { return };
-        let mut next = scan.at.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
+        // `next` is `NONE` before the first queue and at the end of each one.
+        let mut next = scan.bookmark.take().map_or(Handle::NONE, |bookmark| cx.table.resume(bookmark));
 
         while *budget > 0 {
             if next.is_some() {
@@ -294,8 +304,8 @@ impl Views {
                 next = head;
             } else {
                 // The scan is complete.
-                if scan.rearm {
-                    self.arm_report(cx);
+                if scan.needs_another_interval {
+                    self.schedule_reports(cx);
                 }
                 return;
             }
@@ -303,7 +313,7 @@ impl Views {
 
         // The budget is used up. A bookmark stays valid even if its request leaves the queue.
         if next.is_some() {
-            scan.at = Some(cx.table.bookmark(next));
+            scan.bookmark = Some(cx.table.bookmark(next));
         }
         self.reports.scan = Some(scan);
     }
@@ -322,8 +332,8 @@ impl Views {
         }
 
         scan.position += 1;
-        if request.has(REPORTED) {
-            scan.rearm = true;
+        if request.has(HAS_REPORT_FILE) {
+            scan.needs_another_interval = true;
             let total = scan.totals.get(&scan.name).copied().unwrap_or(0);
             let line = format!("progress {} {} {}/{total}", cx.table.dfid(handle), scan.name, scan.position);
             self.write_report(cx, handle, line, effects);

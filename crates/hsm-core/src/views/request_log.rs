@@ -32,7 +32,8 @@ pub(super) fn log_sent(cx: &Context, handle: Handle, mover: &str) {
 
 /// Logs the completion of a request that is about to be removed.
 pub(super) fn log_completed(cx: &Context, handle: Handle, result: &PendingOutcome) {
-    let ran_ms = result.ran.as_ref().map(|(_, ran)| u64::try_from(ran.as_millis()).unwrap_or(u64::MAX));
+    let ran_ms =
+        result.last_run.as_ref().map(|run| u64::try_from(run.duration.as_millis()).unwrap_or(u64::MAX));
     let request = cx.table.at(handle);
     let age_ms = cx.now.mono.0.saturating_sub(request.queued.0) / 1_000_000;
     tracing::info!(
@@ -40,7 +41,7 @@ pub(super) fn log_completed(cx: &Context, handle: Handle, result: &PendingOutcom
         cookie = %format_args!("{:#x}", request.cookie),
         action = %request.kind.action(),
         archive_id = cx.table.archive_id(handle),
-        mover = result.ran.as_ref().map(|(mover, _)| &**mover),
+        mover = result.last_run.as_ref().map(|run| &*run.mover),
         errno = result.status,
         waited_ms = age_ms.saturating_sub(ran_ms.unwrap_or(0)),
         ran_ms,

@@ -5,13 +5,13 @@ use coordinatool_hsm_api::views::{RequestView, Select};
 
 use super::Inspector;
 use crate::ids::{Handle, MoverId};
-use crate::table::{Place, State, has_hint};
+use crate::table::{HostFilter, State, has_hint};
 
 impl Inspector<'_> {
     /// Returns the mover that runs the request, or the only mover that may run it.
     fn mover_of(&self, handle: Handle) -> Option<&str> {
-        match (self.cx.table.at(handle).owner, self.dispatch.key_of(self.cx, handle).place) {
-            (MoverId::NONE, Place::Host(host)) => Some(&self.movers.host(host).name),
+        match (self.cx.table.at(handle).mover, self.dispatch.key_of(self.cx, handle).host_filter) {
+            (MoverId::NONE, HostFilter::Host(host)) => Some(&self.movers.host(host).name),
             (MoverId::NONE, _) => None,
             (owner, _) => Some(&self.movers.at(owner).id),
         }

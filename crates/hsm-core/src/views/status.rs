@@ -12,13 +12,16 @@ use coordinatool_hsm_protocol::message::Lock;
 use lustreapi_sys::Fid;
 
 use super::Inspector;
-use super::status_runs::{StatusRun, StatusStep};
+use super::status_runs::{OversizedKey, StatusRun, StatusStep};
 use crate::dispatch::movers::Mover;
-use crate::ids::{ClassId, Handle, HostSetId, Id, MoverId, TagId};
-use crate::table::Place;
+use crate::ids::{ClassId, Handle, HostId, HostSetId, Id, MoverId, TagId};
+use crate::table::{FileWait, HostFilter};
 
 /// The maximum number of requests examined for one chunk, whether or not they are written.
 const MAX_SCANNED_REQUESTS: usize = 8192;
+
+/// Replies have a space after each comma and colon, like those of the C coordinatool.
+const WITH_SPACES: bool = true;
 
 /// The state for writing one chunk of a reply.
 struct Chunk<'a> {
@@ -30,7 +33,7 @@ struct Chunk<'a> {
     /// How many more requests may be examined for this chunk.
     scan_budget: usize,
     /// Steps that the current step has generated. They run before the remaining steps.
-    then: Vec<StatusStep>,
+    next_steps: Vec<StatusStep>,
 }
 
 impl Chunk<'_> {
@@ -40,16 +43,16 @@ impl Chunk<'_> {
 
     fn add_list(&mut self, head: Handle) {
         if head.is_some() {
-            self.then.push(StatusStep::List(head));
+            self.next_steps.push(StatusStep::List(head));
         }
     }
 
     fn request(&mut self, dfid: Fid, cookie: u64, data: &[u8]) {
-        if !std::mem::take(&mut self.run.first) {
+        if !std::mem::take(&mut self.run.is_first_in_array) {
             self.out.extend_from_slice(b", ");
         }
-        let mut object = ObjectWriter::new(self.out, true);
-        let mut fid = ObjectWriter::new(object.key("hai_fid"), true);
+        let mut object = ObjectWriter::new(self.out, WITH_SPACES);
+        let mut fid = ObjectWriter::new(object.key("hai_fid"), WITH_SPACES);
         // The C coordinatool writes these as signed numbers, and `f_oid` and `f_ver` as `int`.
         let oid = dfid.oid as i32;
         let ver = dfid.ver as i32;
@@ -62,20 +65,23 @@ impl Inspector<'_> {
     /// Appends about `limit` bytes of a reply to `out`.
     pub(crate) fn write_status(&self, now: Now, run: &mut StatusRun, limit: usize, out: &mut Vec<u8>) {
         let end = out.len().saturating_add(limit.max(1));
-        let mut chunk = Chunk { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, then: Vec::new() };
+        let mut chunk =
+            Chunk { now, run, out, end, scan_budget: MAX_SCANNED_REQUESTS, next_steps: Vec::new() };
         while !chunk.is_full()
             && let Some(step) = chunk.run.steps.pop_front()
         {
             self.status_step(&mut chunk, step);
-            while let Some(next) = chunk.then.pop() {
+            while let Some(next) = chunk.next_steps.pop() {
                 chunk.run.steps.push_front(next);
             }
         }
     }
 
-    /// Writes one part of the reply, or breaks it down into further steps.
+    /// Writes one part of a `status` reply, or breaks it down into further steps.
     ///
-    /// The further steps go into `chunk.then`, and run before the remaining steps of the reply.
+    /// A reply can list millions of requests, so it is written in chunks while the state keeps changing. A
+    /// step therefore refers to its position by ids and keys, and to a client by its id and its serial
+    /// number.
     fn status_step(&self, chunk: &mut Chunk<'_>, step: StatusStep) {
         let table = &self.cx.table;
         let queues = &self.queues;
@@ -86,11 +92,11 @@ impl Inspector<'_> {
             StatusStep::Array(key) => {
                 chunk.out.extend_from_slice(key.as_bytes());
                 chunk.out.extend_from_slice(b": [");
-                chunk.run.first = true;
+                chunk.run.is_first_in_array = true;
             }
             StatusStep::EndArray => {
                 chunk.out.push(b']');
-                chunk.run.first = false;
+                chunk.run.is_first_in_array = false;
             }
 
             // One client.
@@ -107,42 +113,21 @@ impl Inspector<'_> {
             // Queued requests.
             StatusStep::List(first) => self.status_list(chunk, first),
             StatusStep::Class(class) => chunk.add_list(queues.classes.at(class).list.head),
-            StatusStep::Classes(place, kind, from) => self.status_next_class(chunk, place, kind, from),
+            StatusStep::Classes(host_filter, kind, from) => {
+                self.status_next_class(chunk, host_filter, kind, from)
+            }
             StatusStep::Tag(tag) => self.status_tag(chunk, tag),
-            StatusStep::Tags(place, from) => self.status_next_tag(chunk, place, from),
+            StatusStep::Tags(host_filter, from) => self.status_next_tag(chunk, host_filter, from),
 
-            // Requests that are set aside, in ordered sets.
-            StatusStep::OversizedAt(place, kind, from) => {
-                let keys = queues.run_queue_at(place).oversized[kind.at()].by_time.range((from, Unbounded));
-                let set = keys.map(|&(due, state_sequence, handle)| {
-                    (handle, StatusStep::OversizedAt(place, kind, Excluded((due, state_sequence, handle))))
-                });
-                self.status_set(chunk, kind, set);
+            // Requests that are set aside. Each step resumes after the key in `from`.
+            StatusStep::OversizedAt(host_filter, kind, from) => {
+                self.status_oversized(chunk, host_filter, kind, from)
             }
-            StatusStep::OversizedOf(tag, from) => {
-                let kind = Kind::Archive;
-                let keys =
-                    queues.tags.at(tag).run_queue.oversized[kind.at()].by_time.range((from, Unbounded));
-                let set = keys.map(|&(due, state_sequence, handle)| {
-                    (handle, StatusStep::OversizedOf(tag, Excluded((due, state_sequence, handle))))
-                });
-                self.status_set(chunk, kind, set);
-            }
-            StatusStep::WaitsForFile(kind, from) => {
-                let keys = table.file_waits_from(from);
-                let set = keys
-                    .map(|key @ (_, _, _, handle)| (handle, StatusStep::WaitsForFile(kind, Excluded(key))));
-                self.status_set(chunk, kind, set);
-            }
-            StatusStep::Checks(kind, from) => {
-                let set = self
-                    .mdt
-                    .checked_from(from)
-                    .map(|handle| (handle, StatusStep::Checks(kind, Excluded(handle))));
-                self.status_set(chunk, kind, set);
-            }
+            StatusStep::OversizedOf(tag, from) => self.status_oversized_of_batch(chunk, tag, from),
+            StatusStep::WaitsForFile(kind, from) => self.status_file_waits(chunk, kind, from),
+            StatusStep::Checks(kind, from) => self.status_checks(chunk, kind, from),
 
-            // Bound and settling requests are short-lived, so they are written without splitting them across
+            // These requests are short-lived, so they are written without splitting them across
             // chunks.
             StatusStep::Bound(kind) => {
                 for handle in self.mdt.bound_restores() {
@@ -176,28 +161,29 @@ impl Inspector<'_> {
             Some(client) if !client.is_connected() => client.disconnected_at.0,
             _ => 0,
         };
-        ObjectWriter::inside(chunk.out, true).int_or_nothing("disconnected_timestamp", since).end();
+        ObjectWriter::inside(chunk.out, WITH_SPACES).int_or_nothing("disconnected_timestamp", since).end();
     }
 
     /// Writes the requests of a list from `first` onward, until the chunk is full.
     fn status_list(&self, chunk: &mut Chunk<'_>, first: Handle) {
         for handle in self.cx.table.list_from(first) {
             if chunk.is_full() {
-                return chunk.then.push(StatusStep::List(handle));
+                return chunk.next_steps.push(StatusStep::List(handle));
             }
             chunk.scan_budget -= 1;
             self.status_entry(chunk, self.cx.table.at(handle).kind, handle);
         }
     }
 
-    /// Adds the steps for the next class of a place, and for the classes after it.
-    fn status_next_class(&self, chunk: &mut Chunk<'_>, place: Place, kind: Kind, from: ClassId) {
-        let range = (place, kind as u8, from)..=(place, kind as u8, ClassId::NONE);
+    /// Adds the steps for the next class of a host filter, and for the classes after it.
+    fn status_next_class(&self, chunk: &mut Chunk<'_>, host_filter: HostFilter, kind: Kind, from: ClassId) {
+        let range = (host_filter, kind as u8, from)..=(host_filter, kind as u8, ClassId::NONE);
         if let Some(&(_, _, class)) = self.queues.shown.range(range).next() {
             chunk.scan_budget -= 1;
-            chunk
-                .then
-                .extend([StatusStep::Class(class), StatusStep::Classes(place, kind, class.advanced(1))]);
+            chunk.next_steps.extend([
+                StatusStep::Class(class),
+                StatusStep::Classes(host_filter, kind, class.advanced(1)),
+            ]);
         }
     }
 
@@ -205,23 +191,56 @@ impl Inspector<'_> {
     /// is omitted, because it may already have been written elsewhere.
     fn status_tag(&self, chunk: &mut Chunk<'_>, tag: TagId) {
         let entry = self.queues.tags.at(tag);
-        if entry.moved <= chunk.run.up_to {
-            chunk.then.extend(entry.classes.iter().map(|&class| StatusStep::Class(class)));
-            chunk.then.push(StatusStep::OversizedOf(tag, Unbounded));
+        if entry.slots_changed_at <= chunk.run.started_at {
+            chunk.next_steps.extend(entry.classes.iter().map(|&class| StatusStep::Class(class)));
+            chunk.next_steps.push(StatusStep::OversizedOf(tag, Unbounded));
         }
     }
 
     /// Adds the steps for the next batch that waits for a slot, and for the batches after it.
-    fn status_next_tag(&self, chunk: &mut Chunk<'_>, place: Place, from: Bound<(u64, TagId)>) {
-        let mut waiting = self.queues.run_queue_at(place).tags.range((from, Unbounded));
+    fn status_next_tag(&self, chunk: &mut Chunk<'_>, host_filter: HostFilter, from: Bound<(u64, TagId)>) {
+        let mut waiting = self.queues.run_queue_at(host_filter).tags.range((from, Unbounded));
         let Some(&(since, tag)) = waiting.next() else { return };
         chunk.scan_budget -= 1;
 
         // A batch that already holds a slot is written there.
         if self.queues.tags.at(tag).slots.is_empty() {
-            chunk.then.push(StatusStep::Tag(tag));
+            chunk.next_steps.push(StatusStep::Tag(tag));
         }
-        chunk.then.push(StatusStep::Tags(place, Excluded((since, tag))));
+        chunk.next_steps.push(StatusStep::Tags(host_filter, Excluded((since, tag))));
+    }
+
+    fn status_oversized(
+        &self,
+        chunk: &mut Chunk<'_>,
+        host_filter: HostFilter,
+        kind: Kind,
+        from: Bound<OversizedKey>,
+    ) {
+        let keys =
+            self.queues.run_queue_at(host_filter).oversized[kind.at()].by_time.range((from, Unbounded));
+        let set = keys
+            .map(|&key @ (_, _, handle)| (handle, StatusStep::OversizedAt(host_filter, kind, Excluded(key))));
+        self.status_set(chunk, kind, set);
+    }
+
+    fn status_oversized_of_batch(&self, chunk: &mut Chunk<'_>, tag: TagId, from: Bound<OversizedKey>) {
+        let oversized = &self.queues.tags.at(tag).run_queue.oversized[Kind::Archive.at()];
+        let keys = oversized.by_time.range((from, Unbounded));
+        let set = keys.map(|&key @ (_, _, handle)| (handle, StatusStep::OversizedOf(tag, Excluded(key))));
+        self.status_set(chunk, Kind::Archive, set);
+    }
+
+    fn status_file_waits(&self, chunk: &mut Chunk<'_>, kind: Kind, from: Bound<FileWait>) {
+        let keys = self.cx.table.file_waits_from(from);
+        let set = keys.map(|key @ (_, _, _, handle)| (handle, StatusStep::WaitsForFile(kind, Excluded(key))));
+        self.status_set(chunk, kind, set);
+    }
+
+    fn status_checks(&self, chunk: &mut Chunk<'_>, kind: Kind, from: Bound<Handle>) {
+        let set =
+            self.mdt.checked_from(from).map(|handle| (handle, StatusStep::Checks(kind, Excluded(handle))));
+        self.status_set(chunk, kind, set);
     }
 
     /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
@@ -230,24 +249,25 @@ impl Inspector<'_> {
             chunk.scan_budget -= 1;
             self.status_entry(chunk, kind, handle);
             if chunk.is_full() {
-                return chunk.then.push(rest);
+                return chunk.next_steps.push(rest);
             }
         }
     }
 
     fn status_entry(&self, chunk: &mut Chunk<'_>, kind: Kind, handle: Handle) {
         let request = self.cx.table.at(handle);
-        if request.kind == kind && request.state_sequence <= chunk.run.up_to {
+        if request.kind == kind && request.state_sequence <= chunk.run.started_at {
             chunk.request(self.cx.table.dfid(handle), request.cookie, self.cx.table.sent_data(handle));
         }
     }
 
-    /// Writes the counters, and adds the steps for the rest of the reply.
+    /// Writes the counters of a `status` reply in the format of the C coordinatool, which omits zeros. Adds
+    /// the steps for the rest of the reply to `next_steps`.
     ///
     /// A verbose reply also lists the waiting requests, except those that wait for a limit or are being
     /// investigated at their MDT.
-    fn status_header(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>) {
-        let mut object = ObjectWriter::new(out, true);
+    fn status_header(&self, Chunk { run, next_steps, out, .. }: &mut Chunk<'_>) {
+        let mut object = ObjectWriter::new(out, WITH_SPACES);
         object.string("command", b"status");
         write_counts(&mut object, "running", self.cx.counts.running);
         write_counts(&mut object, "pending", self.cx.counts.pending);
@@ -267,55 +287,87 @@ impl Inspector<'_> {
         }
 
         // Connected clients come first, and within each group the newest.
-        then.push(StatusStep::Array(", \"clients\""));
+        next_steps.push(StatusStep::Array(", \"clients\""));
         let connected = self.movers_view.connected.values().rev();
         let clients = connected.chain(self.movers_view.absent.values().rev());
-        then.extend(clients.map(|&mover| StatusStep::Client(mover, self.movers.at(mover).serial)));
-        then.push(StatusStep::EndArray);
+        next_steps.extend(clients.map(|&mover| StatusStep::Client(mover, self.movers.at(mover).serial)));
+        next_steps.push(StatusStep::EndArray);
 
         // The waiting requests that are not listed under a client.
         if run.verbose {
             for (kind, key) in waiting_keys() {
-                then.push(StatusStep::Array(key));
-                self.status_place(Place::Any, kind, then);
-                for (set, entry) in self.queues.sets.iter().enumerate() {
-                    // A set that has moved since the reply started may already have been written under a
-                    // client.
-                    if entry.shown_at.is_none() && entry.moved <= run.up_to {
-                        self.status_place(Place::Set(HostSetId::new(set as u32)), kind, then);
-                    }
-                }
-                then.push(StatusStep::WaitsForFile(kind, Unbounded));
-                then.push(StatusStep::Settling(kind));
-                then.push(StatusStep::Checks(kind, Unbounded));
-                then.push(StatusStep::Bound(kind));
-                then.push(StatusStep::EndArray);
+                next_steps.push(StatusStep::Array(key));
+                self.add_steps_for_shared_queues(kind, run.started_at, next_steps);
+                next_steps.push(StatusStep::EndArray);
             }
         }
 
-        then.push(StatusStep::Text("}"));
+        next_steps.push(StatusStep::Text("}"));
     }
 
-    /// Adds the steps that write all requests which wait at a place and hold no batch slot.
-    fn status_place(&self, place: Place, kind: Kind, then: &mut Vec<StatusStep>) {
-        then.push(StatusStep::Classes(place, kind, ClassId::FIRST));
-        then.push(StatusStep::OversizedAt(place, kind, Unbounded));
-        if kind == Kind::Archive {
-            then.push(StatusStep::Tags(place, Unbounded));
+    /// Adds the steps for the waiting requests that are not listed under a client. `started_at` is the
+    /// sequence number at which the reply started.
+    fn add_steps_for_shared_queues(&self, kind: Kind, started_at: u64, next_steps: &mut Vec<StatusStep>) {
+        self.add_steps_for_hosts(HostFilter::Any, kind, next_steps);
+        for (index, set) in self.queues.sets.iter().enumerate() {
+            // The requests of a set without connected hosts are listed under one of them. If that has changed
+            // since the reply started, they may already have been written there.
+            if set.shown_at.is_none() && set.shown_at_changed <= started_at {
+                self.add_steps_for_hosts(HostFilter::Set(HostSetId::new(index as u32)), kind, next_steps);
+            }
+        }
+
+        // The requests that are set aside.
+        next_steps.push(StatusStep::WaitsForFile(kind, Unbounded));
+        next_steps.push(StatusStep::Settling(kind));
+        next_steps.push(StatusStep::Checks(kind, Unbounded));
+        next_steps.push(StatusStep::Bound(kind));
+    }
+
+    /// Adds the steps for the waiting requests that are listed under a host: those for it alone, and those of
+    /// the host sets that are shown under it. `started_at` is the sequence number at which the reply started.
+    fn add_steps_for_host(
+        &self,
+        host: HostId,
+        kind: Kind,
+        started_at: u64,
+        next_steps: &mut Vec<StatusStep>,
+    ) {
+        self.add_steps_for_hosts(HostFilter::Host(host), kind, next_steps);
+        for &id in &self.queues.hosts.at(host).sets {
+            // A set that has moved here since the reply started may already have been written elsewhere.
+            let set = &self.queues.sets[id.index()];
+            if set.shown_at == host && set.shown_at_changed <= started_at {
+                self.add_steps_for_hosts(HostFilter::Set(id), kind, next_steps);
+            }
         }
     }
 
-    /// Writes the state of a client, and adds the steps for its requests and its batch slots.
+    /// Adds the steps that write all requests with this host filter that hold no batch slot.
+    fn add_steps_for_hosts(&self, host_filter: HostFilter, kind: Kind, next_steps: &mut Vec<StatusStep>) {
+        next_steps.push(StatusStep::Classes(host_filter, kind, ClassId::FIRST));
+        next_steps.push(StatusStep::OversizedAt(host_filter, kind, Unbounded));
+        if kind == Kind::Archive {
+            next_steps.push(StatusStep::Tags(host_filter, Unbounded));
+        }
+    }
+
+    /// Writes the state of a client in the format of the C coordinatool, and adds the steps for its requests
+    /// and its batch slots.
     ///
     /// Writes nothing if the client has been removed since the reply started, which `serial` reveals. The
     /// requests are listed only in a verbose reply.
-    fn status_client(&self, Chunk { run, then, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
+    fn status_client(&self, Chunk { run, next_steps, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
         let Some(entry) = self.client(mover, serial) else { return };
 
-        out.extend_from_slice(if run.first { b"{\"client_id\": " } else { b", {\"client_id\": " });
-        run.first = false;
+        out.extend_from_slice(if run.is_first_in_array {
+            b"{\"client_id\": "
+        } else {
+            b", {\"client_id\": "
+        });
+        run.is_first_in_array = false;
         push_string(out, entry.id.as_bytes());
-        let mut object = ObjectWriter::inside(out, true);
+        let mut object = ObjectWriter::inside(out, WITH_SPACES);
         write_counts(&mut object, "current", entry.running.map(u64::from));
         write_counts(&mut object, "done", entry.done);
         let status = match (entry.is_connected(), entry.waiting) {
@@ -327,39 +379,34 @@ impl Inspector<'_> {
         object.string("status", status.as_bytes());
 
         if run.verbose {
-            then.push(StatusStep::Array(", \"active_requests\""));
-            then.push(StatusStep::Active(mover, serial));
-            then.push(StatusStep::EndArray);
+            next_steps.push(StatusStep::Array(", \"active_requests\""));
+            next_steps.push(StatusStep::Active(mover, serial));
+            next_steps.push(StatusStep::EndArray);
 
-            // The requests for this host alone, and those of the host sets that are shown under it.
             for (kind, key) in waiting_keys() {
-                then.push(StatusStep::Array(key));
+                next_steps.push(StatusStep::Array(key));
+                // An anonymous client has no queues of its own.
                 if entry.host.is_some() {
-                    self.status_place(Place::Host(entry.host), kind, then);
-                    for &set in &self.queues.hosts.at(entry.host).sets {
-                        let hosts = &self.queues.sets[set.index()];
-                        if hosts.shown_at == entry.host && hosts.moved <= run.up_to {
-                            self.status_place(Place::Set(set), kind, then);
-                        }
-                    }
+                    self.add_steps_for_host(entry.host, kind, run.started_at, next_steps);
                 }
-                then.push(StatusStep::EndArray);
+                next_steps.push(StatusStep::EndArray);
             }
 
-            then.push(StatusStep::Array(", \"cancels\""));
-            then.push(StatusStep::Cancels(mover, serial));
-            then.push(StatusStep::EndArray);
+            next_steps.push(StatusStep::Array(", \"cancels\""));
+            next_steps.push(StatusStep::Cancels(mover, serial));
+            next_steps.push(StatusStep::EndArray);
         }
 
-        then.push(StatusStep::Text(", \"batches\": ["));
-        then.extend(
+        next_steps.push(StatusStep::Text(", \"batches\": ["));
+        next_steps.extend(
             (0..self.queues.capacities.at(mover).slots.len())
                 .map(|slot| StatusStep::Slot(mover, serial, slot)),
         );
-        then.push(StatusStep::ClientEnd(mover, serial));
+        next_steps.push(StatusStep::ClientEnd(mover, serial));
     }
 
-    /// Writes one batch slot of a client. The object is empty if the slot is free or the client is gone.
+    /// Writes one batch slot of a client, in the format of the C coordinatool. The object is empty if the
+    /// slot is free or the client is gone.
     ///
     /// A slot whose tag has exceeded its idle time is not free in this sense, and still shows that tag. A
     /// verbose reply adds the array of waiting requests even to an empty object.
@@ -368,36 +415,37 @@ impl Inspector<'_> {
             chunk.out.extend_from_slice(b", ");
         }
 
-        let mut object = ObjectWriter::new(chunk.out, true);
+        let mut object = ObjectWriter::new(chunk.out, WITH_SPACES);
         let capacity = self.queues.capacities.at(mover);
         let exists = self.client(mover, serial).is_some();
         let slot = capacity.slots.get(slot).filter(|slot| exists && slot.tag.is_some());
         if let Some(slot) = slot {
+            // The C coordinatool calls a batch's tag its hint, and omits empty and zero values.
             let label = self.label(slot.tag);
             if !label.is_empty() {
                 object.string("hint", until_nul(label));
             }
             object.int_or_nothing("current_count", capacity.running_of(slot.tag).into());
-            object.int_or_nothing("expire_idle_s", chunk.now.wall_at(slot.idle_at).seconds());
+            object.int_or_nothing("expire_idle_s", chunk.now.wall_at(slot.idle_deadline).seconds());
             object.int_or_nothing(
                 "expire_max_s",
-                slot.max_at.map_or(0, |max| chunk.now.wall_at(max).seconds()),
+                slot.yield_deadline.map_or(0, |max| chunk.now.wall_at(max).seconds()),
             );
         }
 
         if chunk.run.verbose {
             // The array needs no comma if it is the object's first member.
             let key = if chunk.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
-            chunk.then.push(StatusStep::Array(key));
+            chunk.next_steps.push(StatusStep::Array(key));
             // A tag that holds several slots lists its requests only in the first.
             if let Some(slot) = slot
                 && self.queues.tags.at(slot.tag).slots.keys().next() == Some(&mover)
             {
-                chunk.then.push(StatusStep::Tag(slot.tag));
+                chunk.next_steps.push(StatusStep::Tag(slot.tag));
             }
-            chunk.then.push(StatusStep::EndArray);
+            chunk.next_steps.push(StatusStep::EndArray);
         }
-        chunk.then.push(StatusStep::Text("}"));
+        chunk.next_steps.push(StatusStep::Text("}"));
     }
 }
 

@@ -11,10 +11,13 @@ use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::event::ConnId;
 use crate::ids::{ClassId, Handle, MoverId, TagId};
-use crate::table::{Bookmark, FileWait, Place};
+use crate::table::{Bookmark, FileWait, HostFilter};
 
 /// The verbosity from which a reply lists every request (`LLAPI_MSG_DEBUG` in the C coordinatool 0.4).
 const LIST_REQUESTS_VERBOSITY: i64 = 6;
+
+/// The position of an oversized request, as (time of admission, sequence number, handle).
+pub(super) type OversizedKey = (u64, u64, Handle);
 
 /// A part of a reply that remains to be written.
 #[derive(Debug)]
@@ -34,14 +37,14 @@ pub(super) enum StatusStep {
     /// keeps it valid.
     List(Handle),
     Class(ClassId),
-    /// The classes of a place, starting at this one.
-    Classes(Place, Kind, ClassId),
-    OversizedAt(Place, Kind, Bound<(u64, u64, Handle)>),
-    OversizedOf(TagId, Bound<(u64, u64, Handle)>),
+    /// The classes of a host filter, starting at this one.
+    Classes(HostFilter, Kind, ClassId),
+    OversizedAt(HostFilter, Kind, Bound<OversizedKey>),
+    OversizedOf(TagId, Bound<OversizedKey>),
     /// The queued requests of a tag.
     Tag(TagId),
-    /// The tags of a place that hold no slot, starting at this bound.
-    Tags(Place, Bound<(u64, TagId)>),
+    /// The tags of a host filter that hold no slot, starting at this bound.
+    Tags(HostFilter, Bound<(u64, TagId)>),
     /// The requests that wait for their files, starting at this bound.
     WaitsForFile(Kind, Bound<FileWait>),
     Settling(Kind),
@@ -54,10 +57,10 @@ pub(super) enum StatusStep {
 pub(crate) struct StatusRun {
     pub(super) verbose: bool,
     /// Requests that entered their list after this sequence number are omitted.
-    pub(super) up_to: u64,
+    pub(super) started_at: u64,
     pub(super) steps: VecDeque<StatusStep>,
     /// Whether the next entry is the first of the current JSON array.
-    pub(super) first: bool,
+    pub(super) is_first_in_array: bool,
     /// The position at which to resume, if the reply is suspended inside a list.
     bookmark: Option<Bookmark>,
 }
@@ -75,9 +78,9 @@ impl Views {
         let number = self.status.next;
         let run = StatusRun {
             verbose: verbose >= LIST_REQUESTS_VERBOSITY,
-            up_to: cx.table.sequence(),
+            started_at: cx.table.sequence(),
             steps: VecDeque::from([StatusStep::Header]),
-            first: true,
+            is_first_in_array: true,
             bookmark: None,
         };
         self.status.runs.insert(number, run);

@@ -14,7 +14,7 @@ use crate::collections::{RATE_WINDOW, Window};
 use crate::dispatch::movers::{MoverTimer, Policy, Quarantine};
 use crate::dispatch::{Owner, TagKey};
 use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
-use crate::table::Place;
+use crate::table::HostFilter;
 
 /// The maximum number of classes, batches or owners scanned in one step.
 pub(crate) const MAX_SCANNED_PER_STEP: u32 = 4096;
@@ -26,6 +26,12 @@ fn rate(pace: Window, now: Now) -> f64 {
     (f64::from(failed) + f64::from(done)) / RATE_WINDOW.as_secs_f64()
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MoverList {
+    Connected,
+    Disconnected,
+}
+
 /// The next stage of a scan.
 #[derive(Debug)]
 enum ScanStage {
@@ -35,11 +41,11 @@ enum ScanStage {
     Classes(ClassId),
     /// Find the busiest owners.
     Owners,
-    /// Scan the connected (`true`) and then the disconnected movers, starting at this bound.
-    Movers(bool, Bound<u64>),
+    /// Scan the connected and then the disconnected movers, starting at this bound.
+    Movers(MoverList, Bound<u64>),
     /// Scan the policies of unknown movers that are drained, limited or in quarantine, starting after this
     /// name.
-    Awaited(Option<Box<str>>),
+    RestrictedMovers(Option<Box<str>>),
     Done,
 }
 
@@ -47,7 +53,8 @@ enum ScanStage {
 /// consistent snapshot: a request that moves between steps may be counted twice or not at all.
 #[derive(Debug, Default)]
 pub struct TopWalk {
-    most: usize,
+    /// The maximum number of batches, and of owners, in the result.
+    max_lines: usize,
     stage: Option<ScanStage>,
     /// The busiest batches, as (number of requests, tag).
     busiest_tags: BTreeSet<(u64, Reverse<TagId>)>,
@@ -69,13 +76,13 @@ pub struct TopWalk {
 impl TopWalk {
     /// Starts a scan that reports at most `most` batches and `most` owners.
     pub fn new(most: usize) -> Self {
-        Self { most, stage: Some(ScanStage::Tags(TagId::FIRST)), ..Self::default() }
+        Self { max_lines: most, stage: Some(ScanStage::Tags(TagId::FIRST)), ..Self::default() }
     }
 
     fn pick_owners(&mut self) -> ScanStage {
         for _ in 0..MAX_SCANNED_PER_STEP {
             let Some((owner, owner_load)) = self.owners.pop_first() else {
-                return ScanStage::Movers(true, Bound::Unbounded);
+                return ScanStage::Movers(MoverList::Connected, Bound::Unbounded);
             };
             let work = owner_load.waiting + owner_load.running;
             if work == 0 {
@@ -83,7 +90,7 @@ impl TopWalk {
             }
             self.owners_with_work += 1;
             self.busiest_owners.insert((work, Reverse(owner)), owner_load);
-            if self.busiest_owners.len() > self.most {
+            if self.busiest_owners.len() > self.max_lines {
                 self.busiest_owners.pop_first();
             }
         }
@@ -104,8 +111,8 @@ impl Inspector<'_> {
             ScanStage::Tags(from) => self.walk_tags(walk, from),
             ScanStage::Classes(from) => self.walk_classes(walk, from, now),
             ScanStage::Owners => walk.pick_owners(),
-            ScanStage::Movers(connected, after) => self.walk_movers(walk, connected, after, now),
-            ScanStage::Awaited(after) => self.walk_awaited(walk, after, now),
+            ScanStage::Movers(list, after) => self.walk_movers(walk, list, after, now),
+            ScanStage::RestrictedMovers(after) => self.walk_restricted_movers(walk, after, now),
             ScanStage::Done => {
                 self.finish_top(walk, now);
                 return true;
@@ -115,11 +122,11 @@ impl Inspector<'_> {
         false
     }
 
-    /// Scans some batches, and keeps the busiest. After the last one, copies the load of those that were
-    /// kept.
+    /// Scans some batches for the load table `top`, and keeps the busiest. After the last one, copies the
+    /// load of those that were kept.
     ///
-    /// A batch's load is its number of queued and running requests, and `walk.most` batches are kept. Returns
-    /// the stage for the next step.
+    /// A batch's load is its number of queued and running requests, and `walk.max_lines` batches are kept.
+    /// Returns the stage for the next step.
     fn walk_tags(&self, walk: &mut TopWalk, from: TagId) -> ScanStage {
         let end = self.queues.tags.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
@@ -131,7 +138,7 @@ impl Inspector<'_> {
             }
             walk.tags_with_work += 1;
             walk.busiest_tags.insert((work, Reverse(id)));
-            if walk.busiest_tags.len() > walk.most {
+            if walk.busiest_tags.len() > walk.max_lines {
                 walk.busiest_tags.pop_first();
             }
         }
@@ -150,6 +157,7 @@ impl Inspector<'_> {
                 archive_id: entry.key.archive_id,
                 waiting: entry.queued,
                 running: entry.running,
+                // The scan of the classes fills this in.
                 oldest: None,
                 movers: entry.slots.keys().map(|&mover| self.movers.at(mover).id.to_string()).collect(),
             };
@@ -158,7 +166,8 @@ impl Inspector<'_> {
         ScanStage::Classes(ClassId::FIRST)
     }
 
-    /// Scans some classes, and adds each to the lines of its archive, mover, batch and owner.
+    /// Scans some classes (queues) for the load table `top`, and adds each to the lines of its archive,
+    /// mover, batch and owner.
     ///
     /// The lines of archives, movers and batches get only the age of their oldest queued request here. A
     /// mover's line covers only the requests that are queued for it alone.
@@ -174,7 +183,7 @@ impl Inspector<'_> {
             let oldest = walk.oldest.entry((key.kind, key.archive_id)).or_default();
             *oldest = age.max(*oldest);
 
-            if let Place::Host(host) = key.place {
+            if let HostFilter::Host(host) = key.host_filter {
                 let oldest = walk.oldest_by_host.entry(host).or_default();
                 *oldest = age.max(*oldest);
             }
@@ -192,8 +201,7 @@ impl Inspector<'_> {
                     walk.owners.insert(owner.clone(), Load::default());
                 }
                 if let Some(owner_load) = walk.owners.get_mut(owner) {
-                    // `refs` is the number of the class's requests in any state.
-                    owner_load.waiting += u64::from(class.refs - class.running);
+                    owner_load.waiting += u64::from(class.requests - class.running);
                     owner_load.running += u64::from(class.running);
                     owner_load.oldest = age.max(owner_load.oldest);
                 }
@@ -207,8 +215,12 @@ impl Inspector<'_> {
     ///
     /// It takes up to `MAX_MOVERS_PER_STEP` of them, starting after the position `after`, and returns the
     /// stage for the next step.
-    fn walk_movers(&self, walk: &mut TopWalk, connected: bool, after: Bound<u64>, now: Now) -> ScanStage {
-        let movers = if connected { self.movers_view.connected } else { self.movers_view.absent };
+    fn walk_movers(&self, walk: &mut TopWalk, list: MoverList, after: Bound<u64>, now: Now) -> ScanStage {
+        let movers = match list {
+            MoverList::Connected => self.movers_view.connected,
+            MoverList::Disconnected => self.movers_view.absent,
+        };
+
         let mut last = None;
         for (&order, &mover) in movers.range((after, Bound::Unbounded)).take(MAX_MOVERS_PER_STEP) {
             last = Some(order);
@@ -221,6 +233,7 @@ impl Inspector<'_> {
                     waiting: view.own_queue,
                     running: entry.load(),
                     oldest: walk.oldest_by_host.get(&entry.host).copied().flatten(),
+                    // The mover's count includes its failed requests.
                     done: entry.done.iter().sum::<u64>().saturating_sub(view.failed),
                     failed: view.failed,
                     rate: rate(entry.pace, now),
@@ -232,14 +245,16 @@ impl Inspector<'_> {
 
         // The disconnected movers follow the connected ones.
         match last {
-            Some(order) => ScanStage::Movers(connected, Bound::Excluded(order)),
-            None if connected => ScanStage::Movers(false, Bound::Unbounded),
+            Some(order) => ScanStage::Movers(list, Bound::Excluded(order)),
+            None if list == MoverList::Connected => {
+                ScanStage::Movers(MoverList::Disconnected, Bound::Unbounded)
+            }
             // Next are the movers that are known only by their drain, limit or quarantine.
-            None => ScanStage::Awaited(None),
+            None => ScanStage::RestrictedMovers(None),
         }
     }
 
-    fn walk_awaited(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> ScanStage {
+    fn walk_restricted_movers(&self, walk: &mut TopWalk, after: Option<Box<str>>, now: Now) -> ScanStage {
         let mut last = None;
         for (name, policy) in self.movers_view.policies.after(after.as_deref()).take(MAX_MOVERS_PER_STEP) {
             last = Some(name.into());
@@ -248,7 +263,7 @@ impl Inspector<'_> {
                 walk.movers.push(self.with_policy(view, Some(policy), now));
             }
         }
-        if last.is_some() { ScanStage::Awaited(last) } else { ScanStage::Done }
+        if last.is_some() { ScanStage::RestrictedMovers(last) } else { ScanStage::Done }
     }
 
     /// Combines the results of the scan with the statistics of completed requests.
@@ -297,11 +312,12 @@ impl Inspector<'_> {
     fn mover_view(&self, mover: MoverId, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
-        let grace = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
+        let grace_end = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
         let slots = self.queues.capacities.at(mover).slots.iter();
         let slots = slots.map(|slot| slot.tag.is_some().then(|| self.label(slot.tag).into())).collect();
 
-        // A drain and a quarantine also leave no allowance, but have their own fields.
+        // The allowance is how many more requests the mover may get. A drain and a quarantine also reduce it
+        // to zero, but have their own fields.
         let is_barred = policy.is_some_and(|policy| policy.drained || policy.quarantine.is_some());
         let limited = entry.allowance == Some(0) && !is_barred;
 
@@ -310,10 +326,11 @@ impl Inspector<'_> {
             anonymous: entry.host.is_none(),
             is_mover: entry.is_mover,
             connected: entry.is_connected(),
-            away: (!entry.is_connected()).then(|| (entry.disconnected_at, now.wall_at(grace))),
+            away: (!entry.is_connected()).then(|| (entry.disconnected_at, now.wall_at(grace_end))),
             waiting: entry.waiting.is_some(),
             archive_ids: entry.archive_ids.clone(),
             running: entry.running,
+            // The limits that the mover itself has set, by kind.
             most: entry.recv.map_or([None; 3], |recv| [recv.max_restore, recv.max_remove, recv.max_archive]),
             done: entry.done,
             own_queue: self.dispatch.own_queue(mover),
@@ -336,7 +353,7 @@ impl Inspector<'_> {
             failed: policy.failed,
             errors: policy.errors.iter().map(|(&errno, &count)| (errno, count)).collect(),
             bytes: policy.moved.iter().map(|(&(kind, id), &bytes)| (kind.action(), id, bytes)).collect(),
-            recent: policy.window.counts(self.cx.config.quarantine.window, now.mono),
+            recent: policy.recent_results.counts(self.cx.config.quarantine.window, now.mono),
             drained: policy.drained,
             limit: policy.most,
             quarantined: match policy.quarantine {

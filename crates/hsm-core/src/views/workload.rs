@@ -27,7 +27,8 @@ fn has_succeeded(request: &Ended) -> bool {
 }
 
 impl Inspector<'_> {
-    /// Returns whether the daemon can use more requests, and for which archives it cannot.
+    /// Returns whether the daemon can use more requests, and for which archives it cannot. The policy engine
+    /// asks this before it submits requests.
     ///
     /// A mover counts as usable if it is connected and responsive, is not drained, and has not stopped for
     /// lack of a destination. Quarantines and limits are not considered. The caller must fill in `fsname` and
@@ -53,8 +54,9 @@ impl Inspector<'_> {
         let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
 
-        // Movers report destinations, not archive ids. Without such a report, an id that has no mover may be
-        // a user's typing error.
+        // A mover stops serving an archive id whose destination (a directory or a bucket) is unavailable, but
+        // reports only the destination. Every id without a usable mover then counts as paused. Without such a
+        // report, that id may just be a user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));

@@ -52,32 +52,32 @@ impl Movers {
         let host = self.entries.at(mover).host;
         let (conn, ehlo, _) = self.claims.remove(&host)?;
         self.timers.clear(&MoverTimer::Probe(host));
-        let accepted = self.adopt(self.peer(conn)?, host, ehlo);
-        self.record_movable(cx, accepted.peer.mover, effects);
+        let accepted = self.take_mover_name(self.peer(conn)?, host, ehlo);
+        self.store_library_kind(cx, accepted.peer.mover, effects);
         Some(accepted)
     }
 
     /// Marks the requests that the mover received up to the sequence number `up_to` for requeuing. Returns
     /// `false` if it runs no requests.
-    pub(crate) fn retire(&mut self, mover: MoverId, up_to: u64) -> bool {
+    pub(crate) fn mark_for_reclaim(&mut self, mover: MoverId, up_to: u64) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.active.is_empty() {
             return false;
         }
-        entry.retire_up_to = up_to;
-        self.retiring.insert(mover);
+        entry.reclaim_up_to = up_to;
+        self.losing_requests.insert(mover);
         true
     }
 
     pub(crate) fn next_cleanup(&mut self, cx: &Context) -> Option<Cleanup> {
         loop {
-            let mover = *self.retiring.first()?;
+            let mover = *self.losing_requests.first()?;
             let entry = self.entries.at(mover);
             let head = entry.active.head;
-            if head.is_some() && cx.table.at(head).state_sequence <= entry.retire_up_to {
+            if head.is_some() && cx.table.at(head).state_sequence <= entry.reclaim_up_to {
                 return Some(Cleanup::Request(head));
             }
-            self.retiring.remove(&mover);
+            self.losing_requests.remove(&mover);
             if !entry.is_connected() && head.is_none() && !self.timers.is_set(&MoverTimer::Grace(mover)) {
                 return Some(Cleanup::Mover(mover));
             }
@@ -107,7 +107,7 @@ impl Dispatch {
         self.movers.disconnected.insert(left, mover);
 
         self.review_tapes_of(mover);
-        self.refresh_mover(cx, mover);
+        self.reindex_mover(cx, mover);
         Some(mover)
     }
 

@@ -39,11 +39,11 @@ impl Movers {
     /// Removes and returns the cancel of a running request, if it has one.
     pub(crate) fn drop_cancel(&mut self, cx: &mut Context, handle: Handle) -> Option<Cancel> {
         let cancel = self.cancels.remove(&handle)?;
-        let owner = cx.table.at(handle).owner;
-        cx.table.set(handle, CANCELLING, false);
+        let running_on = cx.table.at(handle).mover;
+        cx.table.clear_flags(handle, CANCELLING);
         if !cancel.sent {
             cx.counts.pending_cancel -= 1;
-            self.entries.at_mut(owner).cancels.retain(|&other| other != handle);
+            self.entries.at_mut(running_on).cancels.retain(|&other| other != handle);
         }
         Some(cancel)
     }
@@ -76,8 +76,9 @@ impl Movers {
             }
 
             let mut item = cancel.item.clone();
+            // A cancel that is too large even for an empty reply loses its data. The mover needs only the
+            // cookie and the file.
             if ITEM_BYTES + item.data.len() as u64 > max_bytes {
-                // The mover needs the cookie and the file, not the data.
                 item.data = Box::default();
             }
             let bytes = ITEM_BYTES + item.data.len() as u64;
@@ -109,10 +110,10 @@ impl Dispatch {
         cancelled_by: CancelledBy,
     ) {
         item.timestamp = cx.next_timestamp();
-        cx.table.set(handle, CANCELLING, true);
+        cx.table.set_flags(handle, CANCELLING);
         self.movers.cancels.insert(handle, Cancel { item, sent: false, cancelled_by });
         cx.counts.pending_cancel += 1;
-        let mover = cx.table.at(handle).owner;
+        let mover = cx.table.at(handle).mover;
         self.movers.entries.at_mut(mover).cancels.push_back(handle);
         self.wake_mover(mover);
     }

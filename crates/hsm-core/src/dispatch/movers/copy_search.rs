@@ -20,7 +20,7 @@ const DEFAULT_MAX_MISSES: u32 = 3;
 pub(crate) struct CopyMisses {
     pub(super) reported: u32,
     /// How many of these copies another mover found.
-    disproved: u32,
+    found_by_others: u32,
 }
 
 impl Movers {
@@ -76,16 +76,18 @@ impl Dispatch {
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
 
-        // The report is older than the mover's last success or its release from quarantine.
-        if misses.disproved >= misses.reported {
+        // A success of the mover or the end of its quarantine resets both counts. If no report is left to
+        // blame, this one is from before that reset.
+        if misses.found_by_others >= misses.reported {
             return None;
         }
-        misses.disproved += 1;
+        misses.found_by_others += 1;
         // The miss also counts as one of the mover's recent errors.
-        policy.window.add(cx.config.quarantine.window, cx.now.mono, false);
+        policy.recent_results.add_error(cx.config.quarantine.window, cx.now.mono);
 
         // Misses cause a quarantine even if `quarantine_errors` is 0. In the trial phase, one is enough.
         let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
+            // The mover is already in quarantine.
             (Some(Quarantine::Until(_)), _) => return None,
             (Some(Quarantine::Trial(_)), _) => 1,
             (None, 0) => DEFAULT_MAX_MISSES,
@@ -96,7 +98,7 @@ impl Dispatch {
             "mover missed a copy that another mover found: check that the archive is mounted on its host"
         );
 
-        if misses.disproved < max_misses || !self.can_spare(mover) {
+        if misses.found_by_others < max_misses || !self.others_can_replace(mover) {
             return None;
         }
         Some(self.movers.begin_quarantine(cx, &name))

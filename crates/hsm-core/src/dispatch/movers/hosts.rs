@@ -37,7 +37,7 @@ impl Movers {
 
     /// Pins a host that the locator returned. Returns `None` for a new name if the table is full, which real
     /// movers would never cause.
-    pub(in crate::dispatch) fn pin_located(&mut self, name: &str) -> Option<HostId> {
+    pub(in crate::dispatch) fn pin_if_room(&mut self, name: &str) -> Option<HostId> {
         if self.hosts.find(name).is_none() && self.hosts.end().index() >= MAX_HOST_NAMES {
             return None;
         }

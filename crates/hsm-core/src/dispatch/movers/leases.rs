@@ -22,7 +22,7 @@ impl Movers {
     /// Grants or renews a lease. Returns its length in milliseconds, or 0 if the mover does not support
     /// leases.
     pub(super) fn grant_lease(&mut self, cx: &Context, mover: MoverId) -> u64 {
-        if !self.entries.at(mover).features.lease {
+        if !self.entries.at(mover).has_our_library() {
             return 0;
         }
         let lease = cx.lease();
@@ -56,7 +56,7 @@ impl Movers {
 
     /// Stores whether the restores of a newly identified mover can be moved, so that this is known after a
     /// restart.
-    pub(super) fn record_movable(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
+    pub(super) fn store_library_kind(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
         let entry = self.entries.at(mover);
         if !cx.config.ask_lustre
             || entry.host.is_none()
@@ -65,7 +65,7 @@ impl Movers {
             return;
         }
         let id = entry.id.clone();
-        let movable = entry.features.lease;
+        let movable = entry.has_our_library();
         let name = format!("{RECORD}/{id}");
         effects.record(name, movable.then(|| "1".to_owned()));
         if movable {
@@ -96,10 +96,10 @@ impl Movers {
     /// can complete it.
     pub(crate) fn may_be_bound(&self, cx: &Context, handle: Handle) -> bool {
         let request = cx.table.at(handle);
-        let owner = self.entries.at(request.owner);
+        let running_on = self.entries.at(request.mover);
         cx.config.ask_lustre
             && request.kind == Kind::Restore
-            && !owner.features.lease
-            && !self.movable.contains(&owner.id)
+            && !running_on.has_our_library()
+            && !self.movable.contains(&running_on.id)
     }
 }

@@ -44,6 +44,7 @@ pub use silence::UnresponsiveMover;
 use crate::collections::{Deadlines, Interned, RATE_WINDOW, Slab};
 use crate::context::Context;
 use crate::effect::Effects;
+use crate::errno::SUCCESS;
 use crate::event::ConnId;
 use crate::ids::{Handle, HostId, MoverId};
 use crate::table::State;
@@ -65,7 +66,7 @@ pub(crate) struct Movers {
     /// The names of the movers that use our library. Their restores can be moved to other movers.
     movable: BTreeSet<Arc<str>>,
     /// Movers whose requests are being requeued in slices.
-    retiring: BTreeSet<MoverId>,
+    losing_requests: BTreeSet<MoverId>,
     cancels: FxHashMap<Handle, Cancel>,
     policies: Policies,
     pauses: Pauses,
@@ -83,7 +84,7 @@ pub(crate) struct MoversView<'a> {
 }
 
 /// The result of a [`MoverTimer`] that concerns other parts.
-pub(crate) enum MoverDue {
+pub(crate) enum MoverTimerResult {
     /// The allowance of the named mover may have changed. The second field reports a change of its
     /// quarantine.
     Policy(Box<str>, Option<MoverChange>),
@@ -116,7 +117,7 @@ impl Movers {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::due`] follows.
+    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
     pub(crate) fn disarm(&mut self, timer: MoverTimer) {
         self.timers.clear(&timer);
     }
@@ -169,11 +170,12 @@ impl Movers {
 
     /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is
     /// too late.
-    pub(crate) fn record_done(&mut self, cx: &mut Context, handle: Handle, good: bool) {
+    pub(crate) fn record_done(&mut self, cx: &mut Context, handle: Handle, status: i32) {
+        let has_succeeded = status == SUCCESS;
         self.drop_cancel(cx, handle);
-        let entry = self.entries.at_mut(cx.table.at(handle).owner);
-        entry.pace.add(RATE_WINDOW, cx.now.mono, good);
-        if good && cx.table.at(handle).kind == Kind::Archive {
+        let entry = self.entries.at_mut(cx.table.at(handle).mover);
+        entry.pace.add(RATE_WINDOW, cx.now.mono, has_succeeded);
+        if has_succeeded && cx.table.at(handle).kind == Kind::Archive {
             entry.slow_start.succeeded(cx.now.mono);
         }
     }
@@ -186,22 +188,22 @@ impl Movers {
 
     /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
     /// the last.
-    pub(crate) fn due(
+    pub(crate) fn timer_expired(
         &mut self,
         cx: &mut Context,
         timer: MoverTimer,
         effects: &mut Effects,
-    ) -> Option<MoverDue> {
+    ) -> Option<MoverTimerResult> {
         match timer {
-            MoverTimer::Grace(mover) => return Some(MoverDue::GraceEnded(mover)),
+            MoverTimer::Grace(mover) => return Some(MoverTimerResult::GraceEnded(mover)),
             MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
-            MoverTimer::Archives => self.pauses_due(cx),
+            MoverTimer::Archives => self.allow_due_trials(cx),
             MoverTimer::Silence(mover) => {
-                if self.silence_due(cx, mover) {
-                    return Some(MoverDue::Unresponsive(mover));
+                if self.silence_timer_expired(cx, mover) {
+                    return Some(MoverTimerResult::Unresponsive(mover));
                 }
             }
-            MoverTimer::Policy => return self.policy_due(cx),
+            MoverTimer::Policy => return self.policy_timer_expired(cx),
         }
         None
     }
@@ -226,16 +228,18 @@ impl Movers {
     pub(super) fn check(&self, cx: &Context) {
         let mut active = BTreeSet::new();
         for mover in self.everyone() {
+            // The mover's list has only requests that run on it, as many of each kind as it has counted.
             let entry = self.entries.at(mover);
             let mut running = [0; 3];
             cx.table.walk(entry.active, |handle| {
                 let request = cx.table.at(handle);
-                assert_eq!((request.state, request.owner), (State::Running, mover));
+                assert_eq!((request.state, request.mover), (State::Running, mover));
                 active.insert(handle);
                 running[request.kind.at()] += 1;
             });
             assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
 
+            // Its connection, its name and its unsent cancels are in their indexes.
             match entry.conn {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
                 None => assert!(entry.waiting.is_none(), "a disconnected mover must not be waiting in recv"),

@@ -27,10 +27,10 @@ use crate::context::Context;
 use crate::dispatch::Dispatch;
 use crate::dispatch::capacity::AvailableMovers;
 use crate::effect::Effects;
-use crate::errno::{EACCES, EDQUOT, ENODEV, ENOSPC, ENOTCONN, ENXIO, EPERM, EROFS, ESTALE};
+use crate::errno::{EACCES, EDQUOT, ENODEV, ENOSPC, ENOTCONN, ENXIO, EPERM, EROFS, ESTALE, SUCCESS};
 use crate::ids::{Handle, MoverId};
 use crate::operator::CommandError;
-use crate::outcome::Blame;
+use crate::outcome::ArchiveAtFault;
 
 /// Errors that always point to the archive.
 const ARCHIVE_ERRNOS: [i32; 3] = [EROFS, ENOSPC, EDQUOT];
@@ -66,11 +66,10 @@ struct Pause {
     since: Wall,
     /// The sequence number of the latest failure that started or extended the pause. Requests dispatched
     /// after it are trials.
-    began: u64,
-    /// The number of failed trials.
-    times: u32,
+    failure_sequence: u64,
+    failed_trials: u32,
     /// When the next trial is allowed; `None` while every failed mover may start one.
-    due: Option<Mono>,
+    next_trial_at: Option<Mono>,
     /// The trial request that is running, or `NONE`.
     trial: Handle,
     movers: BTreeMap<Box<str>, PausedMover>,
@@ -88,9 +87,9 @@ impl Pause {
     }
 
     /// Blocks all failed movers for the next pause, which doubles with each failed trial.
-    fn close(&mut self, now: Mono, first: Duration) {
-        let time = first.saturating_mul(1 << self.times.min(20)).min(MAX_PAUSE.max(first));
-        self.due = Some(now + time);
+    fn block_until_next_trial(&mut self, now: Mono, first: Duration) {
+        let time = first.saturating_mul(1 << self.failed_trials.min(20)).min(MAX_PAUSE.max(first));
+        self.next_trial_at = Some(now + time);
         self.movers.values_mut().for_each(|failed| failed.may_try = false);
     }
 
@@ -99,15 +98,15 @@ impl Pause {
             version: 1,
             errno: self.errno,
             since: self.since.0,
-            until: self.due.map_or(now.wall, |at| now.wall_at(at)).0,
-            times: self.times,
+            until: self.next_trial_at.map_or(now.wall, |at| now.wall_at(at)).0,
+            failed_trials: self.failed_trials,
             movers: self.movers.keys().map(ToString::to_string).collect(),
         }
     }
 
     /// Allows a trial for whichever failed mover requests work first.
     fn open(&mut self) {
-        self.due = None;
+        self.next_trial_at = None;
         self.movers.values_mut().for_each(|failed| failed.may_try = true);
     }
 
@@ -117,7 +116,7 @@ impl Pause {
         match self.movers.values_mut().min_by_key(|failed| failed.tried) {
             Some(first) if has_several_movers && !first.may_try => {
                 first.may_try = true;
-                self.due = Some(now + TRIAL_HEAD_START);
+                self.next_trial_at = Some(now + TRIAL_HEAD_START);
             }
             _ => self.open(),
         }
@@ -131,16 +130,17 @@ struct Record {
     errno: i32,
     since: i64,
     until: i64,
-    times: u32,
+    #[serde(rename = "times")]
+    failed_trials: u32,
     movers: Vec<String>,
 }
 
 /// All archives that at least one mover cannot write to.
 #[derive(Debug, Default)]
 pub(crate) struct Pauses {
-    of: BTreeMap<u32, Pause>,
+    by_archive: BTreeMap<u32, Pause>,
     /// For each mover and archive id, the requests that failed with ambiguous errors since the last success.
-    suspects: BTreeMap<(Box<str>, u32), Vec<Target>>,
+    ambiguous_failures: BTreeMap<(Box<str>, u32), Vec<Target>>,
     /// The archive ids whose store records must be updated.
     changed: BTreeSet<u32>,
     /// Set when the pauses or the connected movers have changed, so that the pauses need a review.
@@ -150,15 +150,16 @@ pub(crate) struct Pauses {
 /// The change in an archive's state after a request has completed.
 pub(crate) enum ArchiveHealth {
     /// The set of failed movers is unchanged.
-    Unchanged(Blame),
+    Unchanged(ArchiveAtFault),
     /// The mover was paused. The listed requests are now known to have failed because of the archive.
-    Failed(Vec<Target>),
+    Paused(Vec<Target>),
     /// The pause has ended, and the listed movers may write to the archive again.
-    Back(Vec<MoverId>),
+    Resumed(Vec<MoverId>),
 }
 
 impl Movers {
-    /// Updates the pause state of an archive with the result of a request.
+    /// Pauses or resumes an archive for a mover, according to the result of a request. A paused mover gets
+    /// only single trial ARCHIVEs for that archive.
     ///
     /// The request must still be on its mover, and `errno` is 0 for a success. Only ARCHIVEs count, and only
     /// if `archive_pause_ms` is not 0. A successful trial on one paused mover ends the pause for all movers.
@@ -169,53 +170,57 @@ impl Movers {
         errno: i32,
     ) -> ArchiveHealth {
         // Return early in the normal case, a success while all archives work, because the rest allocates.
-        let is_all_well = self.pauses.of.is_empty() && self.pauses.suspects.is_empty();
+        let is_all_well = self.pauses.by_archive.is_empty() && self.pauses.ambiguous_failures.is_empty();
         let request = cx.table.at(handle);
-        if request.kind != Kind::Archive || cx.config.archive_pause.is_zero() || (is_all_well && errno == 0) {
-            return ArchiveHealth::Unchanged(Blame::No);
+        if request.kind != Kind::Archive
+            || cx.config.archive_pause.is_zero()
+            || (is_all_well && errno == SUCCESS)
+        {
+            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
         }
 
         let archive_id = cx.table.archive_id(handle);
-        let mover: Box<str> = (*self.entries.at(request.owner).id).into();
+        let mover: Box<str> = (*self.entries.at(request.mover).id).into();
         // This is `None` unless this mover is among those that have failed to write to the archive.
-        let pause = self.pauses.of.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
-        let started_after_pause = pause.as_ref().is_some_and(|pause| request.state_sequence > pause.began);
+        let pause =
+            self.pauses.by_archive.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
+        let started_after_pause =
+            pause.as_ref().is_some_and(|pause| request.state_sequence > pause.failure_sequence);
 
         // Only a request that started after the failure proves that the archive works again.
-        if errno == 0 {
-            // A success resets the mover's series of ambiguous errors.
-            self.pauses.suspects.remove(&(mover, archive_id));
+        if errno == SUCCESS {
+            self.pauses.ambiguous_failures.remove(&(mover, archive_id));
             if started_after_pause {
                 tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
-                return ArchiveHealth::Back(self.end_pause(archive_id));
+                return ArchiveHealth::Resumed(self.end_pause(archive_id));
             }
-            return ArchiveHealth::Unchanged(Blame::No);
+            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
         }
 
         // These errors say nothing about the archive. EBUSY means that the file changed while it was
         // archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
-            return ArchiveHealth::Unchanged(Blame::No);
+            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
         }
         let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
 
         // The mover is already paused. To recognize a trial, also compare the handle: another mover may have
-        // failed, and advanced `began`, after this trial started.
+        // failed after this trial started, which makes the trial look older than the pause.
         let was_trial = started_after_pause || pause.trial == handle;
         if was_trial {
-            pause.times = pause.times.saturating_add(1);
+            pause.failed_trials = pause.failed_trials.saturating_add(1);
             pause.trial = Handle::NONE;
             pause.errno = errno;
         }
-        // Even the error of a request that is older than the pause is the latest evidence.
+        // Start another pause. An error such as ENOSPC does so even for a request that is older than the
+        // pause, because it shows that the archive is still unwritable now.
         if was_trial || is_archive_error(errno) {
-            // Start another pause, during which no failed mover gets a trial.
-            pause.close(cx.now.mono, cx.config.archive_pause);
+            pause.block_until_next_trial(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
         }
 
         let points_to_archive = is_archive_error(errno) || AMBIGUOUS_ERRNOS.contains(&errno);
-        ArchiveHealth::Unchanged(if points_to_archive { Blame::Yes } else { Blame::No })
+        ArchiveHealth::Unchanged(if points_to_archive { ArchiveAtFault::Yes } else { ArchiveAtFault::No })
     }
 
     /// Handles the error of an ARCHIVE on a mover that is not paused.
@@ -228,18 +233,19 @@ impl Movers {
     ) -> ArchiveHealth {
         let archive_id = cx.table.archive_id(handle);
         if AMBIGUOUS_ERRNOS.contains(&errno) {
-            let suspects = self.pauses.suspects.entry((mover.clone(), archive_id)).or_default();
-            suspects.push(cx.table.target(handle));
-            if suspects.len() < AMBIGUOUS_ERROR_THRESHOLD {
-                return ArchiveHealth::Unchanged(Blame::Perhaps);
+            let ambiguous_failures =
+                self.pauses.ambiguous_failures.entry((mover.clone(), archive_id)).or_default();
+            ambiguous_failures.push(cx.table.target(handle));
+            if ambiguous_failures.len() < AMBIGUOUS_ERROR_THRESHOLD {
+                return ArchiveHealth::Unchanged(ArchiveAtFault::Perhaps);
             }
         } else if !is_archive_error(errno) {
-            return ArchiveHealth::Unchanged(Blame::No);
+            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
         }
 
-        let failed = self.pauses.suspects.remove(&(mover.clone(), archive_id)).unwrap_or_default();
+        let failed = self.pauses.ambiguous_failures.remove(&(mover.clone(), archive_id)).unwrap_or_default();
         self.begin_pause(cx, archive_id, mover, errno);
-        ArchiveHealth::Failed(failed)
+        ArchiveHealth::Paused(failed)
     }
 
     fn begin_pause(&mut self, cx: &mut Context, archive_id: u32, mover: Box<str>, errno: i32) {
@@ -252,11 +258,11 @@ impl Movers {
         let began = cx.table.sequence();
         let now = cx.now;
         let new = || Pause { since: now.wall, trial: Handle::NONE, ..Pause::default() };
-        let pause = self.pauses.of.entry(archive_id).or_insert_with(new);
+        let pause = self.pauses.by_archive.entry(archive_id).or_insert_with(new);
         pause.errno = errno;
-        pause.began = began;
+        pause.failure_sequence = began;
         pause.movers.insert(mover, PausedMover { tried: began, may_try: false });
-        pause.close(now.mono, cx.config.archive_pause);
+        pause.block_until_next_trial(now.mono, cx.config.archive_pause);
 
         cx.counts.archive_pauses += 1;
         self.pause_changed(archive_id);
@@ -264,7 +270,7 @@ impl Movers {
 
     /// Ends a pause. Returns the connected movers that it affected.
     fn end_pause(&mut self, archive_id: u32) -> Vec<MoverId> {
-        let Some(pause) = self.pauses.of.remove(&archive_id) else { return Vec::new() };
+        let Some(pause) = self.pauses.by_archive.remove(&archive_id) else { return Vec::new() };
         self.pause_changed(archive_id);
         self.connected_movers()
             .filter(|&mover| pause.movers.contains_key(&*self.entries.at(mover).id))
@@ -274,17 +280,20 @@ impl Movers {
     fn pause_changed(&mut self, archive_id: u32) {
         self.pauses.changed.insert(archive_id);
         self.pauses.review = true;
-        self.timers.arm(MoverTimer::Archives, self.pauses.of.values().filter_map(|pause| pause.due).min());
+        self.timers.arm(
+            MoverTimer::Archives,
+            self.pauses.by_archive.values().filter_map(|pause| pause.next_trial_at).min(),
+        );
     }
 
     /// Recomputes whether healthy movers serve each paused archive, if a review is pending. Returns the
     /// connected movers that have failed.
     pub(in crate::dispatch) fn review_pauses(&mut self, available: &AvailableMovers) -> Option<Vec<MoverId>> {
-        if !std::mem::take(&mut self.pauses.review) || self.pauses.of.is_empty() {
+        if !std::mem::take(&mut self.pauses.review) || self.pauses.by_archive.is_empty() {
             return None;
         }
 
-        let mut pauses = std::mem::take(&mut self.pauses.of);
+        let mut pauses = std::mem::take(&mut self.pauses.by_archive);
         for (&archive_id, pause) in &mut pauses {
             pause.has_healthy_mover = self.connected_movers().any(|mover| {
                 let entry = self.entries.at(mover);
@@ -294,9 +303,10 @@ impl Movers {
                     && !self.is_out_of_service(mover)
             });
         }
-        self.pauses.of = pauses;
+        self.pauses.by_archive = pauses;
 
-        let has_failed = |name: &str| self.pauses.of.values().any(|pause| pause.movers.contains_key(name));
+        let has_failed =
+            |name: &str| self.pauses.by_archive.values().any(|pause| pause.movers.contains_key(name));
         Some(self.connected_movers().filter(|&mover| has_failed(&self.entries.at(mover).id)).collect())
     }
 
@@ -308,49 +318,53 @@ impl Movers {
     /// Returns whether a pause blocks requests of this kind and archive id for the mover.
     pub(crate) fn is_paused_for(&self, mover: MoverId, kind: Kind, archive_id: u32) -> bool {
         kind == Kind::Archive
-            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.blocks(&self.entries.at(mover).id))
+            && self
+                .pauses
+                .by_archive
+                .get(&archive_id)
+                .is_some_and(|pause| pause.blocks(&self.entries.at(mover).id))
     }
 
     /// Returns the archive ids that are currently paused for the mover.
     pub(in crate::dispatch) fn paused_archives_for(&self, mover: MoverId) -> Vec<u32> {
         let name = &*self.entries.at(mover).id;
-        self.pauses.of.iter().filter(|(_, pause)| pause.blocks(name)).map(|(&id, _)| id).collect()
+        self.pauses.by_archive.iter().filter(|(_, pause)| pause.blocks(name)).map(|(&id, _)| id).collect()
     }
 
     /// Returns whether a pause blocks requests of this kind and archive id for all movers.
     pub(in crate::dispatch) fn is_closed(&self, kind: Kind, archive_id: u32) -> bool {
         let closed = |pause: &Pause| !pause.has_healthy_mover && pause.is_closed();
-        kind == Kind::Archive && self.pauses.of.get(&archive_id).is_some_and(closed)
+        kind == Kind::Archive && self.pauses.by_archive.get(&archive_id).is_some_and(closed)
     }
 
     /// Returns whether batches for this archive should move to other movers, because this mover is paused and
     /// others can write.
     pub(in crate::dispatch) fn should_yield_batches(&self, mover: MoverId, archive_id: u32) -> bool {
         self.is_paused_for(mover, Kind::Archive, archive_id)
-            && self.pauses.of.get(&archive_id).is_some_and(|pause| pause.has_healthy_mover)
+            && self.pauses.by_archive.get(&archive_id).is_some_and(|pause| pause.has_healthy_mover)
     }
 
     /// Makes a dispatched ARCHIVE the trial request if its mover has failed to write to the archive before.
     pub(crate) fn mark_if_trial(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
-        if self.pauses.of.is_empty() || cx.table.at(handle).kind != Kind::Archive {
+        if self.pauses.by_archive.is_empty() || cx.table.at(handle).kind != Kind::Archive {
             return;
         }
         let archive_id = cx.table.archive_id(handle);
         let given = cx.table.at(handle).state_sequence;
         let now = cx.now.mono;
         let first = cx.config.archive_pause;
-        let Some(pause) = self.pauses.of.get_mut(&archive_id) else { return };
+        let Some(pause) = self.pauses.by_archive.get_mut(&archive_id) else { return };
         let Some(failed) = pause.movers.get_mut(&*self.entries.at(mover).id) else { return };
         failed.tried = given;
         pause.trial = handle;
         // Start the next pause now. The trial may take long, and other trials should not have to wait for it.
-        pause.close(now, first);
+        pause.block_until_next_trial(now, first);
         self.pause_changed(archive_id);
     }
 
     /// Allows another trial if `handle` was a trial request that left its mover without a result.
     pub(super) fn abort_trial(&mut self, handle: Handle) {
-        let tried = self.pauses.of.iter_mut().find(|(_, pause)| pause.trial == handle);
+        let tried = self.pauses.by_archive.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
             pause.trial = Handle::NONE;
             pause.open();
@@ -361,7 +375,7 @@ impl Movers {
     /// Allows an immediate trial for a mover that has reconnected, because its problem may have been fixed.
     pub(super) fn allow_trial_after_reconnect(&mut self, mover: MoverId) {
         let name = &*self.entries.at(mover).id;
-        for pause in self.pauses.of.values_mut() {
+        for pause in self.pauses.by_archive.values_mut() {
             if let Some(failed) = pause.movers.get_mut(name) {
                 failed.may_try = true;
             }
@@ -371,28 +385,28 @@ impl Movers {
 
     /// Discards the ambiguous errors of a mover that is being removed.
     pub(super) fn forget_suspect(&mut self, name: &str) {
-        self.pauses.suspects.retain(|(mover, _), _| **mover != *name);
+        self.pauses.ambiguous_failures.retain(|(mover, _), _| **mover != *name);
     }
 
-    /// Allows trials for the pauses that have expired. A pause ends if all its failed movers have
-    /// disconnected.
-    pub(super) fn pauses_due(&mut self, cx: &Context) {
+    /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. A pause ends if all its
+    /// failed movers have disconnected.
+    pub(super) fn allow_due_trials(&mut self, cx: &Context) {
         let now = cx.now.mono;
         let connected: BTreeSet<&str> =
             self.connected.values().map(|&mover| &*self.entries.at(mover).id).collect();
-        let mut due = Vec::new();
-        for (&archive_id, pause) in &mut self.pauses.of {
-            if pause.due.is_some_and(|at| at <= now) {
+        let mut expired = Vec::new();
+        for (&archive_id, pause) in &mut self.pauses.by_archive {
+            if pause.next_trial_at.is_some_and(|at| at <= now) {
                 // Forget the failed movers that have disconnected. Of the others, the one whose last trial is
                 // oldest gets a head start for the next trial.
                 pause.movers.retain(|name, _| connected.contains(&**name));
                 pause.open_in_turn(now);
-                due.push((archive_id, pause.movers.is_empty()));
+                expired.push((archive_id, pause.movers.is_empty()));
             }
         }
 
-        for (archive_id, is_over) in due {
-            if is_over {
+        for (archive_id, has_no_failed_mover) in expired {
+            if has_no_failed_mover {
                 tracing::info!(
                     archive_id,
                     "resuming the archive: all movers that could not write to it have disconnected"
@@ -412,7 +426,7 @@ impl Movers {
         }
         for archive_id in std::mem::take(&mut self.pauses.changed) {
             // Serializing this plain struct cannot fail.
-            let value = self.pauses.of.get(&archive_id);
+            let value = self.pauses.by_archive.get(&archive_id);
             let value =
                 value.map(|pause| serde_json::to_string(&pause.to_record(cx.now)).unwrap_or_default());
             effects.record(format!("{RECORD}{archive_id}"), value);
@@ -439,7 +453,8 @@ impl Movers {
             }
         };
 
-        // Pauses have been turned off. Marking the archive as changed deletes its record.
+        // Pauses have been turned off. The record of a changed archive without a pause is deleted at the end
+        // of the step.
         if cx.config.archive_pause.is_zero() {
             self.pauses.changed.insert(archive_id);
             return true;
@@ -455,14 +470,16 @@ impl Movers {
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
-            began: 0,
-            times: record.times,
-            due: Some(cx.now.mono + left),
+            // Every request of this run is dispatched after the failure, and so is a trial.
+            failure_sequence: 0,
+            failed_trials: record.failed_trials,
+            next_trial_at: Some(cx.now.mono + left),
             trial: Handle::NONE,
             movers: record.movers.into_iter().map(|mover| (mover.into(), PausedMover::default())).collect(),
+            // This is recomputed when movers connect.
             has_healthy_mover: false,
         };
-        self.pauses.of.insert(archive_id, pause);
+        self.pauses.by_archive.insert(archive_id, pause);
         self.pause_changed(archive_id);
         true
     }
@@ -470,11 +487,11 @@ impl Movers {
 
 impl MoversView<'_> {
     pub(crate) fn paused_archives(&self, cx: &Context) -> Vec<PausedArchive> {
-        let paused = self.movers.pauses.of.iter().map(|(&archive_id, pause)| PausedArchive {
+        let paused = self.movers.pauses.by_archive.iter().map(|(&archive_id, pause)| PausedArchive {
             archive_id,
             errno: pause.errno,
             since: pause.since,
-            until: if pause.is_closed() { pause.due.map(|at| cx.now.wall_at(at)) } else { None },
+            until: if pause.is_closed() { pause.next_trial_at.map(|at| cx.now.wall_at(at)) } else { None },
             movers: pause.movers.keys().map(ToString::to_string).collect(),
             whole: !pause.has_healthy_mover,
         });
@@ -484,8 +501,8 @@ impl MoversView<'_> {
 
 impl Dispatch {
     /// Ends the pause of an archive at an operator's request.
-    pub(crate) fn resume(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
-        if !self.movers.pauses.of.contains_key(&archive_id) {
+    pub(crate) fn resume_archive(&mut self, cx: &mut Context, archive_id: u32) -> Result<(), CommandError> {
+        if !self.movers.pauses.by_archive.contains_key(&archive_id) {
             return Err(CommandError::NotPaused(archive_id));
         }
         let movers = self.movers.end_pause(archive_id);

@@ -18,7 +18,7 @@ use rustc_hash::FxBuildHasher;
 use super::MoverTimer;
 use super::copy_search::CopyMisses;
 use super::quarantine::Quarantine;
-use super::{MoverDue, Movers};
+use super::{MoverTimerResult, Movers};
 use crate::bucket::Bucket;
 use crate::collections::{Deadlines, Window, key_or_overflow};
 use crate::config::Limit;
@@ -32,9 +32,9 @@ pub(crate) struct Policy {
     /// The maximum number of concurrent requests, as set by an operator.
     pub most: Option<u32>,
     pub quarantine: Option<Quarantine>,
-    /// The number of consecutive quarantines.
-    pub times: u32,
-    pub window: Window,
+    pub consecutive_quarantines: u32,
+    /// The successes and errors within `quarantine_window_ms`.
+    pub recent_results: Window,
     pub failed: u64,
     pub(super) copy_misses: CopyMisses,
     /// The number of errors that the mover reported, by errno.
@@ -269,15 +269,19 @@ impl Movers {
     }
 
     /// Handles the next expired policy deadline. Returns the affected mover and any change of its quarantine.
-    pub(super) fn policy_due(&mut self, cx: &Context) -> Option<MoverDue> {
+    pub(super) fn policy_timer_expired(&mut self, cx: &Context) -> Option<MoverTimerResult> {
         let due = self.policies.wakes.pop(cx.now.mono);
         self.timers.arm(MoverTimer::Policy, self.policies.wakes.next());
         let Some((name, _)) = due else {
-            return self.policies.review_at.take_if(|at| *at <= cx.now.mono).map(|_| MoverDue::Quarantines);
+            return self
+                .policies
+                .review_at
+                .take_if(|at| *at <= cx.now.mono)
+                .map(|_| MoverTimerResult::Quarantines);
         };
         self.widen_archive_window(cx, &name);
         let change = self.start_trial_if_due(cx, &name);
-        Some(MoverDue::Policy(name, change))
+        Some(MoverTimerResult::Policy(name, change))
     }
 
     /// Removes the policy of a removed mover, unless the mover is drained, limited or in quarantine.

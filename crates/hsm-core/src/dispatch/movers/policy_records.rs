@@ -11,7 +11,6 @@ use super::quarantine::Quarantine;
 use super::{MoverChange, Movers};
 use crate::context::Context;
 use crate::effect::Effects;
-use crate::ids::Handle;
 use crate::operator::CommandError;
 
 /// Prefixes of the store records, which are named `PREFIX/MOVER`.
@@ -55,7 +54,8 @@ impl Movers {
         for name in std::mem::take(&mut self.policies.changed) {
             let policy = self.policies.get(&name);
             let wall = |at| cx.now.wall_at(at);
-            let value = policy.and_then(|policy| Some(to_record(policy.quarantine?, policy.times, wall)));
+            let value = policy
+                .and_then(|policy| Some(to_record(policy.quarantine?, policy.consecutive_quarantines, wall)));
             effects.record(format!("{QUARANTINE}/{name}"), value);
         }
     }
@@ -64,12 +64,13 @@ impl Movers {
     /// trial phase. It is discarded if `quarantine_errors` is 0. `record` is the name of the store record,
     /// for the log.
     fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
-        let Some((until, times)) = from_record(value) else {
+        let Some((until, consecutive_quarantines)) = from_record(value) else {
             tracing::error!(record, value, "cannot parse the store record of a quarantine; ignoring it");
             return;
         };
 
-        // Marking the mover as changed deletes its record.
+        // Quarantines have been turned off. The record of a changed mover without a quarantine is deleted at
+        // the end of the step.
         if cx.config.quarantine.errors == 0 {
             tracing::info!(
                 mover = name,
@@ -79,6 +80,7 @@ impl Movers {
             return;
         }
 
+        // A record without an end is that of the trial phase.
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // Cap the remaining time at the longest quarantine, in case the clock was wrong.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));
@@ -86,9 +88,9 @@ impl Movers {
         let now = cx.now.mono;
 
         let policy = self.policies.get_mut(name);
-        policy.times = times;
+        policy.consecutive_quarantines = consecutive_quarantines;
         policy.quarantine =
-            Some(if left.is_zero() { Quarantine::Trial(Handle::NONE) } else { Quarantine::Until(until) });
+            Some(if left.is_zero() { Quarantine::AWAITING_TRIAL } else { Quarantine::Until(until) });
         tracing::warn!(
             mover = name,
             seconds = left.as_secs(),

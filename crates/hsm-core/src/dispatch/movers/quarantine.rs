@@ -16,8 +16,9 @@ use super::copy_search::CopyMisses;
 use super::registry::{Mover, MoverChange};
 use crate::context::Context;
 use crate::dispatch::Dispatch;
+use crate::errno::SUCCESS;
 use crate::ids::{Handle, MoverId};
-use crate::outcome::Blame;
+use crate::outcome::ArchiveAtFault;
 
 /// Each failed trial doubles the length of the quarantine, up to this multiple of `quarantine_ms`.
 const MAX_BACKOFF_FACTOR: u32 = 16;
@@ -32,11 +33,19 @@ pub(crate) enum Quarantine {
     Trial(Handle),
 }
 
+impl Quarantine {
+    /// The trial phase, before its request has been dispatched.
+    pub(super) const AWAITING_TRIAL: Self = Self::Trial(Handle::NONE);
+}
+
 impl Movers {
     pub(super) fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
         let policy = self.policies.get_mut(name);
-        let factor = 1u32.checked_shl(policy.times).unwrap_or(MAX_BACKOFF_FACTOR).min(MAX_BACKOFF_FACTOR);
-        policy.times = policy.times.saturating_add(1);
+        let factor = 1u32
+            .checked_shl(policy.consecutive_quarantines)
+            .unwrap_or(MAX_BACKOFF_FACTOR)
+            .min(MAX_BACKOFF_FACTOR);
+        policy.consecutive_quarantines = policy.consecutive_quarantines.saturating_add(1);
         let time = cx.config.quarantine.time.saturating_mul(factor);
         let until = cx.now.mono + time;
         policy.quarantine = Some(Quarantine::Until(until));
@@ -60,9 +69,9 @@ impl Movers {
     pub(super) fn end_quarantine(&mut self, name: &str) {
         let policy = self.policies.get_mut(name);
         policy.quarantine = None;
-        policy.times = 0;
+        policy.consecutive_quarantines = 0;
         policy.copy_misses = CopyMisses::default();
-        policy.window = Default::default();
+        policy.recent_results = Default::default();
         self.policies.quarantined.remove(name);
         self.policies.changed.insert(name.into());
     }
@@ -77,7 +86,7 @@ impl Movers {
         tracing::info!(mover = name, "quarantine expired; the mover gets one trial request");
         self.policies.changed.insert(name.into());
         let policy = self.policies.get_mut(name);
-        policy.quarantine = Some(Quarantine::Trial(Handle::NONE));
+        policy.quarantine = Some(Quarantine::AWAITING_TRIAL);
         policy.copy_misses = CopyMisses::default();
         Some(MoverChange::Trial)
     }
@@ -122,17 +131,17 @@ impl Dispatch {
     /// Updates a mover's statistics with the result of a request that was not cancelled. Returns the
     /// resulting change of its quarantine, if any.
     ///
-    /// The request must still be on its mover, and `errno` is 0 for a success. `blame` tells whether the
-    /// archive has caused the error. Every error appears in the statistics, but not every error counts toward
-    /// a quarantine.
+    /// The request must still be on its mover, and `errno` is 0 for a success. `archive_at_fault` tells
+    /// whether the archive has caused the error. Every error appears in the statistics, but not every error
+    /// counts toward a quarantine.
     pub(crate) fn update_mover_health(
         &mut self,
         cx: &mut Context,
         handle: Handle,
         errno: i32,
-        blame: Blame,
+        archive_at_fault: ArchiveAtFault,
     ) -> Option<MoverChange> {
-        let mover = cx.table.at(handle).owner;
+        let mover = cx.table.at(handle).mover;
         let size = self.size_of(cx, handle);
         let policy = self.movers.policies.get_mut(&self.movers.entries.at(mover).id);
         policy.count(cx.table.target(handle), errno, size);
@@ -143,30 +152,32 @@ impl Dispatch {
                 policy.copy_misses.reported = policy.copy_misses.reported.saturating_add(1);
                 return None;
             }
-            if errno == 0 {
+            if errno == SUCCESS {
                 policy.copy_misses = CopyMisses::default();
             }
         }
 
-        // These errors are not the mover's fault. EBUSY means that the file changed while it was archived.
-        if blame == Blame::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
+        // These errors are not the mover's fault: for example, the file was deleted (ENOENT), or the file
+        // changed while it was archived (EBUSY).
+        if archive_at_fault == ArchiveAtFault::Yes || [ECANCELED, ENOENT, ENOSYS, EBUSY].contains(&errno) {
             return None;
         }
         let rules = cx.config.quarantine;
-        policy.window.add(rules.window, cx.now.mono, errno == 0);
+        policy.recent_results.add(rules.window, cx.now.mono, errno == SUCCESS);
 
         // During a quarantine, only the trial request decides. Other results are from older requests.
         if policy.quarantine == Some(Quarantine::Trial(handle)) {
             return Some(self.movers.finish_trial(cx, mover, errno));
         }
-        if errno == 0 || policy.quarantine.is_some() || rules.errors == 0 {
+        let is_quarantine_disabled = rules.errors == 0;
+        if errno == SUCCESS || policy.quarantine.is_some() || is_quarantine_disabled {
             return None;
         }
 
-        let (errors, successes) = policy.window.counts(rules.window, cx.now.mono);
+        let (errors, successes) = policy.recent_results.counts(rules.window, cx.now.mono);
         let fails_too_often = errors >= rules.errors && errors > successes;
         // A mover is not quarantined unless other movers can do all its work.
-        if !fails_too_often || !self.can_spare(mover) {
+        if !fails_too_often || !self.others_can_replace(mover) {
             return None;
         }
         let name = self.movers.entries.at(mover).id.clone();
@@ -174,7 +185,7 @@ impl Dispatch {
     }
 
     /// Returns whether other movers can do all the work of this one, and no request is queued for it alone.
-    pub(super) fn can_spare(&self, mover: MoverId) -> bool {
+    pub(super) fn others_can_replace(&self, mover: MoverId) -> bool {
         let entry = self.movers.entries.at(mover);
         if entry.host.is_none() || self.own_queue(mover) > 0 {
             return false;
@@ -192,7 +203,7 @@ impl Dispatch {
 
     /// Ends the quarantine of a mover whose work no other mover can do. Returns whether it did.
     pub(crate) fn release_if_needed(&mut self, mover: MoverId) -> bool {
-        let needed = !self.can_spare(mover);
+        let needed = !self.others_can_replace(mover);
         if needed {
             let name = self.movers.entries.at(mover).id.clone();
             tracing::warn!(

@@ -54,7 +54,7 @@ pub(crate) struct Mover {
     /// The mover's running requests, in the order in which they were dispatched or claimed.
     pub active: List,
     /// Running requests with a sequence number up to this one are to be requeued.
-    pub(super) retire_up_to: u64,
+    pub(super) reclaim_up_to: u64,
     pub running: [u32; 3],
     /// The running archives that wait for the restore of their file. They count against no shared limit.
     pub(super) blocked_archives: BTreeSet<Handle>,
@@ -74,6 +74,12 @@ impl Mover {
     /// Returns whether this is a connected mover, as opposed to a disconnected one or a client.
     pub(crate) fn is_present(&self) -> bool {
         self.is_connected() && self.is_mover
+    }
+
+    /// Returns whether the mover uses our library instead of that of the C coordinatool. Only ours has
+    /// leases.
+    pub(crate) fn has_our_library(&self) -> bool {
+        self.features.lease
     }
 
     /// Returns `false` for a connected mover that has stopped renewing its lease.

@@ -13,7 +13,7 @@ use crate::effect::{Effect, Effects};
 use crate::errno::{EEXIST, EINVAL};
 use crate::event::ConnId;
 use crate::ids::{Handle, HostId, MoverId};
-use crate::table::{REJOINED, State};
+use crate::table::{MOVER_RECONNECTED, State};
 
 /// How long a connection that claims the id of a connected mover waits for that mover's connection to turn
 /// out dead.
@@ -47,7 +47,7 @@ pub(crate) struct RecvReply {
     pub conn: ConnId,
     pub max_bytes: u64,
     /// The sequence number at which the mover started to wait.
-    pub since: u64,
+    pub waiting_since: u64,
     /// The cancels to send. They are already marked as sent.
     pub cancels: Vec<ActionItem>,
 }
@@ -58,8 +58,8 @@ impl Movers {
         effects.refuse(conn, "ehlo", EINVAL, error);
     }
 
-    /// Handles an `ehlo`. Returns `None` if it was refused, or if it must wait for the probe of another
-    /// connection with the same id.
+    /// Handles an `ehlo`, with which a peer introduces itself. Returns `None` if it was refused, or if it
+    /// must wait for the probe of another connection with the same id.
     ///
     /// An accepted `ehlo` is not answered here. The caller must pass it to `Coordinator::finish_ehlo`.
     pub(crate) fn ehlo(
@@ -82,24 +82,25 @@ impl Movers {
 
         // If no connection has this id, the peer gets it.
         let host = self.intern_host(&id);
-        let first = self.host(host).mover;
-        let first_conn = if first.is_some() { self.entries.at(first).conn } else { None };
-        let Some(first_conn) = first_conn else {
+        let holder = self.host(host).mover;
+        let holder_conn = if holder.is_some() { self.entries.at(holder).conn } else { None };
+        let Some(holder_conn) = holder_conn else {
             // If a disconnected mover has this id, the peer continues as that mover, with its requests.
-            let accepted = self.adopt(peer, host, ehlo);
-            self.record_movable(cx, accepted.peer.mover, effects);
+            let accepted = self.take_mover_name(peer, host, ehlo);
+            self.store_library_kind(cx, accepted.peer.mover, effects);
             return Some(accepted);
         };
 
-        // A second connection is already waiting for this id, so this is the third.
+        // Only one connection at a time may wait for an id. A further one is refused, but not reported as a
+        // second copytool: while the daemon is stopped, one mover leaves several abandoned connections in the
+        // listen queue.
         if self.claims.contains_key(&host) {
-            // This is no proof of a second copytool: while the daemon is stopped, one mover leaves several
-            // abandoned connections in the listen queue. The running probe decides.
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }
 
-        // The first connection may be dead without the daemon having noticed. The reply waits for the probe.
+        // The connection that has the id may be dead without the daemon having noticed. The reply waits until
+        // a probe has shown that.
         tracing::info!(
             mover = %id,
             "a new connection claims the id of a connected mover; probing the existing connection"
@@ -107,7 +108,7 @@ impl Movers {
         self.entries.at_mut(mover).sent_ehlo = true;
         self.claims.insert(host, (conn, ehlo, cx.now.mono + PROBE_TIMEOUT));
         self.timers.set(MoverTimer::Probe(host), cx.now.mono + PROBE_TIMEOUT);
-        effects.visible.push(Effect::Probe { conn: first_conn });
+        effects.visible.push(Effect::Probe { conn: holder_conn });
         None
     }
 
@@ -148,26 +149,14 @@ impl Movers {
     ///
     /// No connected mover may have that name. If a disconnected one has it, the result carries that mover's
     /// `MoverId`, and the one in `peer` becomes invalid.
-    pub(super) fn adopt(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
+    pub(super) fn take_mover_name(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
         let mover = if old.is_none() {
             self.hosts.at_mut(host).mover = fresh;
             fresh
         } else {
-            // Keep the old record, because its requests refer to it, and discard the new connection's record.
-            let order = self.entries.at(fresh).order;
-            let left = self.entries.at(old).order;
-            self.disconnected.remove(&left);
-            self.connected.insert(order, old);
-            self.remove(fresh);
-            self.conns.insert(conn, old);
-            self.timers.clear(&MoverTimer::Grace(old));
-            let entry = self.entries.at_mut(old);
-            entry.order = order;
-            entry.conn = Some(conn);
-            entry.recv = None;
-            tracing::info!(mover = %entry.id, "mover reconnected");
+            self.reconnect(peer, old);
             old
         };
 
@@ -179,14 +168,33 @@ impl Movers {
         self.introduce(Peer { conn, mover }, ehlo)
     }
 
+    /// Gives a new connection to the disconnected mover `old`. The old record stays, because its requests
+    /// refer to it, and the record of the new connection is discarded.
+    fn reconnect(&mut self, Peer { conn, mover: fresh }: Peer, old: MoverId) {
+        let connected_at = self.entries.at(fresh).order;
+        let disconnected_at = self.entries.at(old).order;
+        self.disconnected.remove(&disconnected_at);
+        self.connected.insert(connected_at, old);
+        self.remove(fresh);
+        self.conns.insert(conn, old);
+        self.timers.clear(&MoverTimer::Grace(old));
+
+        let entry = self.entries.at_mut(old);
+        entry.order = connected_at;
+        entry.conn = Some(conn);
+        // The mover may have been restarted with other limits.
+        entry.recv = None;
+        tracing::info!(mover = %entry.id, "mover reconnected");
+    }
+
     /// Confirms that a reconnected mover still runs a request. The request gets a new sequence number and
     /// moves to the end of the mover's list, so that it is not requeued.
-    pub(crate) fn relink_active(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
+    pub(crate) fn confirm_still_running(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let active = &mut self.entries.at_mut(mover).active;
         cx.table.unlink(active, handle);
         cx.table.link(active, Handle::NONE, handle);
         cx.table.enter(handle, State::Running);
-        cx.table.set(handle, REJOINED, true);
+        cx.table.set_flags(handle, MOVER_RECONNECTED);
         self.resend_cancel(cx, handle, mover);
     }
 
@@ -208,11 +216,11 @@ impl Movers {
         effects: &mut Effects,
     ) {
         let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
-        self.retire(mover, before);
+        self.mark_for_reclaim(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
 
         // Only a mover with our library understands these fields.
-        let has_our_library = self.entries.at(mover).features.lease;
+        let has_our_library = self.entries.at(mover).has_our_library();
         let (refused, leadership) =
             if has_our_library { (refused, cx.leadership) } else { (Vec::new(), None) };
         effects.reply(conn, Reply::Ehlo(EhloReply { lease_ms, refused, leadership }));
@@ -236,12 +244,12 @@ impl Movers {
     }
 
     /// Clears a mover's waiting state and starts its reply. Returns `None` if it is not waiting in `recv`.
-    pub(crate) fn stop_waiting(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
+    pub(crate) fn begin_recv_reply(&mut self, cx: &mut Context, mover: MoverId) -> Option<RecvReply> {
         let entry = self.entries.at_mut(mover);
         let conn = entry.conn?;
         let max_bytes = entry.recv?.max_bytes;
-        let since = entry.waiting.take()?;
-        Some(RecvReply { conn, max_bytes, since, cancels: self.take_cancels(cx, mover, max_bytes) })
+        let waiting_since = entry.waiting.take()?;
+        Some(RecvReply { conn, max_bytes, waiting_since, cancels: self.take_cancels(cx, mover, max_bytes) })
     }
 
     /// Restores the waiting state of a mover for which there was no work, so that it keeps its position.
@@ -273,16 +281,19 @@ impl Dispatch {
             return false;
         }
 
+        // Of equally loaded movers, the one that has waited longest gets the next request.
         let since = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let is_first = entry.recv.replace(recv).is_none();
+        // Unlike `recv`, this survives a reconnect.
         entry.last_recv = Some(recv);
         entry.waiting = Some(since);
 
         // An anonymous peer turns out to be a mover only now.
-        if !std::mem::replace(&mut entry.is_mover, true) {
+        if !entry.is_mover {
+            entry.is_mover = true;
             // Make it available, and give its free batch slots to waiting tags.
-            self.place_mover(cx, mover);
+            self.update_mover_availability(cx, mover);
         }
         self.wake_mover(mover);
         is_first

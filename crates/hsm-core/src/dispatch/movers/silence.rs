@@ -42,7 +42,7 @@ impl Movers {
     }
 
     /// Handles [`MoverTimer::Silence`]. Returns whether the mover has just become unresponsive.
-    pub(super) fn silence_due(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+    pub(super) fn silence_timer_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness != Liveness::Responsive {
             self.evict(cx, mover);
@@ -67,10 +67,11 @@ impl Movers {
     /// from the mover, its next message closes its connection.
     fn evict(&mut self, cx: &mut Context, mover: MoverId) {
         let entry = self.entries.at(mover);
-        let up_to = cx.table.sequence();
+        let sequence_at_eviction = cx.table.sequence();
 
         // The mover may be frozen just before it deletes a copy by name. If the REMOVE went to another mover,
         // the file could be archived again and released, and this mover would then delete its only copy.
+        // A mover that moves removed copies to a trash cannot cause that loss.
         let mut kept: Vec<Handle> = Vec::new();
         if !entry.report.as_ref().is_some_and(|report| report.keeps_removed_copies) {
             let active = cx.table.list_from(entry.active.head);
@@ -85,12 +86,13 @@ impl Movers {
             mover = %entry.id, requests = taken,
             "mover's lease has expired; requeuing its requests"
         );
-        // These requests get sequence numbers above `up_to`, so `retire` does not mark them.
+
+        // Requests are marked by their sequence numbers, so the kept ones first get newer numbers.
         for handle in kept {
-            self.relink_active(cx, handle, mover);
+            self.confirm_still_running(cx, handle, mover);
         }
         self.entries.at_mut(mover).liveness = Liveness::Evicted;
-        self.retire(mover, up_to);
+        self.mark_for_reclaim(mover, sequence_at_eviction);
     }
 
     /// Ends the silence of a mover that renews its lease. Returns whether it was silent.
