@@ -190,6 +190,10 @@ impl Coordinator {
 
     /// Cancels a waiting request for an operator and completes it at the MDT immediately.
     fn cancel_waiting(&mut self, handle: Handle, effects: &mut Effects) {
+        if self.ignore_cancel_if_copy_gone(handle) {
+            return;
+        }
+
         let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "operator cancelled a waiting request");
         self.write_report_line(handle, ReportLine::Cancel, effects);

@@ -31,6 +31,9 @@ impl Coordinator {
             tracing::info!(%key, "ignoring a duplicate cancel");
             return;
         }
+        if self.ignore_cancel_if_copy_gone(handle) {
+            return;
+        }
         self.write_report_line(handle, ReportLine::Cancel, effects);
 
         // Only its mover can stop a running request, so the request stays until that mover sends `done`.
@@ -56,8 +59,23 @@ impl Coordinator {
         self.mdt.fail_at_mdt(&self.cx, cancel, errno, effects);
     }
 
+    /// Logs that a cancel comes too late if the request is a waiting REMOVE whose copy is already gone.
+    /// Returns whether it did.
+    ///
+    /// The MDT must still learn of that removal. Otherwise the file could be released without a copy.
+    pub(super) fn ignore_cancel_if_copy_gone(&self, handle: Handle) -> bool {
+        let request = self.cx.table.at(handle);
+        let is_too_late = request.state != State::Running && self.mdt.is_copy_gone(&self.cx, handle);
+        if is_too_late {
+            let key = request.key();
+            tracing::info!(%key, "too late to cancel the REMOVE: the copy has already been removed");
+        }
+        is_too_late
+    }
+
     /// Cancels a waiting request for a user or an operator. It is completed at the MDT immediately, using the
-    /// cookie and FIDs of `item`.
+    /// cookie and FIDs of `item`. The caller must have ruled out that it is a REMOVE whose copy is already
+    /// gone.
     pub(super) fn complete_cancelled_waiting(
         &mut self,
         handle: Handle,
@@ -65,15 +83,6 @@ impl Coordinator {
         cancelled_by: CancelledBy,
         effects: &mut Effects,
     ) {
-        // The MDT must still learn of the removal. Otherwise the file could be released without a copy.
-        if self.mdt.is_copy_gone(&self.cx, handle) {
-            tracing::info!(
-                key = %item.key(),
-                "too late to cancel the REMOVE: the copy has already been removed"
-            );
-            return;
-        }
-
         let errno = self.mdt.cancel_error(&self.cx, handle, cancelled_by);
         self.take_from_queue(handle);
         self.complete_cancelled(handle, item, errno, effects);

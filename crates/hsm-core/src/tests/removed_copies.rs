@@ -210,6 +210,19 @@ fn a_cancel_comes_too_late() {
 }
 
 #[test]
+fn a_cancel_that_comes_too_late_is_not_reported_to_the_user() {
+    let mut s = removed_and_resubmitted();
+    s.reconfigure(HsmConfig { reporting_hint: Some("cr=".into()), ..with_lustre() });
+    let delivered = s.lustre(vec![item(Action::Remove, 1, 100, "cr=j")]);
+    assert_eq!(reports(&delivered), [format!("j: new {}", fid(1))]);
+
+    let by_user = s.lustre(vec![item(Action::Cancel, 1, 100, "")]);
+    let (_, by_operator) = s.cancel(Select::default(), false);
+    assert_eq!((reports(&by_user), reports(&by_operator)), (vec![], vec![]));
+    assert_eq!(s.known(), 1);
+}
+
+#[test]
 fn the_record_of_a_removed_copy_expires() {
     let mut s = removed_and_resubmitted();
     s.pass(8 * 86_400);
