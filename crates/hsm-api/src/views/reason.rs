@@ -136,13 +136,14 @@ pub enum Reason {
         /// The mover's limit for this kind.
         most: u32,
     },
-    /// The mover has reached a limit set by the configuration or by an operator.
+    /// The mover has reached a limit set by the configuration, by an operator, or by the slow start of its
+    /// ARCHIVEs.
     MoverLimit {
         /// The mover's id.
         mover: String,
         /// The number of running requests of all kinds.
         running: u32,
-        /// For a rate limit, when the next request may start.
+        /// For a rate limit or a slow start, when the next request may start.
         until: Option<Wall>,
     },
     /// The mover is connected but is not currently requesting work.
@@ -316,7 +317,7 @@ impl Text<'_> {
         duration::rough(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
 
-    /// Appends when a rate limit allows the next request, if a rate limit applies.
+    /// Appends when a limit allows the next request, if that time is known.
     fn next_start(&self, until: Option<Wall>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match until {
             Some(until) => write!(f, "; the next request can start in {}", self.left(until)),
@@ -463,8 +464,8 @@ impl fmt::Display for Text<'_> {
             Reason::MoverLimit { mover, running, until } => {
                 write!(
                     f,
-                    "mover {mover} is at the limit set by limit_mover or `ctool mover limit` \
-                     ({running} running)"
+                    "mover {mover} is at the limit set by limit_mover, `ctool mover limit` or the slow \
+                     start of its ARCHIVEs ({running} running)"
                 )?;
                 self.next_start(*until, f)
             }

@@ -314,6 +314,18 @@ fn the_slow_start_ends_with_a_success_and_widens_without_one() {
 }
 
 #[test]
+fn the_explanation_of_a_slow_start_says_when_it_widens() {
+    let mut s = Session::with_mover(asking());
+    s.lustre((1..=17).map(|oid| archive(oid, "")).collect());
+    assert_eq!(take_all(&mut s), 16);
+
+    let reason = s.core.explain(&Find::Request(key(17))).remove(0).reasons.remove(0);
+    let widens_at = s.now.wall_at(s.now.mono + Duration::from_secs(1));
+    assert_eq!((reason.name(), reason.until()), ("mover_limit", Some(widens_at)));
+    assert_eq!(cookies(&s.pass(1), 1), [17]);
+}
+
+#[test]
 fn resume_resubmits_the_failed_requests_of_the_archive_immediately() {
     let mut s = Session::with_mover(config());
     for (oid, archive_id) in [(1, 1), (2, 2)] {

@@ -414,11 +414,17 @@ impl Inspector<'_> {
             return Reason::MoverFull { mover: self.name(mover), running, most };
         }
 
-        // The cause is a configured limit, an operator's limit, or the slow start of ARCHIVEs.
+        // The allowance combines the configured limit and the operator's. If that is not used up, the cause
+        // is the slow start of ARCHIVEs.
+        let until = if entry.allowance == Some(0) {
+            self.movers.rate_limit_opens_at(self.cx, mover)
+        } else {
+            self.movers.slow_start_widens_at(mover)
+        };
         Reason::MoverLimit {
             mover: self.name(mover),
             running: u32::try_from(entry.load()).unwrap_or(u32::MAX),
-            until: self.wall_time(self.movers.rate_limit_opens_at(self.cx, mover)),
+            until: self.wall_time(until),
         }
     }
 

@@ -59,6 +59,11 @@ impl Movers {
         }
     }
 
+    /// Returns when the window of a mover grows, if it is full.
+    pub(crate) fn slow_start_widens_at(&self, mover: MoverId) -> Option<Mono> {
+        self.entries.at(mover).slow_start.grows_at
+    }
+
     /// Doubles the window of a mover if that is due.
     pub(super) fn widen_archive_window(&mut self, cx: &Context, name: &str) {
         let Some(mover) = self.mover_named(name) else { return };
