@@ -87,7 +87,7 @@ impl Coordinator {
         found: Vec<(RequestKey, Option<Attributes>)>,
         effects: &mut Effects,
     ) {
-        tracing::debug!(files = found.len(), "received file owners");
+        tracing::debug!(event = "owners_received", files = found.len(), "received file owners");
         for (key, attributes) in found {
             if let Some((handle, rank)) = self.dispatch.lookup_answered(&self.cx, key, attributes) {
                 self.reclassify(handle, rank, effects);

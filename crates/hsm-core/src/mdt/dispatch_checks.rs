@@ -488,7 +488,10 @@ impl Mdt {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        tracing::info!(%key, action = %kind.action(), "dropping a duplicate delivery of a completed request");
+        tracing::info!(
+            event = "duplicate_dropped", %key, action = %kind.action(),
+            "dropping a duplicate delivery of a completed request"
+        );
         cx.counts.late_deliveries += 1;
         Decision::Drop(handle)
     }
