@@ -6,6 +6,7 @@
 //! joins them directly.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
@@ -442,6 +443,11 @@ impl Dispatch {
 }
 
 impl QueuesView<'_> {
+    /// Iterates over the requests that are set aside for a limit, starting at `from`.
+    pub(crate) fn limited_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
+        self.dispatch.limited.waiting.range((from, Bound::Unbounded)).map(|(&handle, _)| handle)
+    }
+
     /// Returns the limit for which a request is set aside, or would be if it reached the head of its queue.
     pub(crate) fn limit_reached(&self, cx: &Context, handle: Handle) -> Option<ReachedLimit> {
         let (group, until) = match self.dispatch.limited.waiting.get(&handle) {

@@ -29,6 +29,11 @@ impl<'a> MdtView<'a> {
         self.0.checks.aside.range((from, Bound::Unbounded)).copied()
     }
 
+    /// Iterates over the requests that are being investigated, starting at `from`.
+    pub(crate) fn investigated_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
+        self.0.investigations.by_request.range((from, Bound::Unbounded)).map(|(&handle, _)| handle)
+    }
+
     /// Iterates over all bound restores in a fixed order.
     pub(crate) fn bound_restores(&self) -> impl Iterator<Item = Handle> {
         self.0.bound_restores.by_request.keys().copied()

@@ -1,6 +1,7 @@
 //! `status` replies that are written in chunks.
 
 use super::*;
+use crate::config::{Limit, Limits};
 
 fn chunks(s: &mut Session, cursor: StatusCursor, limit: usize, out: &mut Vec<u8>) -> bool {
     s.core.status_chunk(s.now, cursor, limit, out)
@@ -70,6 +71,31 @@ fn a_reply_stays_consistent_under_concurrent_changes() {
         s.disconnect(1);
         s.mover(1, "m0");
         s.pass(1);
+    }
+}
+
+#[test]
+fn limited_and_investigated_requests_are_listed() {
+    let one_at_a_time = ("p=".into(), None, Limit { max: Some(1), ..Limit::default() });
+    let limits = Limits { hints: vec![one_at_a_time], ..Limits::default() };
+    let mut s = Session::with_mover(HsmConfig { limits, ..with_keepalives() });
+    s.lustre((1..=3).map(|oid| archive(oid, "p=a")).collect());
+    assert_eq!(s.work(1, ANY), [1]);
+    s.lustre(vec![archive(4, ""), archive(5, "")]);
+    s.alive(4, ENOENT);
+    s.alive(5, ENOENT);
+    assert_eq!((s.why(2), s.why(4)), (vec!["limit"], vec!["doubtful"]));
+
+    for chunk_bytes in [1, usize::MAX] {
+        let cursor = status_cursor(&s.message(1, Message::Status { verbose: 6 }));
+        let mut out = Vec::new();
+        while !chunks(&mut s, cursor, chunk_bytes, &mut out) {}
+
+        let status: serde_json::Value = serde_json::from_slice(&out).unwrap();
+        let waiting = status["waiting_archive"].as_array().unwrap();
+        let cookies: Vec<_> = waiting.iter().map(|request| request["hai_cookie"].as_u64().unwrap()).collect();
+        assert_eq!(cookies, [2, 3, 4, 5]);
+        assert_eq!(status["pending_archive"], 4);
     }
 }
 

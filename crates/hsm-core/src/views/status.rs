@@ -126,6 +126,8 @@ impl Inspector<'_> {
             StatusStep::OversizedOf(tag, from) => self.status_oversized_of_batch(chunk, tag, from),
             StatusStep::WaitsForFile(kind, from) => self.status_file_waits(chunk, kind, from),
             StatusStep::Checks(kind, from) => self.status_checks(chunk, kind, from),
+            StatusStep::Limited(kind, from) => self.status_limited(chunk, kind, from),
+            StatusStep::Investigated(kind, from) => self.status_investigated(chunk, kind, from),
 
             // These requests are short-lived, so they are written without splitting them across
             // chunks.
@@ -243,6 +245,21 @@ impl Inspector<'_> {
         self.status_set(chunk, kind, set);
     }
 
+    fn status_limited(&self, chunk: &mut Chunk<'_>, kind: Kind, from: Bound<Handle>) {
+        let handles = self.queues.limited_from(from);
+        self.status_set(
+            chunk,
+            kind,
+            handles.map(|handle| (handle, StatusStep::Limited(kind, Excluded(handle)))),
+        );
+    }
+
+    fn status_investigated(&self, chunk: &mut Chunk<'_>, kind: Kind, from: Bound<Handle>) {
+        let handles = self.mdt.investigated_from(from);
+        let set = handles.map(|handle| (handle, StatusStep::Investigated(kind, Excluded(handle))));
+        self.status_set(chunk, kind, set);
+    }
+
     /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
     fn status_set(&self, chunk: &mut Chunk<'_>, kind: Kind, set: impl Iterator<Item = (Handle, StatusStep)>) {
         for (handle, rest) in set {
@@ -264,8 +281,7 @@ impl Inspector<'_> {
     /// Writes the counters of a `status` reply in the format of the C coordinatool, which omits zeros. Adds
     /// the steps for the rest of the reply to `next_steps`.
     ///
-    /// A verbose reply also lists the waiting requests, except those that wait for a limit or are being
-    /// investigated at their MDT.
+    /// A verbose reply also lists the waiting requests.
     fn status_header(&self, Chunk { run, next_steps, out, .. }: &mut Chunk<'_>) {
         let mut object = ObjectWriter::new(out, WITH_SPACES);
         object.string("command", b"status");
@@ -322,6 +338,8 @@ impl Inspector<'_> {
         next_steps.push(StatusStep::Settling(kind));
         next_steps.push(StatusStep::Checks(kind, Unbounded));
         next_steps.push(StatusStep::Bound(kind));
+        next_steps.push(StatusStep::Limited(kind, Unbounded));
+        next_steps.push(StatusStep::Investigated(kind, Unbounded));
     }
 
     /// Adds the steps for the waiting requests that are listed under a host: those for it alone, and those of

@@ -49,6 +49,10 @@ pub(super) enum StatusStep {
     WaitsForFile(Kind, Bound<FileWait>),
     Settling(Kind),
     Checks(Kind, Bound<Handle>),
+    /// The requests that wait for the limit of a hint or a user, starting at this bound.
+    Limited(Kind, Bound<Handle>),
+    /// The requests that their MDT may have forgotten, starting at this bound.
+    Investigated(Kind, Bound<Handle>),
     Bound(Kind),
 }
 
