@@ -226,6 +226,7 @@ impl Movers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::Handle;
 
     #[test]
     fn records_are_read_as_they_were_written() {
