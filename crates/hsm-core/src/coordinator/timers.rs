@@ -38,7 +38,7 @@ enum Timer {
 }
 
 impl Timer {
-    /// Orders timers with equal deadlines: the lowest rank fires first. The order is fixed , so that the same
+    /// Orders timers with equal deadlines: the lowest rank fires first. The order is fixed, so that the same
     /// events always have the same effects.
     ///
     /// The ranks of one part must ascend in the order of its enum, because each part offers only its first
