@@ -77,7 +77,7 @@ impl Descriptor {
     }
 
     /// Clears the descriptor without closing it, because the number may have been reused.
-    pub(crate) fn forget(&self) {
+    pub(crate) fn release_without_closing(&self) {
         self.fd.store(-1, Ordering::Release);
     }
 

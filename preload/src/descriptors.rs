@@ -186,39 +186,38 @@ impl Descriptors {
 
         // An epoll descriptor has no identity of its own. It is still ours if it watches one of our
         // descriptors.
-        let same_epoll = [&self.timer, &self.wake, &self.records_reader]
+        let is_same_epoll = [&self.timer, &self.wake, &self.records_reader]
             .into_iter()
             .any(|descriptor| self.watches(descriptor));
-        if !same_epoll {
-            // `forget` drops the number without closing it, because it may now refer to a file of the
-            // copytool.
-            self.epoll.forget();
+        if !is_same_epoll {
+            // These numbers may now refer to files of the copytool, so they must not be closed.
+            self.epoll.release_without_closing();
             for (descriptor, kind) in [(&self.timer, "timerfd"), (&self.wake, "eventfd")] {
                 if !descriptor.is_anon_inode(kind) {
-                    descriptor.forget();
+                    descriptor.release_without_closing();
                 }
             }
         }
 
-        self.repair_epoll_set(nonblocking, same_epoll).inspect_err(|_| {
-            if !same_epoll {
+        self.repair_epoll_set(nonblocking, is_same_epoll).inspect_err(|_| {
+            if !is_same_epoll {
                 // Close the partly configured epoll, so that the next attempt starts from scratch.
                 self.epoll.close();
             }
         })?;
-        Ok(!same_epoll)
+        Ok(!is_same_epoll)
     }
 
-    fn repair_epoll_set(&self, nonblocking: bool, same_epoll: bool) -> Result<(), Failure> {
-        if !same_epoll {
+    fn repair_epoll_set(&self, nonblocking: bool, is_same_epoll: bool) -> Result<(), Failure> {
+        if !is_same_epoll {
             self.open_epoll(nonblocking)?;
         }
-        if self.timer.get() < 0 || (same_epoll && !self.watches(&self.timer)) {
-            self.timer.forget();
+        if self.timer.get() < 0 || (is_same_epoll && !self.watches(&self.timer)) {
+            self.timer.release_without_closing();
             self.open_timer()?;
         }
-        if self.wake.get() < 0 || (same_epoll && !self.watches(&self.wake)) {
-            self.wake.forget();
+        if self.wake.get() < 0 || (is_same_epoll && !self.watches(&self.wake)) {
+            self.wake.release_without_closing();
             self.open_wake()?;
         }
         for descriptor in [&self.timer, &self.wake] {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
-use coordinatool_hsm_protocol::shim::{Effect, End, Event, Level, Shim};
+use coordinatool_hsm_protocol::shim::{Effect, Event, Level, MoverCompletion, Shim};
 use coordinatool_mover_link::{Connection, Servers, net};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
 use lustreapi_sys::{Fid, abi, ioctl};
@@ -17,13 +17,21 @@ use crate::handle::Handle;
 use crate::record::{self, Kind, Record};
 use crate::{attempts, clock, log};
 
+/// Whether the current call may look up the daemon's host name, which can block for a long time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameLookup {
+    Allowed,
+    /// A lookup that is due waits for the next call that allows it.
+    Deferred,
+}
+
 /// A task that may block. Recv runs it after releasing the lock.
 #[derive(Debug)]
 pub(crate) enum BlockingTask {
     /// Check whether the request's file still exists.
     Probe(RequestKey),
     /// Report to the MDT that a request failed with this errno.
-    End(Box<ActionItem>, i32),
+    ReportFailure(Box<ActionItem>, i32),
 }
 
 /// The connection state, protected by the handle's lock.
@@ -32,7 +40,7 @@ pub(crate) struct Engine {
     shim: Shim,
     servers: Servers,
     /// A name lookup is pending until a caller is allowed to block.
-    resolve: bool,
+    has_deferred_lookup: bool,
     socket: Option<Connection>,
     /// Whether epoll also watches the socket for writability.
     watching_writable: bool,
@@ -49,7 +57,7 @@ impl Engine {
         Self {
             shim,
             servers,
-            resolve: false,
+            has_deferred_lookup: false,
             socket: None,
             watching_writable: false,
             effects: Vec::new(),
@@ -75,9 +83,8 @@ impl Engine {
         self.shim.set_eager();
     }
 
-    /// Does all pending work that does not block. Name lookups can block, so they run only if `may_resolve`
-    /// is set.
-    pub(crate) fn run(&mut self, handle: &'static Handle, may_resolve: bool) {
+    /// Does all pending work that does not block, and a name lookup if that is allowed.
+    pub(crate) fn run(&mut self, handle: &'static Handle, name_lookup: NameLookup) {
         if self.socket.as_ref().is_some_and(Connection::is_inherited) {
             self.disconnect(handle, "this process was forked and cannot reuse its parent's TLS session");
         }
@@ -90,7 +97,7 @@ impl Engine {
             let mut busy = self.read_records(handle);
             busy |= self.read_socket(handle);
             self.handle_event(Event::Tick);
-            busy |= self.apply_effects(handle, may_resolve);
+            busy |= self.apply_effects(handle, name_lookup);
             self.flush(handle);
             if !busy {
                 break;
@@ -109,7 +116,7 @@ impl Engine {
         self.armed = None;
         let Some(socket) = &mut self.socket else { return };
         if !handle.fds().socket.is_ours() {
-            handle.fds().socket.forget();
+            handle.fds().socket.release_without_closing();
             self.disconnect(handle, "the copytool closed the library's socket");
         } else if new_epoll {
             self.watching_writable = true;
@@ -121,9 +128,9 @@ impl Engine {
     }
 
     /// Requests work from the daemon, because the copytool is waiting in recv.
-    pub(crate) fn want_work(&mut self, handle: &'static Handle, may_resolve: bool) {
+    pub(crate) fn want_work(&mut self, handle: &'static Handle, name_lookup: NameLookup) {
         self.handle_event(Event::WorkWanted);
-        self.apply_effects(handle, may_resolve);
+        self.apply_effects(handle, name_lookup);
         self.flush(handle);
         self.prepare_to_wait(handle);
     }
@@ -136,7 +143,7 @@ impl Engine {
     /// Feeds the result of a [`BlockingTask::Probe`] to the state machine.
     pub(crate) fn probed(&mut self, handle: &'static Handle, key: RequestKey, gone: bool) {
         self.handle_event(Event::Probed { key, gone });
-        self.apply_effects(handle, false);
+        self.apply_effects(handle, NameLookup::Deferred);
         self.flush(handle);
         self.prepare_to_wait(handle);
     }
@@ -190,8 +197,8 @@ impl Engine {
         }
         let event = match record.kind {
             Kind::Begun => Event::Begun { key },
-            Kind::Ended => Event::Ended(End { key, dfid, status, unheard, cancel }),
-            Kind::NoCopy => Event::Withheld(End { key, dfid, status, unheard, cancel }),
+            Kind::Ended => Event::Ended(MoverCompletion { key, dfid, status, unheard, cancel }),
+            Kind::NoCopy => Event::Withheld(MoverCompletion { key, dfid, status, unheard, cancel }),
             Kind::Abandoned => Event::Abandoned { key },
         };
         self.handle_event(event);
@@ -233,27 +240,27 @@ impl Engine {
     }
 
     /// Performs the pending effects. Returns whether there were any.
-    fn apply_effects(&mut self, handle: &'static Handle, may_resolve: bool) -> bool {
+    fn apply_effects(&mut self, handle: &'static Handle, name_lookup: NameLookup) -> bool {
         let mut any = false;
-        if self.resolve && may_resolve {
+        if self.has_deferred_lookup && name_lookup == NameLookup::Allowed {
             any = true;
-            self.resolve = false;
+            self.has_deferred_lookup = false;
             self.resolve_names();
         }
         while !self.effects.is_empty() {
             any = true;
             let effects = std::mem::take(&mut self.effects);
             for effect in effects {
-                self.apply_effect(handle, effect, may_resolve);
+                self.apply_effect(handle, effect, name_lookup);
             }
         }
         any
     }
 
-    fn apply_effect(&mut self, handle: &'static Handle, effect: Effect, may_resolve: bool) {
+    fn apply_effect(&mut self, handle: &'static Handle, effect: Effect, name_lookup: NameLookup) {
         match effect {
-            Effect::Resolve if may_resolve => self.resolve_names(),
-            Effect::Resolve => self.resolve = true,
+            Effect::Resolve if name_lookup == NameLookup::Allowed => self.resolve_names(),
+            Effect::Resolve => self.has_deferred_lookup = true,
             Effect::Connect { conn, server } => self.connect(handle, conn, server),
             Effect::Send { conn, bytes } => {
                 if let Some(socket) = self.socket.as_mut().filter(|socket| socket.conn == conn) {
@@ -269,7 +276,9 @@ impl Engine {
             Effect::Refused { key } => handle.shared.refuse(&key),
             Effect::Revived { key } => handle.shared.revive(&key),
             Effect::Probe { key } => self.blocking_tasks.push(BlockingTask::Probe(key)),
-            Effect::EndAtLustre { item, errno } => self.blocking_tasks.push(BlockingTask::End(item, errno)),
+            Effect::EndAtLustre { item, errno } => {
+                self.blocking_tasks.push(BlockingTask::ReportFailure(item, errno))
+            }
             Effect::Log { level, text } => log::line(level, &text),
         }
     }
@@ -312,16 +321,16 @@ impl Engine {
         }
         if let Some(failure) = failure {
             self.disconnect(handle, &failure.to_string());
-            self.apply_effects(handle, false);
+            self.apply_effects(handle, NameLookup::Deferred);
         }
     }
 
     /// Publishes the lease, arms the timer, and wakes recv if it has work to do.
     fn prepare_to_wait(&mut self, handle: &'static Handle) {
         let now = clock::now();
-        handle.shared.pumped(now, self.shim.lease_until());
+        handle.shared.record_driven(now, self.shim.lease_until());
         self.arm(handle, now);
-        if self.shim.has_list() || self.resolve || !self.blocking_tasks.is_empty() {
+        if self.shim.has_list() || self.has_deferred_lookup || !self.blocking_tasks.is_empty() {
             handle.wake();
         }
     }

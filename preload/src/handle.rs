@@ -12,7 +12,7 @@ use coordinatool_mover_link::{Config, Servers, net};
 use lustreapi_sys::abi::{LL_HSM_MAX_ARCHIVES_PER_AGENT, hsm_copytool_private};
 
 use crate::descriptors::Descriptors;
-use crate::engine::Engine;
+use crate::engine::{Engine, NameLookup};
 use crate::lock::{Guard, PidLock};
 use crate::record::Record;
 use crate::shared::Shared;
@@ -75,7 +75,7 @@ unsafe impl Sync for Handle {}
 // SAFETY: no field is tied to a particular thread.
 unsafe impl Send for Handle {}
 
-fn errno(error: &io::Error) -> c_int {
+fn negative_errno(error: &io::Error) -> c_int {
     -error.raw_os_error().unwrap_or(libc::EIO)
 }
 
@@ -107,7 +107,7 @@ impl Handle {
             log::line(Level::Error, &error.to_string());
             -libc::EINVAL
         })?;
-        let fsname = fsname(mnt)?;
+        let fsname = search_fsname(mnt)?;
 
         let nonblocking = flags & libc::O_NONBLOCK != 0;
         let fds = Self::open_descriptors(mnt, nonblocking)?;
@@ -126,7 +126,7 @@ impl Handle {
     fn open_descriptors(mnt: &CStr, nonblocking: bool) -> Result<Descriptors, c_int> {
         let fds = Descriptors::open(mnt, nonblocking).map_err(|failure| {
             log::line(Level::Error, &failure.to_string());
-            errno(&failure.source)
+            negative_errno(&failure.source)
         })?;
 
         if Self::is_registered(fds.mnt.opened_as()) {
@@ -153,7 +153,7 @@ impl Handle {
     ) -> Result<&'static Self, c_int> {
         let shared = Shared::new().map_err(|error| {
             fds.close();
-            errno(&error)
+            negative_errno(&error)
         })?;
         shared.set_owner(clock::pid());
 
@@ -217,7 +217,7 @@ impl Handle {
         let deadline = clock::now() + REGISTER_TIMEOUT;
         loop {
             let ready = self.with_engine(|engine| {
-                engine.run(self, true);
+                engine.run(self, NameLookup::Allowed);
                 if engine.unresolvable() { Err(-libc::EIO) } else { Ok(engine.is_ready()) }
             })?;
             if ready {
@@ -252,12 +252,12 @@ impl Handle {
     }
 
     /// Drives the connection if this process owns it and no other thread holds the lock.
-    pub(crate) fn pump(&'static self, may_resolve: bool) {
+    pub(crate) fn drive_connection(&'static self, name_lookup: NameLookup) {
         if self.is_unregistered() || self.shared.owner() != clock::pid() {
             return;
         }
         if let Some(guard) = self.lock.try_lock() {
-            self.locked(guard, |engine| engine.run(self, may_resolve));
+            self.locked(guard, |engine| engine.run(self, name_lookup));
         }
     }
 
@@ -391,9 +391,8 @@ impl Handle {
             }
 
             // In a single-threaded copytool, only this thread can drain a full pipe.
-            // `pump` reads the pipe if this process is the owner. `false` forbids name lookups, which can
-            // block.
-            self.pump(false);
+            // Driving the connection reads the pipe if this process is the owner.
+            self.drive_connection(NameLookup::Deferred);
         }
     }
 
@@ -453,7 +452,7 @@ impl Handle {
             return false;
         }
         const RECENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(10);
-        self.shared.owner() == clock::pid() || now.since(self.shared.pumped_at()) < RECENT_ACTIVITY_WINDOW
+        self.shared.owner() == clock::pid() || now.since(self.shared.driven_at()) < RECENT_ACTIVITY_WINDOW
     }
 
     /// Waits up to `timeout` for a valid lease, and drives the connection meanwhile. Returns whether the
@@ -461,7 +460,7 @@ impl Handle {
     pub(crate) fn await_lease(&'static self, timeout: Duration) -> bool {
         let deadline = clock::now() + timeout;
         while self.lease_expired() {
-            self.pump(true);
+            self.drive_connection(NameLookup::Allowed);
             if !self.lease_expired() {
                 break;
             }
@@ -588,7 +587,7 @@ fn archive_ids(archives: &[c_int]) -> Result<Vec<u32>, c_int> {
 }
 
 /// Returns the name of the file system mounted at `mnt`, using liblustreapi.
-fn fsname(mnt: &CStr) -> Result<String, c_int> {
+fn search_fsname(mnt: &CStr) -> Result<String, c_int> {
     let Some(search) = real::search_fsname() else {
         log::line(
             Level::Error,

@@ -37,7 +37,7 @@ use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use engine::{BlockingTask, Engine};
+use engine::{BlockingTask, Engine, NameLookup};
 use handle::Handle;
 use lustreapi_sys::abi::{self, hsm_action_item, hsm_action_list, hsm_extent, hsm_progress, lu_fid};
 use lustreapi_sys::ioctl;
@@ -162,7 +162,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_get_fd(ct: *mut Ct) -> c_int {
         if handle.shared.owner() == clock::pid() {
             handle.with_engine(|engine| {
                 engine.set_eager();
-                engine.run(handle, false);
+                engine.run(handle, NameLookup::Deferred);
             });
         }
         handle.fds().epoll.get()
@@ -253,13 +253,13 @@ fn poll_for_list(handle: &'static Handle, engine: &mut Engine) -> (Option<Action
         return (None, Vec::new());
     }
 
-    engine.run(handle, true);
+    engine.run(handle, NameLookup::Allowed);
     let list = engine.next_list();
     if list.is_some() {
         // Prefetch the next list for a polling copytool, and update the descriptor's readiness.
-        engine.run(handle, false);
+        engine.run(handle, NameLookup::Deferred);
     } else {
-        engine.want_work(handle, true);
+        engine.want_work(handle, NameLookup::Allowed);
     }
     (list, engine.blocking_tasks())
 }
@@ -270,7 +270,7 @@ fn run_blocking_task(handle: &'static Handle, task: BlockingTask) {
             let gone = engine::is_gone(handle, &key.fid);
             handle.with_engine(|engine| engine.probed(handle, key, gone));
         }
-        BlockingTask::End(item, errno) => engine::report_failure_to_mdt(handle, &item, errno),
+        BlockingTask::ReportFailure(item, errno) => engine::report_failure_to_mdt(handle, &item, errno),
     }
 }
 
@@ -334,7 +334,7 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             if attempt.action != abi::HSMA_CANCEL {
                 handle.send_record(&record(&attempt, Kind::Begun, 0));
             }
-            handle.pump(false);
+            handle.drive_connection(NameLookup::Deferred);
         }
         rc
     })
@@ -421,7 +421,7 @@ pub unsafe extern "C" fn llapi_hsm_action_progress(
         }
 
         let _call = attempt.handle.enter();
-        attempt.handle.pump(false);
+        attempt.handle.drive_connection(NameLookup::Deferred);
         if attempt.action != abi::HSMA_CANCEL && !confirm_assignment(&attempt) {
             return -libc::ECANCELED;
         }
@@ -534,7 +534,7 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
         if attempt.action == abi::HSMA_REMOVE {
             handle.shared.end_remove(&key);
         }
-        handle.pump(false);
+        handle.drive_connection(NameLookup::Deferred);
         if is_short { -libc::EBADMSG } else { rc }
     })
 }
@@ -589,25 +589,35 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
 
     if action == abi::HSMA_CANCEL {
         // ENOSYS means that the copytool declines the cancel, and the request keeps running.
-        if errno == libc::ENOSYS || handle.shared.try_cancel(&key) {
+        if errno == libc::ENOSYS {
             return None;
         }
-        return Some(Withhold::RemoveIsRunning);
+        // This blocks the request from beginning. It fails only for a REMOVE that has already begun.
+        let is_cancelled = handle.shared.try_cancel(&key);
+        return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
     }
 
     if stop_if_not_assigned(attempt, errval) {
         return Some(Withhold::Stopped);
     }
 
-    let no_copy = action == abi::HSMA_RESTORE
-        && [libc::ENOENT, libc::EBADMSG].contains(&errno)
+    if action == abi::HSMA_RESTORE && is_missing_copy(attempt, errno) {
+        return Some(Withhold::NoCopy);
+    }
+    None
+}
+
+/// Returns whether a restore has failed for lack of a usable copy, and the daemon can try another mover. This
+/// can block on the MDT.
+fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
+    let Attempt { key, handle, .. } = *attempt;
+    [libc::ENOENT, libc::EBADMSG].contains(&errno)
         // The C daemon, recognizable by granting no leases, would never complete the request on the MDT.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)
         // An empty progress report succeeds only if the MDT still has the request.
-        && restore_progress(attempt, hsm_extent::default(), 0) == 0;
-    no_copy.then_some(Withhold::NoCopy)
+        && restore_progress(attempt, hsm_extent::default(), 0) == 0
 }
 
 /// Reports a withheld completion to the daemon. `rc` is the result of the real end. Returns the result for
@@ -638,7 +648,7 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
 /// now has the request.
 fn stop_if_not_assigned(attempt: &Attempt, errval: c_int) -> bool {
     let Attempt { key, handle, generation, .. } = *attempt;
-    handle.pump(false);
+    handle.drive_connection(NameLookup::Deferred);
     if handle.shared.is_stopped(&key, generation) {
         return true;
     }

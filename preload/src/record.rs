@@ -85,7 +85,6 @@ impl Record {
     /// Returns `None` if the bytes are not a valid record.
     pub(crate) fn decode(bytes: &[u8; LEN]) -> Option<Self> {
         let mut rest = &bytes[..];
-
         if take_u32(&mut rest)? != MAGIC {
             return None;
         }
@@ -99,7 +98,6 @@ impl Record {
         };
 
         let cookie = take(&mut rest).map(u64::from_ne_bytes)?;
-
         let fid = take_fid(&mut rest)?;
         let dfid = take_fid(&mut rest)?;
         let status = take(&mut rest).map(i32::from_ne_bytes)?;

@@ -85,7 +85,7 @@ pub(crate) struct Shared {
     /// Nonzero once the owner has unregistered.
     closed: AtomicU32,
     /// When the owner last serviced the connection, in nanoseconds since boot.
-    pumped_at: AtomicU64,
+    driven_at: AtomicU64,
     /// Lease expiry in nanoseconds since boot; 0 if there is no lease.
     lease_until: AtomicU64,
     /// Incremented for each refusal.
@@ -138,14 +138,14 @@ impl Shared {
     }
 
     /// Returns when the owner last serviced the connection.
-    pub(crate) fn pumped_at(&self) -> Mono {
-        Mono(self.pumped_at.load(Ordering::Acquire))
+    pub(crate) fn driven_at(&self) -> Mono {
+        Mono(self.driven_at.load(Ordering::Acquire))
     }
 
     /// Records that the owner has serviced the connection, and publishes the lease expiry.
-    pub(crate) fn pumped(&self, now: Mono, lease: Option<Mono>) {
+    pub(crate) fn record_driven(&self, now: Mono, lease: Option<Mono>) {
         self.lease_until.store(lease.map_or(0, |until| until.0.max(1)), Ordering::Release);
-        self.pumped_at.store(now.0, Ordering::Release);
+        self.driven_at.store(now.0, Ordering::Release);
     }
 
     /// Returns whether the lease that the owner last published has expired.
@@ -373,9 +373,9 @@ mod tests {
     fn only_a_granted_lease_expires() {
         let shared = Shared::new().unwrap();
         assert!(!shared.lease_expired(Mono(5)));
-        shared.pumped(Mono(5), Some(Mono(7)));
+        shared.record_driven(Mono(5), Some(Mono(7)));
         assert!(!shared.lease_expired(Mono(6)) && shared.lease_expired(Mono(7)));
-        shared.pumped(Mono(8), None);
+        shared.record_driven(Mono(8), None);
         assert!(!shared.lease_expired(Mono(9)));
     }
 }

@@ -29,10 +29,10 @@ pub enum Event<'a> {
     /// The copytool began a request.
     Begun { key: RequestKey },
     /// The copytool completed a request, and the result was reported to the MDT.
-    Ended(End),
+    Ended(MoverCompletion),
     /// A restore found no usable copy, and this was not reported to the MDT. The daemon tries another mover
     /// or reports the error itself.
-    Withheld(End),
+    Withheld(MoverCompletion),
     /// An attempt was abandoned without a report to the MDT, because its begin was rejected or the lease had
     /// expired at its completion. The request is returned to the daemon.
     Abandoned { key: RequestKey },
@@ -46,9 +46,12 @@ pub enum Event<'a> {
     Tick,
 }
 
-/// The completion of a request.
+/// The released name of [`MoverCompletion`].
+pub use MoverCompletion as End;
+
+/// The completion of a request by the copytool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct End {
+pub struct MoverCompletion {
     pub key: RequestKey,
     /// The data FID that the copytool received. The daemon identifies the request by it.
     pub dfid: Fid,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use super::event::End;
+use super::event::MoverCompletion;
 use crate::action::{ActionItem, RequestKey};
 
 /// A request that the daemon dispatched to this mover and that has not completed.
@@ -13,9 +13,15 @@ use crate::action::{ActionItem, RequestKey};
 struct HeldRequest {
     item: ActionItem,
     stage: Stage,
-    /// How many begin timeouts expired since the copytool's last activity, and the value of
-    /// [`InFlight::activity_count`] at that time.
-    idle: (u32, u64),
+    idle: IdleTimeouts,
+}
+
+/// The begin timeouts of a request that have expired since the copytool's last activity.
+#[derive(Debug, Clone, Copy, Default)]
+struct IdleTimeouts {
+    count: u32,
+    /// The value of [`InFlight::activity_count`] during these timeouts.
+    activity_count: u64,
 }
 
 /// The copytool's progress on a request.
@@ -38,7 +44,7 @@ pub(super) enum MdtReport {
 /// A completion that the daemon has not acknowledged.
 #[derive(Debug)]
 struct PendingCompletion {
-    end: End,
+    completion: MoverCompletion,
     report: MdtReport,
     /// The item to claim in the next `ehlo`. `None` if the copytool is still running the request (this
     /// completion acknowledges a cancel) or the daemon never dispatched it.
@@ -49,9 +55,9 @@ struct PendingCompletion {
 #[derive(Debug, Default)]
 pub(super) struct InFlight {
     requests: BTreeMap<RequestKey, HeldRequest>,
-    unacked: VecDeque<PendingCompletion>,
-    /// Number of entries at the front of `unacked` that were sent on the current connection.
-    sent: usize,
+    completions: VecDeque<PendingCompletion>,
+    /// Number of entries at the front of `completions` that were sent on the current connection.
+    sent_count: usize,
     /// Incremented whenever the copytool reads a list, begins a request or completes one.
     activity_count: u64,
 }
@@ -62,16 +68,18 @@ impl InFlight {
     pub(super) fn receive(&mut self, item: &ActionItem) -> bool {
         // If the copytool read the request but never began it, assume that it dropped the request and accept
         // the new dispatch.
-        let is_new = !self.holds(&item.key()) || self.dropped(&item.key()).is_some();
+        let is_new = !self.holds(&item.key()) || self.read_but_not_begun(&item.key()).is_some();
         if is_new {
-            self.requests
-                .insert(item.key(), HeldRequest { item: item.clone(), stage: Stage::Waiting, idle: (0, 0) });
+            self.requests.insert(
+                item.key(),
+                HeldRequest { item: item.clone(), stage: Stage::Waiting, idle: IdleTimeouts::default() },
+            );
         }
         is_new
     }
 
     /// Records that the copytool has read a list with these requests.
-    pub(super) fn taken(
+    pub(super) fn mark_read(
         &mut self,
         now: Mono,
         begin_timeout: Duration,
@@ -88,7 +96,7 @@ impl InFlight {
     }
 
     /// Records that the copytool has begun a request.
-    pub(super) fn begun(&mut self, key: &RequestKey) {
+    pub(super) fn mark_begun(&mut self, key: &RequestKey) {
         self.activity_count += 1;
         if let Some(request) = self.requests.get_mut(key) {
             request.stage = Stage::Begun;
@@ -99,22 +107,21 @@ impl InFlight {
     /// idle. This is a count rather than a duration, because a process that resumes after being suspended
     /// would see any duration as expired.
     pub(super) fn idle_timeouts(&self, key: &RequestKey) -> u32 {
-        let begun = || self.requests.values().any(|request| request.stage == Stage::Begun);
-        match self.requests.get(key) {
-            Some(HeldRequest { idle: (times, activity_count), .. })
-                if *activity_count == self.activity_count && !begun() =>
-            {
-                *times
-            }
-            _ => 0,
-        }
+        let Some(HeldRequest { idle, .. }) = self.requests.get(key) else { return 0 };
+        let is_idle = idle.activity_count == self.activity_count
+            && !self.requests.values().any(|request| request.stage == Stage::Begun);
+        if is_idle { idle.count } else { 0 }
     }
 
     /// Queues a completion for sending to the daemon.
-    pub(super) fn queue_completion(&mut self, end: End, report: MdtReport) {
+    pub(super) fn queue_completion(&mut self, completion: MoverCompletion, report: MdtReport) {
         self.activity_count += 1;
-        let item = if end.cancel { None } else { self.requests.remove(&end.key).map(|request| request.item) };
-        self.unacked.push_back(PendingCompletion { end, report, item });
+        let item = if completion.cancel {
+            None
+        } else {
+            self.requests.remove(&completion.key).map(|request| request.item)
+        };
+        self.completions.push_back(PendingCompletion { completion, report, item });
     }
 
     /// Removes a request without a completion and returns its item.
@@ -124,36 +131,41 @@ impl InFlight {
 
     /// Discards the queued completions of a request that no longer belongs to this mover.
     pub(super) fn forget_completions(&mut self, key: &RequestKey) {
-        self.sent -= self.unacked.iter().take(self.sent).filter(|unacked| unacked.end.key == *key).count();
-        self.unacked.retain(|unacked| unacked.end.key != *key);
+        self.sent_count -= self
+            .completions
+            .iter()
+            .take(self.sent_count)
+            .filter(|pending| pending.completion.key == *key)
+            .count();
+        self.completions.retain(|pending| pending.completion.key != *key);
     }
 
     /// Returns the next unsent completion and whether the MDT has got it, and marks it as sent on
     /// this connection.
-    pub(super) fn next_unsent(&mut self) -> Option<(End, MdtReport)> {
-        let unacked = self.unacked.get(self.sent)?;
-        self.sent += 1;
-        Some((unacked.end, unacked.report))
+    pub(super) fn take_next_unsent(&mut self) -> Option<(MoverCompletion, MdtReport)> {
+        let pending = self.completions.get(self.sent_count)?;
+        self.sent_count += 1;
+        Some((pending.completion, pending.report))
     }
 
     /// Removes and returns the oldest sent completion, which the daemon has just acknowledged.
-    pub(super) fn acknowledged(&mut self) -> Option<End> {
-        if self.sent == 0 {
+    pub(super) fn pop_acknowledged(&mut self) -> Option<MoverCompletion> {
+        if self.sent_count == 0 {
             return None;
         }
-        self.sent -= 1;
-        self.unacked.pop_front().map(|unacked| unacked.end)
+        self.sent_count -= 1;
+        self.completions.pop_front().map(|pending| pending.completion)
     }
 
     /// Marks all completions as unsent, so that the next connection resends them.
     pub(super) fn disconnected(&mut self) {
-        self.sent = 0;
+        self.sent_count = 0;
     }
 
     /// Returns the requests to claim in the next `ehlo`: those the copytool holds, and those with an
     /// unacknowledged completion.
     pub(super) fn claims(&self) -> impl Iterator<Item = &ActionItem> {
-        let completed = self.unacked.iter().filter_map(|unacked| unacked.item.as_ref());
+        let completed = self.completions.iter().filter_map(|pending| pending.item.as_ref());
         let completed = completed.filter(|item| !self.requests.contains_key(&item.key()));
         self.requests.values().map(|request| &request.item).chain(completed)
     }
@@ -169,7 +181,7 @@ impl InFlight {
     }
 
     /// Returns the item if the copytool has read the request but not begun it.
-    pub(super) fn dropped(&self, key: &RequestKey) -> Option<&ActionItem> {
+    pub(super) fn read_but_not_begun(&self, key: &RequestKey) -> Option<&ActionItem> {
         self.requests
             .get(key)
             .filter(|request| matches!(request.stage, Stage::Taken(_)))
@@ -177,27 +189,29 @@ impl InFlight {
     }
 
     /// Returns the requests whose begin timeout has expired, and restarts that timeout.
-    pub(super) fn overdue(&mut self, now: Mono, begin_timeout: Duration) -> Vec<RequestKey> {
-        let mut due = Vec::new();
+    pub(super) fn restart_expired_begin_timeouts(
+        &mut self,
+        now: Mono,
+        begin_timeout: Duration,
+    ) -> Vec<RequestKey> {
+        let mut expired = Vec::new();
         for (key, request) in &mut self.requests {
             if let Stage::Taken(at) = &mut request.stage
                 && *at <= now
             {
                 *at = now + begin_timeout;
-                let (times, activity_count) = request.idle;
-                request.idle = if activity_count == self.activity_count {
-                    (times + 1, activity_count)
-                } else {
-                    (1, self.activity_count)
-                };
-                due.push(*key);
+                if request.idle.activity_count != self.activity_count {
+                    request.idle = IdleTimeouts { count: 0, activity_count: self.activity_count };
+                }
+                request.idle.count += 1;
+                expired.push(*key);
             }
         }
-        due
+        expired
     }
 
     /// Returns the earliest begin deadline.
-    pub(super) fn next_overdue(&self) -> Option<Mono> {
+    pub(super) fn next_begin_deadline(&self) -> Option<Mono> {
         self.requests
             .values()
             .filter_map(|request| match request.stage {
@@ -214,6 +228,6 @@ impl InFlight {
 
     /// Returns the number of unacknowledged completions.
     pub(super) fn unacknowledged(&self) -> usize {
-        self.unacked.len()
+        self.completions.len()
     }
 }

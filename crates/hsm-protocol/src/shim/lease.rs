@@ -42,7 +42,7 @@ impl Lease {
     }
 
     /// Returns the serial number of a new renewal if one is due.
-    pub(super) fn renewal(&mut self, now: Mono) -> Option<u64> {
+    pub(super) fn start_renewal_if_due(&mut self, now: Mono) -> Option<u64> {
         if self.renew_at? > now {
             return None;
         }

@@ -85,7 +85,7 @@ impl Link {
     }
 
     /// Starts an attempt if one is due.
-    pub(super) fn attempt(&mut self, now: Mono, timeout: Duration) -> Option<Effect> {
+    pub(super) fn start_attempt_if_due(&mut self, now: Mono, timeout: Duration) -> Option<Effect> {
         let State::Idle { retry_at } = self.state else { return None };
         if retry_at > now {
             return None;

@@ -244,7 +244,7 @@ pub enum ReplyError {
 /// Parses one reply from a server.
 pub fn parse_reply(object: &[u8]) -> Result<ServerMessage, ReplyError> {
     let fields = parse_complete(object, Any(Fields::default()))?;
-    fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.message()
+    fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.into_message()
 }
 
 #[derive(Default)]
@@ -257,7 +257,7 @@ struct Fields {
     skipped: u64,
     serial: u64,
     lease_ms: u64,
-    extensions: EhloReply,
+    ehlo_reply: EhloReply,
     used_archives: Option<UsedArchives>,
 }
 
@@ -274,7 +274,7 @@ fn count(number: Number) -> u64 {
 }
 
 impl<'de> Member<'de> for Fields {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "command" => self.command = next(map, Text)?,
             "status" => self.status = int(next(map, Integer)?),
@@ -282,10 +282,10 @@ impl<'de> Member<'de> for Fields {
             "hsm_action_list" => self.list = next(map, ListFields::default())?,
             "enqueued" => self.enqueued = count(next(map, Integer)?),
             "skipped" => self.skipped = count(next(map, Integer)?),
-            "serial" => self.serial = next(map, Integer)?.wide().unwrap_or(0),
+            "serial" => self.serial = next(map, Integer)?.as_u64_bits().unwrap_or(0),
             "lease_ms" => self.lease_ms = count(next(map, Integer)?),
             "used_archive_ids" => self.used_archives = map.next_value()?,
-            "coordinatool" => self.extensions = next(map, EhloReply::default())?.unwrap_or_default(),
+            "coordinatool" => self.ehlo_reply = next(map, EhloReply::default())?.unwrap_or_default(),
             _ => skip(map)?,
         }
         Ok(())
@@ -296,7 +296,7 @@ impl Fields {
     /// Builds the reply that `command` names from the parsed members. A nonzero `status` becomes a `Failure`
     /// inside the reply, except in the reply to a report. An error is returned only for an unknown command,
     /// or for a successful `recv` without a valid list.
-    fn message(self) -> Result<ServerMessage, ReplyError> {
+    fn into_message(self) -> Result<ServerMessage, ReplyError> {
         let failure = match self.status {
             0 => None,
             status => Some(Failure { status, error: self.error.unwrap_or_default().into() }),
@@ -304,7 +304,7 @@ impl Fields {
 
         let command = self.command.unwrap_or_default();
         Ok(match &*command {
-            "ehlo" => ServerMessage::Ehlo(unless_failed(failure, self.extensions)),
+            "ehlo" => ServerMessage::Ehlo(unless_failed(failure, self.ehlo_reply)),
             "recv" => ServerMessage::Recv(match failure {
                 Some(failure) => Err(failure),
                 None => Ok(self.list.ok_or(ReplyError::NoList("hsm_action_list"))?.list()?),
@@ -355,11 +355,11 @@ fn next_items<'de, A: MapAccess<'de>>(
 }
 
 impl<'de> Member<'de> for ListFields {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "hal_version" => self.version = int(next(map, Integer)?),
-            "hal_archive_id" => self.archive_id = next(map, Integer)?.narrow().unwrap_or(0),
-            "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
+            "hal_archive_id" => self.archive_id = next(map, Integer)?.as_u32_bits().unwrap_or(0),
+            "hal_flags" => self.flags = next(map, Integer)?.as_u64_bits().unwrap_or(0),
             "hal_fsname" => self.fsname = next(map, Text)?,
             "list" => self.items = next_items(map)?,
             _ => skip(map)?,
@@ -381,7 +381,7 @@ impl ListFields {
 
 /// Parses the extensions that our server adds to its `ehlo` reply.
 impl<'de> Member<'de> for EhloReply {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "lease_ms" => self.lease_ms = count(next(map, Integer)?),
             "failover" => self.leadership = next(map, TermFields::default())?.map(TermFields::leadership),
@@ -408,7 +408,7 @@ struct TermFields {
 }
 
 impl<'de> Member<'de> for TermFields {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "epoch" => self.epoch = count(next(map, Integer)?),
             "timeout_ms" => self.timeout_ms = count(next(map, Integer)?),
@@ -433,9 +433,9 @@ struct RefusedKey {
 }
 
 impl<'de> Member<'de> for RefusedKey {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hai_cookie" => self.cookie = next(map, Integer)?.wide(),
+            "hai_cookie" => self.cookie = next(map, Integer)?.as_u64_bits(),
             "hai_fid" => self.fid = next_fid(map)?,
             _ => skip(map)?,
         }

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use super::scan::{BLOCK, Block};
+use super::scan::{BLOCK_BYTES, Block};
 
 /// Limits on the messages that a peer may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,13 +95,13 @@ fn class(byte: u8) -> Class {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// Between objects.
-    Between,
+    BetweenObjects,
     /// Inside an object, outside of strings.
-    Value,
+    OutsideString,
     /// Inside a string.
-    Text,
+    InString,
     /// After a backslash in a string.
-    Escape,
+    AfterBackslash,
 }
 
 /// How far a step of the scanner has got.
@@ -130,7 +130,7 @@ pub struct Decoder {
     dropped: u64,
     state: State,
     /// Stack of expected closing brackets, innermost last.
-    open: Vec<u8>,
+    expected_closers: Vec<u8>,
     /// The last token was `{`, so only a key or `}` may follow.
     after_open_brace: bool,
     failed: Option<DecodeError>,
@@ -144,8 +144,8 @@ impl Decoder {
             consumed: 0,
             scanned: 0,
             dropped: 0,
-            state: State::Between,
-            open: Vec::new(),
+            state: State::BetweenObjects,
+            expected_closers: Vec::new(),
             after_open_brace: false,
             failed: None,
         }
@@ -181,7 +181,7 @@ impl Decoder {
             Err(error) => {
                 self.failed = Some(error);
                 self.buffer = Vec::new();
-                self.open = Vec::new();
+                self.expected_closers = Vec::new();
                 Err(error)
             }
         }
@@ -191,7 +191,8 @@ impl Decoder {
     /// object. `read` must parse one complete object of at most [`FAST_PATH_DEPTH`] levels and return its
     /// length.
     pub(super) fn next_known<T>(&mut self, read: impl FnOnce(&[u8]) -> Option<(T, usize)>) -> Option<T> {
-        if self.state != State::Between || self.failed.is_some() || self.limits.depth < FAST_PATH_DEPTH {
+        if self.state != State::BetweenObjects || self.failed.is_some() || self.limits.depth < FAST_PATH_DEPTH
+        {
             return None;
         }
         let (known, length) = read(&self.buffer[self.scanned..])?;
@@ -206,7 +207,7 @@ impl Decoder {
     /// Returns the size of the incomplete object. A nonzero value at the end of the stream means that the
     /// peer disconnected mid-message.
     pub fn pending_bytes(&self) -> usize {
-        if self.state == State::Between { 0 } else { self.buffer.len() - self.consumed }
+        if self.state == State::BetweenObjects { 0 } else { self.buffer.len() - self.consumed }
     }
 
     /// Returns the buffer's capacity in bytes.
@@ -224,32 +225,33 @@ impl Decoder {
     /// call continues where this one stopped.
     fn scan(&mut self) -> Result<Option<usize>, DecodeError> {
         let mut offset = self.scanned;
-        // A block that the block scanner cannot handle is scanned byte by byte, and block scanning resumes at
+        // `scan_blocks` is fast, but stops at an unusual block. `scan_bytes` then scans that block, up to
         // this offset.
-        let mut blocks_from = offset;
+        let mut resume_blocks_at = offset;
 
         while offset < self.buffer.len() {
-            let stop = self.scan_limit();
-            if offset >= stop {
+            // The end of the buffer, or the offset at which the object would exceed its size limit.
+            let limit_offset = self.scan_limit();
+            if offset >= limit_offset {
                 return Err(DecodeError::TooLong {
                     limit: self.limits.message_bytes,
-                    at: self.position(stop),
+                    at: self.position(limit_offset),
                 });
             }
 
-            if offset >= blocks_from && matches!(self.state, State::Value | State::Text) {
-                let reached = match self.scan_blocks(offset, stop)? {
+            if offset >= resume_blocks_at && matches!(self.state, State::OutsideString | State::InString) {
+                let reached = match self.scan_blocks(offset, limit_offset)? {
                     Scanned::ObjectEnd(end) => return Ok(Some(self.end_object(end))),
                     Scanned::UpTo(reached) => reached,
                 };
-                blocks_from = reached + BLOCK;
+                resume_blocks_at = reached + BLOCK_BYTES;
                 if reached > offset {
                     offset = reached;
                     continue;
                 }
             }
 
-            match self.scan_bytes(offset, stop)? {
+            match self.scan_bytes(offset, limit_offset)? {
                 Scanned::ObjectEnd(end) => return Ok(Some(self.end_object(end))),
                 Scanned::UpTo(reached) => offset = reached,
             }
@@ -263,42 +265,43 @@ impl Decoder {
     /// error does not depend on how the stream was split.
     fn scan_limit(&self) -> usize {
         match self.state {
-            State::Between => self.buffer.len(),
+            State::BetweenObjects => self.buffer.len(),
             _ => self.buffer.len().min(self.consumed.saturating_add(self.limits.message_bytes)),
         }
     }
 
     fn end_object(&mut self, end: usize) -> usize {
         self.scanned = end;
-        self.state = State::Between;
+        self.state = State::BetweenObjects;
         end
     }
 
-    /// Scans up to the next byte that can change the state.
-    ///
-    /// It also handles that byte. `from` must be below `stop`.
+    /// Skips to the next byte that can change the state, and applies that byte. `from` must be below
+    /// `limit_offset`.
     #[inline]
-    fn scan_bytes(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
-        let rest = &self.buffer[from..stop];
+    fn scan_bytes(&mut self, from: usize, limit_offset: usize) -> Result<Scanned, DecodeError> {
+        let rest = &self.buffer[from..limit_offset];
         match self.state {
-            State::Between => self.find_object_start(from).map(Scanned::UpTo),
+            State::BetweenObjects => self.find_object_start(from).map(Scanned::UpTo),
 
-            State::Text => {
-                let Some(skip) = memchr::memchr2(b'"', b'\\', rest) else { return Ok(Scanned::UpTo(stop)) };
-                self.state = if rest[skip] == b'"' { State::Value } else { State::Escape };
+            State::InString => {
+                let Some(skip) = memchr::memchr2(b'"', b'\\', rest) else {
+                    return Ok(Scanned::UpTo(limit_offset));
+                };
+                self.state = if rest[skip] == b'"' { State::OutsideString } else { State::AfterBackslash };
                 Ok(Scanned::UpTo(from + skip + 1))
             }
-            State::Escape => {
-                self.state = State::Text;
+            State::AfterBackslash => {
+                self.state = State::InString;
                 Ok(Scanned::UpTo(from + 1))
             }
 
-            State::Value => {
+            State::OutsideString => {
                 // After `{`, the next byte is examined even if it is plain, because only a key or `}` may
                 // follow.
                 let structural =
                     rest.iter().position(|byte| class(*byte) != Class::Plain || self.after_open_brace);
-                let Some(skip) = structural else { return Ok(Scanned::UpTo(stop)) };
+                let Some(skip) = structural else { return Ok(Scanned::UpTo(limit_offset)) };
                 let at = from + skip;
                 let ends_object = self.scan_structural_byte(rest[skip], at)?;
                 Ok(if ends_object { Scanned::ObjectEnd(at + 1) } else { Scanned::UpTo(at + 1) })
@@ -321,23 +324,26 @@ impl Decoder {
                 at: self.position(start),
             });
         }
-        self.state = State::Value;
+        self.state = State::OutsideString;
         Ok(start)
     }
 
     /// Scans whole blocks until one needs byte-by-byte handling.
     ///
     /// The scanner must be inside an object, and not directly after a backslash. It also stops at the end of
-    /// the object, and when less than a block is left before `stop`, so it may make no progress.
-    fn scan_blocks(&mut self, from: usize, stop: usize) -> Result<Scanned, DecodeError> {
+    /// the object, and when less than a block is left before `limit_offset`, so it may make no progress.
+    fn scan_blocks(&mut self, from: usize, limit_offset: usize) -> Result<Scanned, DecodeError> {
         let mut offset = from;
-        while let Some(bytes) = self.buffer[offset..stop].first_chunk::<BLOCK>() {
-            // Each mask has one bit for each byte of the block. A block is unusual if it has an escape, a
-            // rare byte outside strings, or a `{` that is not followed by a quote.
+        while let Some(bytes) = self.buffer[offset..limit_offset].first_chunk::<BLOCK_BYTES>() {
+            // Each mask has one bit for each byte of the block, with the first byte in the lowest bit.
             let block = Block::of(bytes);
-            let strings = block.strings(self.state == State::Text);
-            let braces = block.braces & !strings;
-            let unusual = block.backslashes | !(strings | block.usual) | (braces << 1 & !block.quotes);
+            let strings = block.strings(self.state == State::InString);
+            let open_braces = block.braces & !strings;
+
+            // Leave these cases to `scan_bytes`, which tracks escapes and reports invalid JSON.
+            let rare_outside_strings = !(strings | block.usual);
+            let non_quotes_after_brace = open_braces << 1 & !block.quotes;
+            let unusual = block.backslashes | rare_outside_strings | non_quotes_after_brace;
             if unusual != 0 || self.after_open_brace {
                 break;
             }
@@ -346,6 +352,7 @@ impl Decoder {
             let mut brackets = block.brackets & !strings;
             while brackets != 0 {
                 let at = offset + brackets.trailing_zeros() as usize;
+                // Clear the lowest bit.
                 brackets &= brackets - 1;
                 let ends_object = self.scan_structural_byte(self.buffer[at], at)?;
                 // The check above guarantees a quote after each `{`, unless that byte is in the next block.
@@ -356,9 +363,10 @@ impl Decoder {
             }
 
             // The last byte of the block determines the state for the next one.
-            self.after_open_brace = braces >> (BLOCK - 1) != 0;
-            self.state = if strings >> (BLOCK - 1) != 0 { State::Text } else { State::Value };
-            offset += BLOCK;
+            self.after_open_brace = open_braces >> (BLOCK_BYTES - 1) != 0;
+            self.state =
+                if strings >> (BLOCK_BYTES - 1) != 0 { State::InString } else { State::OutsideString };
+            offset += BLOCK_BYTES;
         }
         Ok(Scanned::UpTo(offset))
     }
@@ -375,16 +383,15 @@ impl Decoder {
         match kind {
             // A plain byte gets here only directly after `{`, and that case is rejected above.
             Class::Whitespace | Class::Plain => return Ok(false),
-            Class::Quote => self.state = State::Text,
+            Class::Quote => self.state = State::InString,
             Class::Open => {
-                if self.open.len() >= self.limits.depth {
+                if self.expected_closers.len() >= self.limits.depth {
                     return Err(DecodeError::TooDeep { limit: self.limits.depth, at: self.position(at) });
                 }
-                // In ASCII, each closing brace or bracket is its opening character plus 2.
-                self.open.push(byte + 2);
+                self.expected_closers.push(if byte == b'{' { b'}' } else { b']' });
             }
             Class::Close => {
-                if self.open.pop() != Some(byte) {
+                if self.expected_closers.pop() != Some(byte) {
                     return Err(unexpected);
                 }
             }
@@ -392,7 +399,7 @@ impl Decoder {
         }
 
         self.after_open_brace = byte == b'{';
-        Ok(self.open.is_empty())
+        Ok(self.expected_closers.is_empty())
     }
 
     /// Removes consumed bytes from the buffer. It waits until they are at least half of the buffer, so the

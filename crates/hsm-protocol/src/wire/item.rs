@@ -148,7 +148,7 @@ pub(super) struct FidFields {
 }
 
 impl<'de> Member<'de> for FidFields {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         let field = match key {
             "f_seq" => &mut self.seq,
             "f_oid" => &mut self.oid,
@@ -171,7 +171,7 @@ impl FidFields {
         if self.unknown {
             return None;
         }
-        Some(Fid::new(self.seq.wide()?, self.oid.narrow()?, self.ver.narrow()?))
+        Some(Fid::new(self.seq.as_u64_bits()?, self.oid.as_u32_bits()?, self.ver.as_u32_bits()?))
     }
 }
 
@@ -207,30 +207,31 @@ struct ItemFields {
     cookie: Field<u64>,
     gid: Field<u64>,
     data: Field<Box<[u8]>>,
-    exact_data: Field<Box<[u8]>>,
+    base64_data: Field<Box<[u8]>>,
     archive_id: Field<u32>,
     flags: u64,
     timestamp: i64,
     extra: String,
-    unreadable: Option<String>,
+    /// The key of an unknown member that the C coordinatool could not read back from redis.
+    unreadable_key: Option<String>,
 }
 
 impl<'de> Member<'de> for ItemFields {
-    /// Parses the value of one member. An invalid value is only recorded here, and `item` rejects it later,
-    /// so that one invalid item does not fail the whole message. Unknown members are kept.
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    /// Parses the value of one member. An invalid value is only recorded here, and `into_item` rejects it
+    /// later, so that one invalid item does not fail the whole message. Unknown members are kept.
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
-            "hai_action" => self.action = Field::of(next(map, Integer)?.narrow()),
+            "hai_action" => self.action = Field::of(next(map, Integer)?.as_u32_bits()),
             "hai_fid" => self.fid = Field::of(next_fid(map)?),
             "hai_dfid" => self.dfid = Field::of(next_fid(map)?),
-            "hai_extent_offset" => self.extent_offset = Field::of(next(map, Integer)?.wide()),
-            "hai_extent_length" => self.extent_length = Field::of(next(map, Integer)?.wide()),
-            "hai_cookie" => self.cookie = Field::of(next(map, Integer)?.wide()),
-            "hai_gid" => self.gid = Field::of(next(map, Integer)?.wide()),
+            "hai_extent_offset" => self.extent_offset = Field::of(next(map, Integer)?.as_u64_bits()),
+            "hai_extent_length" => self.extent_length = Field::of(next(map, Integer)?.as_u64_bits()),
+            "hai_cookie" => self.cookie = Field::of(next(map, Integer)?.as_u64_bits()),
+            "hai_gid" => self.gid = Field::of(next(map, Integer)?.as_u64_bits()),
             "hai_data" => self.data = Field::of(next(map, Text)?.map(Into::into)),
             "hai_data_b64" => {
                 let text = next(map, Text)?;
-                self.exact_data =
+                self.base64_data =
                     Field::of(text.and_then(|t| BASE64.decode(t.as_bytes()).ok()).map(Vec::into));
             }
 
@@ -240,7 +241,7 @@ impl<'de> Member<'de> for ItemFields {
                 let id = number.signed().and_then(|id| u32::try_from(id).ok());
                 self.archive_id = if number.is_integer() { Field::of(id) } else { Field::Valid(0) };
             }
-            "hal_flags" => self.flags = next(map, Integer)?.wide().unwrap_or(0),
+            "hal_flags" => self.flags = next(map, Integer)?.as_u64_bits().unwrap_or(0),
             "timestamp" => self.timestamp = next(map, Integer)?.signed().unwrap_or(0).max(0),
 
             _ => self.keep_unknown_member(key, map.next_value()?),
@@ -261,7 +262,7 @@ impl ItemFields {
     /// Appends a member to `extra`. The C server also passes unknown members on to its movers.
     fn keep_unknown_member(&mut self, key: &str, value: &RawValue) {
         if key.contains('\0') || !layout::readable_by_c(value.get()) {
-            self.unreadable = Some(key.chars().take(64).collect());
+            self.unreadable_key = Some(key.chars().take(64).collect());
             return;
         }
 
@@ -279,15 +280,15 @@ impl ItemFields {
     /// Validates the parsed members and builds the item. `Accept::Requests` also rejects a cancel, a missing
     /// archive id, and archive id 0 for any action except a REMOVE. With `Accept::Anything`, a missing
     /// archive id becomes 0.
-    fn item(self, accept: Accept) -> Result<ActionItem, ItemError> {
-        if let Some(key) = self.unreadable {
+    fn into_item(self, accept: Accept) -> Result<ActionItem, ItemError> {
+        if let Some(key) = self.unreadable_key {
             return Err(ItemError::Unreadable(key));
         }
 
         const FID: &str = "an object of f_seq, f_oid and f_ver";
         const INT: &str = "an integer";
-        let number = required(self.action, "hai_action", INT)?;
-        let action = Action::from_hsma(number).ok_or(ItemError::BadAction(number))?;
+        let action_number = required(self.action, "hai_action", INT)?;
+        let action = Action::from_hsma(action_number).ok_or(ItemError::BadAction(action_number))?;
         let fid = required(self.fid, "hai_fid", FID)?;
         let dfid = required(self.dfid, "hai_dfid", FID)?;
         let extent_offset = required(self.extent_offset, "hai_extent_offset", INT)?;
@@ -298,7 +299,7 @@ impl ItemFields {
         // `hai_data` is required even if `hai_data_b64` has the exact bytes, because the C programs read only
         // it.
         let text = required(self.data, "hai_data", "a string")?;
-        let data = match self.exact_data {
+        let data = match self.base64_data {
             Field::Missing => text,
             exact => required(exact, "hai_data_b64", "base64")?,
         };
@@ -309,7 +310,7 @@ impl ItemFields {
         };
         if accept == Accept::Requests {
             if action == Action::Cancel {
-                return Err(ItemError::BadAction(number));
+                return Err(ItemError::BadAction(action_number));
             }
             // The MDT uses archive id 0 for a REMOVE of an unlinked file.
             if archive_id.is_none() || archive_id == Some(0) && action != Action::Remove {
@@ -343,6 +344,6 @@ impl<'de> DeserializeSeed<'de> for ItemSeed {
 
     fn deserialize<D: Deserializer<'de>>(self, d: D) -> Result<Self::Value, D::Error> {
         let fields = Any(ItemFields::default()).deserialize(d)?;
-        Ok(fields.ok_or(ItemError::NotAnObject).and_then(|fields| fields.item(self.0)))
+        Ok(fields.ok_or(ItemError::NotAnObject).and_then(|fields| fields.into_item(self.0)))
     }
 }

@@ -38,20 +38,23 @@ pub enum Next<'a> {
 /// The send queue of one connection.
 #[derive(Debug, Default)]
 pub struct Outbox {
+    /// Each entry has the number of the commit that must be durable before it is sent.
     parts: VecDeque<(u64, Part)>,
-    queued: usize,
-    ready: Vec<u8>,
-    written: usize,
+    /// The size of the encoded entries in `parts`.
+    queued_bytes: usize,
+    send_buffer: Vec<u8>,
+    /// The length of the prefix of `send_buffer` that has been written.
+    sent_bytes: usize,
 }
 
 impl Outbox {
     /// Returns the number of unsent bytes, excluding replies that have not been encoded yet.
     pub fn bytes(&self) -> usize {
-        self.queued + self.ready.len() - self.written
+        self.queued_bytes + self.send_buffer.len() - self.sent_bytes
     }
 
     pub fn is_empty(&self) -> bool {
-        self.parts.is_empty() && self.written == self.ready.len()
+        self.parts.is_empty() && self.sent_bytes == self.send_buffer.len()
     }
 
     /// Returns the number of queued entries.
@@ -66,22 +69,22 @@ impl Outbox {
         {
             let before = bytes.len();
             write(bytes);
-            self.queued += bytes.len() - before;
+            self.queued_bytes += bytes.len() - before;
             return;
         }
         let mut bytes = self.recycled_buffer();
         write(&mut bytes);
-        self.queued += bytes.len();
+        self.queued_bytes += bytes.len();
         self.parts.push_back((commit, Part::Bytes(bytes)));
     }
 
     /// Returns the last send buffer for reuse if it has been fully written, otherwise a new buffer.
     fn recycled_buffer(&mut self) -> Vec<u8> {
-        if self.written < self.ready.len() {
+        if self.sent_bytes < self.send_buffer.len() {
             return Vec::new();
         }
-        self.written = 0;
-        let mut bytes = std::mem::take(&mut self.ready);
+        self.sent_bytes = 0;
+        let mut bytes = std::mem::take(&mut self.send_buffer);
         bytes.clear();
         bytes
     }
@@ -122,49 +125,55 @@ impl Outbox {
     /// `feed` has completed it.
     pub fn next(&mut self, durable: u64) -> Next<'_> {
         // Reuse the send buffer once it is written, unless a large reply has inflated it.
-        if self.written == self.ready.len() {
-            self.ready.clear();
-            self.written = 0;
-            if self.ready.capacity() > 4 * SLICE {
-                self.ready = Vec::new();
+        if self.sent_bytes == self.send_buffer.len() {
+            self.send_buffer.clear();
+            self.sent_bytes = 0;
+            if self.send_buffer.capacity() > 4 * SLICE {
+                self.send_buffer = Vec::new();
             }
         }
 
         // Collect entries in order. A `status` reply and a close must wait until all earlier bytes are
         // written.
-        while self.ready.len() - self.written < SLICE {
+        while self.send_buffer.len() - self.sent_bytes < SLICE {
             match self.parts.front_mut() {
                 Some((commit, _)) if *commit > durable => break,
                 Some((_, Part::Bytes(bytes))) => {
-                    self.queued -= bytes.len();
-                    if self.ready.is_empty() {
-                        self.ready = std::mem::take(bytes);
+                    self.queued_bytes -= bytes.len();
+                    if self.send_buffer.is_empty() {
+                        self.send_buffer = std::mem::take(bytes);
                     } else {
-                        self.ready.extend_from_slice(bytes);
+                        self.send_buffer.extend_from_slice(bytes);
                     }
                 }
-                Some((_, Part::Queue(reply))) => write_reply(reply, &mut self.ready),
-                Some((_, Part::Status(cursor))) if self.ready.is_empty() => return Next::Produce(*cursor),
-                Some((_, Part::Close(reason))) if self.ready.is_empty() => return Next::Close(reason),
+                Some((_, Part::Queue(reply))) => write_reply(reply, &mut self.send_buffer),
+                Some((_, Part::Status(cursor))) if self.send_buffer.is_empty() => {
+                    return Next::Produce(*cursor);
+                }
+                Some((_, Part::Close(reason))) if self.send_buffer.is_empty() => return Next::Close(reason),
                 Some((_, Part::Status(_) | Part::Close(_))) | None => break,
             }
             self.parts.pop_front();
         }
 
-        if self.ready.len() > self.written { Next::Write(&self.ready[self.written..]) } else { Next::Wait }
+        if self.send_buffer.len() > self.sent_bytes {
+            Next::Write(&self.send_buffer[self.sent_bytes..])
+        } else {
+            Next::Wait
+        }
     }
 
     /// Marks this many bytes as written.
     pub fn wrote(&mut self, bytes: usize) {
-        self.written += bytes;
-        debug_assert!(self.written <= self.ready.len());
+        self.sent_bytes += bytes;
+        debug_assert!(self.sent_bytes <= self.send_buffer.len());
     }
 
     /// Appends the next chunk of the reply after [`Next::Produce`]. `produce` returns true when the reply is
     /// complete.
     pub fn feed(&mut self, produce: impl FnOnce(&mut Vec<u8>) -> bool) {
         debug_assert!(matches!(self.parts.front(), Some((_, Part::Status(_)))));
-        if produce(&mut self.ready) {
+        if produce(&mut self.send_buffer) {
             self.parts.pop_front();
         }
     }

@@ -8,6 +8,9 @@ use super::EXTENSION_VERSION;
 use super::item::{ItemStyle, write_fid, write_item};
 use crate::message::{EhloReply, Reply, WorkList};
 
+/// The mover protocol has a space after each `,` and `:`.
+const SPACED: bool = true;
+
 /// Appends a reply, with no separator before the next one.
 pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
     if *reply == Reply::Done {
@@ -15,7 +18,7 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
         return out.extend_from_slice(b"{\"command\": \"done\"}");
     }
 
-    let mut object = ObjectWriter::new(out, true);
+    let mut object = ObjectWriter::new(out, SPACED);
     match reply {
         Reply::Ehlo(ehlo) => {
             object.string("command", b"ehlo");
@@ -26,6 +29,7 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
         }
         Reply::Queue { enqueued, skipped, status, error } => {
             write_result("queue", *status, error, &mut object);
+            // As in the C coordinatool, a count of zero is left out.
             object.int_or_nothing("enqueued", *enqueued as i64).int_or_nothing("skipped", *skipped as i64);
         }
         Reply::Lock => {
@@ -69,7 +73,7 @@ fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
 
     if !ehlo.refused.is_empty() {
         push_array(extensions.key("refused"), &ehlo.refused, |key, out| {
-            let mut refused = ObjectWriter::new(out, true);
+            let mut refused = ObjectWriter::new(out, SPACED);
             write_fid::<true>(key.fid, refused.wide("hai_cookie", key.cookie).key("hai_fid"));
             refused.end();
         });
@@ -82,7 +86,7 @@ pub fn write_work(list: &WorkList, fsname: &str, out: &mut Vec<u8>) {
     // 400 bytes covers the fixed members of a typical item.
     out.reserve(128 + list.items.iter().map(|item| 400 + item.data.len() + item.extra.len()).sum::<usize>());
     let style = if list.binary_data { ItemStyle::WIRE_EXACT } else { ItemStyle::WIRE };
-    let mut reply = ObjectWriter::new(out, true);
+    let mut reply = ObjectWriter::new(out, SPACED);
     let mut hal = ObjectWriter::new(reply.key("hsm_action_list"), true);
     hal.int("hal_version", i64::from(HAL_VERSION))
         .int_or_nothing("hal_archive_id", i64::from(list.archive_id))

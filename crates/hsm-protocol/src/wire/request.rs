@@ -71,7 +71,7 @@ pub(super) fn parse_any(
     mut bad_item: impl FnMut(&'static str, usize, &ItemError),
 ) -> Result<Message, RequestError> {
     let fields = parse_complete(object, Any(Fields { bad_item: Some(&mut bad_item), ..Fields::default() }))?;
-    fields.ok_or(RequestError::NotAnObject)?.message()
+    fields.ok_or(RequestError::NotAnObject)?.into_message()
 }
 
 /// The parsed `archive_ids` member. As in the C server, a value that is not an array counts as an empty list.
@@ -95,12 +95,12 @@ impl ArchiveIds {
 
 /// Parses our extensions in `ehlo`.
 impl<'de> Member<'de> for Features {
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "binary_data" => self.binary_data = next(map, Flag)?,
             "lease" => self.lease = next(map, Flag)?,
             "other_hosts" => self.other_hosts = next(map, Flag)?,
-            "epoch" => self.highest_epoch = next(map, Integer)?.wide().and_then(Epoch::checked),
+            "epoch" => self.highest_epoch = next(map, Integer)?.as_u64_bits().and_then(Epoch::checked),
             // Newer versions only add members, so `version` needs no check.
             _ => skip(map)?,
         }
@@ -142,7 +142,7 @@ struct Fields<'f> {
 impl<'de> Member<'de> for Fields<'_> {
     /// Parses the value of one member, whatever the command is. Unknown members are skipped. If a member
     /// appears twice, the last one wins.
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error> {
         match key {
             "command" => self.command = Some(next(map, Text)?),
             "fsname" => self.fsname = next(map, Text)?,
@@ -167,12 +167,17 @@ impl<'de> Member<'de> for Fields<'_> {
                 self.archive_ids = ArchiveIds::default();
                 next(map, Each(Any(Integer), |number| self.archive_ids.push(number)))?;
             }
-            // Invalid claims are reported to `bad_item` and left out.
-            "hai_list" => self.hai_list = Some(self.items(map, "hai_list", Accept::Anything)?.0),
+            "hai_list" => {
+                // These are the requests that a reconnecting mover still has. Invalid ones are left out.
+                let (valid_claims, _invalid_count) = self.parse_items(map, "hai_list", Accept::Anything)?;
+                self.hai_list = Some(valid_claims);
+            }
             "coordinatool" => self.features = next(map, Features::default())?.unwrap_or_default(),
 
             // The members of `queue`, `lock`, `status` and `lease`.
-            "hsm_action_items" => self.items = Some(self.items(map, "hsm_action_items", Accept::Requests)?),
+            "hsm_action_items" => {
+                self.items = Some(self.parse_items(map, "hsm_action_items", Accept::Requests)?)
+            }
             "locked" => self.locked = next(map, Integer)?,
             "verbose" => self.verbose = next(map, Integer)?,
             "serial" => self.serial = next(map, Integer)?,
@@ -186,7 +191,7 @@ impl<'de> Member<'de> for Fields<'_> {
 impl Fields<'_> {
     /// Parses a list, and returns its valid items and the number of invalid ones. As in the C server, a value
     /// that is not an array counts as an empty list.
-    fn items<'de, A: MapAccess<'de>>(
+    fn parse_items<'de, A: MapAccess<'de>>(
         &mut self,
         map: &mut A,
         member: &'static str,
@@ -210,7 +215,7 @@ impl Fields<'_> {
     /// Builds the message that `command` names from the parsed members, and ignores the members of other
     /// commands. An error closes the connection. Mistakes that get an error reply, such as an unknown value
     /// of `locked`, are returned as messages.
-    fn message(self) -> Result<Message, RequestError> {
+    fn into_message(self) -> Result<Message, RequestError> {
         let command = self.command.as_ref().ok_or(RequestError::NoCommand)?;
         let command = command.as_deref().ok_or(RequestError::CommandNotString)?;
 
@@ -228,6 +233,7 @@ impl Fields<'_> {
                 0 => Some(Lock::Unlocked),
                 1 => Some(Lock::Locked),
                 2 => Some(Lock::LockedQuit),
+                // The core replies with an error.
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),
@@ -235,7 +241,7 @@ impl Fields<'_> {
             // command.
             "lease" => Ok(match self.report {
                 Some(report) => Message::Report(Box::new(report.sanitized())),
-                None => Message::Lease { serial: self.serial.wide().unwrap_or(0) },
+                None => Message::Lease { serial: self.serial.as_u64_bits().unwrap_or(0) },
             }),
             unknown => Err(RequestError::UnknownCommand(unknown.chars().take(64).collect())),
         }
@@ -264,12 +270,12 @@ impl Fields<'_> {
             max_archive: limit(self.max_archive),
             max_restore: limit(self.max_restore),
             max_remove: limit(self.max_remove),
-            max_bytes: self.max_bytes.wide().unwrap_or(DEFAULT_MAX_BYTES),
+            max_bytes: self.max_bytes.as_u64_bits().unwrap_or(DEFAULT_MAX_BYTES),
         }
     }
 
     fn done(&self) -> Message {
-        let (Some(cookie), Some(dfid)) = (self.cookie.wide(), self.dfid) else {
+        let (Some(cookie), Some(dfid)) = (self.cookie.as_u64_bits(), self.dfid) else {
             return Message::DoneIncomplete;
         };
         let status = signed(self.status, 0);
@@ -293,7 +299,7 @@ impl Fields<'_> {
 
 fn signed(number: Number, default: i64) -> i64 {
     // A value above `i64::MAX` wraps to a negative one, which is how the C programs represent it.
-    number.wide().map_or(default, |value| value as i64)
+    number.as_u64_bits().map_or(default, |value| value as i64)
 }
 
 /// Truncates a name at the first NUL, as C strings do, and checks its length.

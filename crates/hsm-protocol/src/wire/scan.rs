@@ -6,7 +6,7 @@
 use wide::{CmpEq, CmpGt, CmpLt, i8x16};
 
 /// Size of a block in bytes.
-pub(super) const BLOCK: usize = 64;
+pub(super) const BLOCK_BYTES: usize = 64;
 
 /// Bit masks for one block, with one bit per byte. The lowest bit is the first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,7 +24,7 @@ pub(super) struct Block {
 
 impl Block {
     #[inline]
-    pub(super) fn of(bytes: &[u8; BLOCK]) -> Self {
+    pub(super) fn of(bytes: &[u8; BLOCK_BYTES]) -> Self {
         let mut block = Self::default();
         let (parts, _) = bytes.as_chunks::<16>();
         for (i, part) in parts.iter().enumerate() {
@@ -65,8 +65,8 @@ mod tests {
     #[test]
     fn every_byte_is_classified_at_every_position() {
         for byte in 0..=u8::MAX {
-            for at in 0..BLOCK {
-                let mut bytes = [b'x'; BLOCK];
+            for at in 0..BLOCK_BYTES {
+                let mut bytes = [b'x'; BLOCK_BYTES];
                 bytes[at] = byte;
                 let bit = |what: &[u8]| u64::from(what.contains(&byte)) << at;
                 let want = Block {

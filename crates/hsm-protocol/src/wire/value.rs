@@ -21,7 +21,7 @@ pub(super) enum Number {
 
 impl Number {
     /// Returns the 64 bits of a signed or unsigned integer, like jansson's `I` format.
-    pub(super) fn wide(self) -> Option<u64> {
+    pub(super) fn as_u64_bits(self) -> Option<u64> {
         match self {
             Self::Signed(value) => Some(value as u64),
             Self::Unsigned(value) => Some(value),
@@ -39,7 +39,7 @@ impl Number {
 
     /// Returns a 32-bit value in signed or unsigned form. The C programs write it as an `int`, so values from
     /// 2^31 arrive as negative numbers.
-    pub(super) fn narrow(self) -> Option<u32> {
+    pub(super) fn as_u32_bits(self) -> Option<u32> {
         match self {
             Self::Signed(value) => match i32::try_from(value) {
                 Ok(value) => Some(value as u32),
@@ -187,7 +187,7 @@ impl<'de, S: DeserializeSeed<'de> + Clone, F: FnMut(S::Value)> Reader<'de> for E
 /// non-object.
 pub(super) trait Member<'de> {
     /// Consumes the value of `key` from `map`.
-    fn member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error>;
+    fn parse_member<A: MapAccess<'de>>(&mut self, key: &str, map: &mut A) -> Result<(), A::Error>;
 }
 
 /// An object key, borrowed from the input unless it contains escapes.
@@ -200,7 +200,7 @@ impl<'de, M: Member<'de>> Reader<'de> for M {
 
     fn object<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Option<M>, A::Error> {
         while let Some(Key(key)) = map.next_key()? {
-            self.member(&key, &mut map)?;
+            self.parse_member(&key, &mut map)?;
         }
         Ok(Some(self))
     }

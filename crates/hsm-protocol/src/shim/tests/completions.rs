@@ -48,7 +48,7 @@ fn a_rejected_completion_is_not_resent() {
 #[test]
 fn a_success_that_did_not_reach_the_mdt_is_flagged() {
     let mut fixture = Fixture::running(&[1]);
-    fixture.feed(Event::Ended(End { unheard: true, ..end(1, ENOENT) }));
+    fixture.feed(Event::Ended(MoverCompletion { unheard: true, ..end(1, ENOENT) }));
     let is_report =
         |message: &&Message| matches!(message, Message::Unheard(Done { cookie: 1, status: ENOENT, .. }));
     assert_eq!(fixture.sent().iter().filter(is_report).count(), 1);
@@ -64,7 +64,7 @@ fn a_cancel_and_its_target_are_both_reported() {
     let mut fixture = Fixture::running(&[1]);
     fixture.dispatch(vec![item(Action::Cancel, 1)]);
     assert_eq!(fixture.take(), [1]);
-    fixture.feed(Event::Ended(End { cancel: true, ..end(1, ENOSYS) }));
+    fixture.feed(Event::Ended(MoverCompletion { cancel: true, ..end(1, ENOSYS) }));
     // A plain `done` would be mistaken for the completion by a server that has restarted in the meantime.
     let sent = fixture.sent();
     assert!(sent.contains(&Message::GoesOn), "{sent:?}");
@@ -170,7 +170,7 @@ fn an_acknowledged_cancel_keeps_its_request_from_beginning() {
     let mut fixture = Fixture::ready(ShimConfig::default(), Duration::ZERO);
     fixture.dispatch(vec![item(Action::Remove, 1)]);
     fixture.take();
-    fixture.feed(Event::Ended(End { cancel: true, ..end(1, ECANCELED) }));
+    fixture.feed(Event::Ended(MoverCompletion { cancel: true, ..end(1, ECANCELED) }));
     assert!(fixture.effects.contains(&Effect::Refused { key: key(1) }));
     assert_eq!((fixture.dones(), fixture.shim.holds(&key(1))), (vec![(1, ECANCELED)], false));
 }

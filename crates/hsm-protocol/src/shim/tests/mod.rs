@@ -13,7 +13,7 @@ use coordinatool_base::time::Mono;
 use lustreapi_sys::Fid;
 use lustreapi_sys::hal::{ActionList, ItemLength};
 
-use super::{Effect, End, Event, Shim, ShimConfig};
+use super::{Effect, Event, MoverCompletion, Shim, ShimConfig};
 use crate::action::{Action, ActionItem, RequestKey};
 use crate::message::{Done, Ehlo, EhloReply, Message, Reply, WorkList};
 use crate::wire::{Decoder, Limits, parse_message, write_reply, write_work};
@@ -32,8 +32,8 @@ fn item(action: Action, n: u32) -> ActionItem {
     }
 }
 
-fn end(n: u32, status: i32) -> End {
-    End { key: key(n), dfid: key(n).fid, status, unheard: false, cancel: false }
+fn end(n: u32, status: i32) -> MoverCompletion {
+    MoverCompletion { key: key(n), dfid: key(n).fid, status, unheard: false, cancel: false }
 }
 
 /// Test fixture: a state machine, its clock and the effects that it has emitted.

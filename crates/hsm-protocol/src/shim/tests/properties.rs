@@ -9,7 +9,7 @@ enum Step {
     Work(u8),
     Take,
     Begin(u8),
-    End(u8),
+    MoverCompletion(u8),
     Acknowledge,
     Lose,
     Wait(u16),
@@ -20,7 +20,7 @@ fn step() -> impl Strategy<Value = Step> {
         (1..4u8).prop_map(Step::Work),
         Just(Step::Take),
         any::<u8>().prop_map(Step::Begin),
-        any::<u8>().prop_map(Step::End),
+        any::<u8>().prop_map(Step::MoverCompletion),
         Just(Step::Acknowledge),
         Just(Step::Lose),
         (0..8000u16).prop_map(Step::Wait),
@@ -55,7 +55,7 @@ proptest! {
                     fixture.feed(Event::Begun { key: key(cookie as u32) });
                     running.push(cookie);
                 }
-                Step::End(n) if !running.is_empty() => {
+                Step::MoverCompletion(n) if !running.is_empty() => {
                     let cookie = running.remove(usize::from(n) % running.len());
                     fixture.feed(Event::Ended(end(cookie as u32, 0)));
                     ended.insert(cookie);

@@ -8,58 +8,67 @@ use crate::action::{Action, ActionItem};
 use crate::wire::item::label;
 
 pub(super) fn fid<const SPACED: bool>(text: &mut Text<'_>) -> Option<Fid> {
-    let seq = text.number(label!(first "f_seq"))?.wide()?;
-    let oid = text.number(label!("f_oid"))?.narrow()?;
-    let ver = text.number(label!("f_ver"))?.narrow()?;
-    text.literal("}")?;
+    let seq = text.number(label!(first "f_seq"))?.as_u64_bits()?;
+    let oid = text.number(label!("f_oid"))?.as_u32_bits()?;
+    let ver = text.number(label!("f_ver"))?.as_u32_bits()?;
+    text.consume("}")?;
     Some(Fid::new(seq, oid, ver))
 }
 
 /// Parses the mandatory members of an item, without consuming the closing brace.
 ///
 /// Returns `None` unless the members have exactly the expected order and formatting. That does not mean that
-/// the item is invalid: the caller must then use the general parser.
-pub(super) fn members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
-    let action = Action::from_hsma(text.number(label!(first "hai_action"))?.narrow()?)?;
+/// the item is invalid: the caller must then use the general parser. `label!` is the text in front of a
+/// member's value, such as `, "hai_fid": `.
+pub(super) fn item_members<const SPACED: bool>(text: &mut Text<'_>) -> Option<ActionItem> {
+    let action = Action::from_hsma(text.number(label!(first "hai_action"))?.as_u32_bits()?)?;
 
-    text.literal(label!("hai_fid"))?;
+    text.consume(label!("hai_fid"))?;
     let before_fid = text.rest();
+    // The cookie and the archive id are filled in below. The data FID starts as a copy of the FID.
     let mut item = ActionItem::new(action, fid::<SPACED>(text)?, 0, 0);
     let fid_text = &before_fid[..before_fid.len() - text.rest().len()];
-    text.literal(label!("hai_dfid"))?;
+    text.consume(label!("hai_dfid"))?;
     // The data FID usually equals the FID, and then it need not be parsed again.
-    if text.literal(fid_text).is_none() {
+    if text.consume(fid_text).is_none() {
         item.dfid = fid::<SPACED>(text)?;
     }
 
-    item.extent_offset = text.number(label!("hai_extent_offset"))?.wide()?;
-    item.extent_length = text.number(label!("hai_extent_length"))?.wide()?;
-    item.cookie = text.number(label!("hai_cookie"))?.wide()?;
-    item.gid = text.number(label!("hai_gid"))?.wide()?;
+    item.extent_offset = text.number(label!("hai_extent_offset"))?.as_u64_bits()?;
+    item.extent_length = text.number(label!("hai_extent_length"))?.as_u64_bits()?;
+    item.cookie = text.number(label!("hai_cookie"))?.as_u64_bits()?;
+    item.gid = text.number(label!("hai_gid"))?.as_u64_bits()?;
 
     // Some writers put `hai_data` before the list-level members `hal_archive_id` and `hal_flags`.
-    let early_data = match text.literal(label!("hai_data")) {
+    let early_data = match text.consume(label!("hai_data")) {
         Some(()) => Some(text.string()?),
         None => None,
     };
     item.archive_id = u32::try_from(text.number(label!("hal_archive_id"))?.signed()?).ok()?;
-    item.flags = text.number(label!("hal_flags"))?.wide()?;
-    item.data = early_data
-        .or_else(|| text.literal(label!("hai_data")).and_then(|()| text.string()))?
-        .as_bytes()
-        .into();
+    item.flags = text.number(label!("hal_flags"))?.as_u64_bits()?;
+    let data = match early_data {
+        Some(data) => data,
+        None => {
+            text.consume(label!("hai_data"))?;
+            text.string()?
+        }
+    };
+    item.data = data.as_bytes().into();
 
     // Leave cancels and archive id 0 to the general parser, which has the rules for them.
-    (action != Action::Cancel && item.archive_id != 0).then_some(item)
+    if action == Action::Cancel || item.archive_id == 0 {
+        return None;
+    }
+    Some(item)
 }
 
 /// Parses an item in the standard redis formatting.
 pub fn stored(all: &[u8]) -> Option<ActionItem> {
     let mut text = Text::new(all);
-    let mut item = members::<false>(&mut text)?;
+    let mut item = item_members::<false>(&mut text)?;
     // Leave negative timestamps to the general parser, which treats them as missing.
     item.timestamp = text.number(",\"timestamp\":")?.signed().filter(|timestamp| *timestamp >= 0)?;
-    text.last("}")?;
+    text.consume_last("}")?;
     Some(item)
 }
 
@@ -71,7 +80,8 @@ mod tests {
 
     const TEXT: &str = concat!(
         r#"{"hai_action":22,"hai_fid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"#,
-        r#""hai_dfid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"hai_extent_offset":0,"hai_extent_length":-1,"#,
+        r#""hai_dfid":{"f_seq":8589935618,"f_oid":6,"f_ver":0},"hai_extent_offset":0,"#,
+        r#""hai_extent_length":-1,"#,
         r#""hai_cookie":1795216998,"hai_gid":0,"hal_archive_id":1,"hal_flags":0,"hai_data":"tag=x","#,
         r#""timestamp":1795217070090059667}"#
     );

@@ -20,7 +20,7 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
 /// and its length.
 pub(super) fn front(bytes: &[u8]) -> Option<(Message, usize)> {
     let mut text = Text::new(bytes);
-    text.literal("{\"command\": \"")?;
+    text.consume("{\"command\": \"")?;
     let message = match text.rest().first()? {
         b'd' => done(&mut text)?,
         b'r' => recv(&mut text)?,
@@ -30,11 +30,11 @@ pub(super) fn front(bytes: &[u8]) -> Option<(Message, usize)> {
 }
 
 fn done(text: &mut Text<'_>) -> Option<Message> {
-    let cookie = text.number("done\", \"hai_cookie\": ")?.wide()?;
-    text.literal(", \"hai_dfid\": ")?;
+    let cookie = text.number("done\", \"hai_cookie\": ")?.as_u64_bits()?;
+    text.consume(", \"hai_dfid\": ")?;
     let dfid = item::fid::<true>(text)?;
     let status = i32::try_from(text.number(", \"status\": ")?.signed()?).ok()?;
-    text.literal("}")?;
+    text.consume("}")?;
     Some(Message::Done(Done { cookie, dfid, status }))
 }
 
@@ -44,8 +44,8 @@ fn recv(text: &mut Text<'_>) -> Option<Message> {
     let max_archive = limit(text.number("recv\", \"max_archive\": ")?.signed()?)?;
     let max_restore = limit(text.number(", \"max_restore\": ")?.signed()?)?;
     let max_remove = limit(text.number(", \"max_remove\": ")?.signed()?)?;
-    let max_bytes = text.number(", \"max_bytes\": ")?.wide()?;
-    text.literal("}")?;
+    let max_bytes = text.number(", \"max_bytes\": ")?.as_u64_bits()?;
+    text.consume("}")?;
     Some(Message::Recv(Recv { max_archive, max_restore, max_remove, max_bytes }))
 }
 

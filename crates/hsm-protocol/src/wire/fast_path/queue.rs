@@ -21,45 +21,48 @@ pub(super) fn message(object: &[u8]) -> Option<Message> {
     let mut fsname = None;
     let mut items = None;
 
-    text.literal("{")?;
+    text.consume("{")?;
     loop {
         // Leave duplicate members to the general parser, where the last one wins.
-        if text.literal("\"hsm_action_items\": [").is_some() {
+        if text.consume("\"hsm_action_items\": [").is_some() {
             if items.replace(list(&mut text)?).is_some() {
                 return None;
             }
-        } else if text.literal("\"fsname\": ").is_some() {
+        } else if text.consume("\"fsname\": ").is_some() {
             let name = text.string().filter(|name| name.len() <= MAX_NAME_BYTES)?;
             if fsname.replace(name.to_owned()).is_some() {
                 return None;
             }
         } else {
-            text.literal("\"command\": \"queue\"")?;
+            text.consume("\"command\": \"queue\"")?;
             has_command = true;
         }
-        if text.literal(", ").is_none() {
+        if text.consume(", ").is_none() {
             break;
         }
     }
 
-    text.last("}")?;
-    has_command.then_some(Message::Queue(Queue { fsname, items, bad_items: 0 }))
+    text.consume_last("}")?;
+    if !has_command {
+        return None;
+    }
+    Some(Message::Queue(Queue { fsname, items, bad_items: 0 }))
 }
 
 /// Parses the items after a list's opening bracket, and the closing bracket.
 fn list(text: &mut Text<'_>) -> Option<Vec<ActionItem>> {
     let mut items = Vec::with_capacity(text.rest().len() / MIN_ITEM_BYTES);
-    if text.literal("]").is_some() {
+    if text.consume("]").is_some() {
         return Some(items);
     }
     loop {
-        items.push(item::members::<true>(text)?);
-        text.literal("}")?;
-        if text.literal(", ").is_none() {
+        items.push(item::item_members::<true>(text)?);
+        text.consume("}")?;
+        if text.consume(", ").is_none() {
             break;
         }
     }
-    text.literal("]")?;
+    text.consume("]")?;
     Some(items)
 }
 

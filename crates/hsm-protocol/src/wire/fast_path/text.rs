@@ -16,14 +16,14 @@ impl<'a> Text<'a> {
         self.0
     }
 
-    /// Consumes `literal` if the input starts with it.
-    pub(super) fn literal(&mut self, literal: impl AsRef<[u8]>) -> Option<()> {
+    /// Consumes `consume` if the input starts with it.
+    pub(super) fn consume(&mut self, literal: impl AsRef<[u8]>) -> Option<()> {
         self.0 = self.0.strip_prefix(literal.as_ref())?;
         Some(())
     }
 
-    /// Succeeds if the remaining input is exactly `literal`.
-    pub(super) fn last(self, literal: &str) -> Option<()> {
+    /// Succeeds if the remaining input is exactly `consume`.
+    pub(super) fn consume_last(self, literal: &str) -> Option<()> {
         (self.0 == literal.as_bytes()).then_some(())
     }
 
@@ -31,7 +31,7 @@ impl<'a> Text<'a> {
     /// rather than with `memcmp`.
     #[inline(always)]
     pub(super) fn number(&mut self, label: &str) -> Option<Number> {
-        self.literal(label)?;
+        self.consume(label)?;
         self.int().map(Number::Signed)
     }
 

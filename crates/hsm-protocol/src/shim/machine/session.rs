@@ -1,0 +1,352 @@
+//! The mover's session with the daemon: the handshake, the messages in both directions, and the end of a
+//! connection.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+
+use super::{CANCEL_UNSUPPORTED, Shim, log};
+use crate::action::ActionItem;
+use crate::errno::EREMOTE;
+use crate::message::{Ehlo, EhloReply, Features};
+use crate::shim::config::ShimConfig;
+use crate::shim::epochs::StaleEpoch;
+use crate::shim::event::{Effect, Level, MoverCompletion};
+use crate::shim::in_flight::MdtReport;
+use crate::shim::link::State;
+use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
+use crate::wire::{DecodeError, Decoder, client};
+
+/// Each server can fail with a different cause in every round.
+const MAX_LOGGED_FAILURES: usize = 8;
+/// A lower limit for the failover timeout that a daemon announces, so that the mover always has time to
+/// connect.
+const MIN_FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Why the mover closes its connection to the server.
+#[derive(Debug, thiserror::Error)]
+enum SessionError {
+    #[error(transparent)]
+    Decode(DecodeError),
+    #[error(transparent)]
+    Reply(ReplyError),
+    #[error(transparent)]
+    StaleEpoch(StaleEpoch),
+    #[error("this host is a standby")]
+    Standby,
+    #[error("the coordinator rejected this mover's handshake: {0}")]
+    EhloRefused(Failure),
+    #[error("the coordinator rejected the request for work: {0}")]
+    RecvRefused(Failure),
+    #[error("the coordinator rejected the lease renewal: {0}")]
+    LeaseRefused(Failure),
+    #[error("the coordinator sent work that this mover did not request")]
+    UnrequestedWork,
+    #[error("the coordinator sent work for file system {received}, but this mover serves {expected}")]
+    WrongFileSystem { received: String, expected: String },
+    /// Holds the name of the command.
+    #[error("unexpected {0} reply from the coordinator")]
+    UnexpectedReply(&'static str),
+}
+
+impl Shim {
+    /// Starts the handshake on a new connection by sending `ehlo`. Does nothing unless `conn` is the
+    /// connection attempt in progress. If a lease from a failover daemon has expired, the removes that have
+    /// not begun are given up first.
+    pub(super) fn begin_handshake(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
+        let State::Connecting { conn: current, .. } = self.link.state else { return };
+        if current != conn {
+            return;
+        }
+        self.decoder = Decoder::new(Self::limits(&self.config));
+
+        // Claim the requests that this mover still has, so that the daemon does not give them to another
+        // mover.
+        self.drop_expired_removes(now, effects);
+        let claims: Vec<ActionItem> = self.in_flight.claims().cloned().collect();
+        if !claims.is_empty() {
+            log(
+                effects,
+                Level::Info,
+                format!("claiming {} requests from the previous connection", claims.len()),
+            );
+        }
+
+        let mut bytes = Vec::new();
+        client::write_ehlo(&self.ehlo(claims), &mut bytes);
+        effects.push(Effect::Send { conn, bytes });
+
+        // This `ehlo` has returned the abandoned requests by not claiming them.
+        self.reconnect_at = None;
+        let deadline = now + self.link.timeout(self.config.handshake_timeout);
+        self.link.state = State::Handshake { conn, sent: now, deadline };
+    }
+
+    fn ehlo(&self, claims: Vec<ActionItem>) -> Ehlo {
+        Ehlo {
+            id: Some(self.config.client_id.clone()),
+            fsname: Some(self.config.fsname.clone()),
+            archive_ids: self.config.archive_ids.clone(),
+            hai_list: Some(claims),
+            features: Features {
+                binary_data: true,
+                lease: true,
+                // This asks a standby to reject the mover, so that the mover tries its other servers.
+                other_hosts: self.link.wants_redirect(),
+                highest_epoch: self.epochs.highest(),
+            },
+        }
+    }
+
+    /// Sends the new completions, a lease renewal and a request for work, as far as they are due.
+    ///
+    /// A completion stays queued until the daemon acknowledges it, and is sent again on the next connection
+    /// otherwise.
+    pub(super) fn send_pending(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
+        let mut bytes = Vec::new();
+        while let Some((completion, report)) = self.in_flight.take_next_unsent() {
+            write_completion(&completion, report, &mut bytes);
+        }
+        if let Some(serial) = self.lease.start_renewal_if_due(now) {
+            client::write_lease(serial, &mut bytes);
+        }
+
+        // Request the next list only when the copytool has read the previous ones.
+        let fetches_in_advance = self.config.eager;
+        let wants_list = self.is_work_wanted || fetches_in_advance;
+        if wants_list && !self.is_recv_pending && self.unread_lists.is_empty() {
+            let ShimConfig { max_archive, max_restore, max_remove, max_bytes, .. } = self.config;
+            client::write_recv(
+                wire_limit(max_archive),
+                wire_limit(max_restore),
+                wire_limit(max_remove),
+                max_bytes,
+                &mut bytes,
+            );
+            self.is_recv_pending = true;
+        }
+
+        if !bytes.is_empty() {
+            effects.push(Effect::Send { conn, bytes });
+        }
+    }
+
+    pub(super) fn receive_bytes(&mut self, now: Mono, conn: u64, bytes: &[u8], effects: &mut Vec<Effect>) {
+        if self.link.conn() != Some(conn) {
+            return;
+        }
+        self.decoder.push(bytes);
+        loop {
+            let message = match self.decoder.next_object() {
+                Ok(None) => return,
+                Ok(Some(object)) => client::parse_reply(object).map_err(SessionError::Reply),
+                Err(error) => Err(SessionError::Decode(error)),
+            };
+
+            match message.and_then(|message| self.handle_message(now, message, effects)) {
+                Ok(()) => {}
+                // This is normal with failover, so it is never a warning.
+                Err(standby @ SessionError::Standby) => {
+                    effects.push(Effect::Close { conn });
+                    log(effects, Level::Debug, connect_failure_text(&standby.to_string()));
+                    return self.reset_connection(now);
+                }
+                Err(error) => return self.close_connection(now, &error.to_string(), effects),
+            }
+        }
+    }
+
+    /// Handles one message from the daemon. The caller closes the connection on error.
+    ///
+    /// A message that does not fit the state of the connection is an error, as is a failed `ehlo`, `recv` or
+    /// `lease`. A rejected `done` is only logged.
+    fn handle_message(
+        &mut self,
+        now: Mono,
+        message: ServerMessage,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), SessionError> {
+        match (self.link.state, message) {
+            (State::Handshake { conn, sent, .. }, ServerMessage::Ehlo(Ok(reply))) => {
+                self.handshake_accepted(now, conn, sent, reply, effects)?;
+            }
+            // A standby sends EREMOTE, so that the mover tries its next server.
+            (State::Handshake { .. }, ServerMessage::Ehlo(Err(failure)))
+                if failure.status == i64::from(EREMOTE) =>
+            {
+                self.link.redirected();
+                return Err(SessionError::Standby);
+            }
+            // The C coordinatool rejects an `ehlo` with invalid archive ids by sending a `done` error.
+            (
+                State::Handshake { .. },
+                ServerMessage::Ehlo(Err(failure)) | ServerMessage::Done(Err(failure)),
+            ) => {
+                return Err(SessionError::EhloRefused(failure));
+            }
+
+            (State::Ready { .. }, ServerMessage::Recv(Ok(list))) => self.list_received(list, effects)?,
+            (State::Ready { .. }, ServerMessage::Recv(Err(failure))) => {
+                return Err(SessionError::RecvRefused(failure));
+            }
+            (State::Ready { .. }, ServerMessage::Done(outcome)) => {
+                self.completion_acknowledged(outcome, effects)
+            }
+            (State::Ready { .. }, ServerMessage::Lease(Ok(reply))) => {
+                self.lease.renewed(reply.serial, Duration::from_millis(reply.lease_ms));
+            }
+            (State::Ready { .. }, ServerMessage::Lease(Err(failure))) => {
+                return Err(SessionError::LeaseRefused(failure));
+            }
+            (State::Ready { .. }, ServerMessage::Report(used)) => self.used_archives = used,
+
+            (_, message) => return Err(unexpected(&message)),
+        }
+        Ok(())
+    }
+
+    /// Starts the session after the reply to an `ehlo` that was sent at `sent`.
+    fn handshake_accepted(
+        &mut self,
+        now: Mono,
+        conn: u64,
+        sent: Mono,
+        reply: EhloReply,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), SessionError> {
+        // A replaced daemon must neither grant a lease nor refuse a request.
+        self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
+        log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
+        self.logged_failures.clear();
+
+        let failover_timeout = reply.leadership.map(|term| term.timeout.max(MIN_FAILOVER_TIMEOUT));
+        self.link.ready(now, conn, failover_timeout);
+        self.lease.granted(sent, Duration::from_millis(reply.lease_ms), failover_timeout);
+
+        for key in reply.refused {
+            self.stop_unassigned(&key, effects);
+        }
+        Ok(())
+    }
+
+    fn list_received(&mut self, list: ReceivedList, effects: &mut Vec<Effect>) -> Result<(), SessionError> {
+        if !self.is_recv_pending {
+            // Accepting unsolicited lists would let the server exhaust this process's memory.
+            return Err(SessionError::UnrequestedWork);
+        }
+        // The same FID names another file in another file system.
+        if *list.fsname != *self.config.fsname {
+            return Err(SessionError::WrongFileSystem {
+                received: list.fsname.to_string(),
+                expected: self.config.fsname.clone(),
+            });
+        }
+
+        self.is_recv_pending = false;
+        self.queue_list(list, effects);
+        Ok(())
+    }
+
+    fn completion_acknowledged(&mut self, outcome: Result<(), Failure>, effects: &mut Vec<Effect>) {
+        let (level, text) = match (self.in_flight.pop_acknowledged(), outcome) {
+            (Some(completion), Ok(())) => {
+                (Level::Debug, format!("the coordinator acknowledged the completion of {}", completion.key))
+            }
+            // Do not resend the completion: it would be rejected again.
+            (Some(completion), Err(failure)) => (
+                Level::Error,
+                format!("the coordinator rejected the completion of {}: {failure}", completion.key),
+            ),
+            (None, _) => (
+                Level::Warn,
+                "the coordinator acknowledged a completion that this mover did not send".to_owned(),
+            ),
+        };
+        log(effects, level, text);
+    }
+
+    /// Returns why the connection must be closed now, if one of its deadlines has passed.
+    pub(super) fn reason_to_close(&self, now: Mono) -> Option<&'static str> {
+        match self.link.state {
+            State::Connecting { deadline, .. } if deadline <= now => Some("connection attempt timed out"),
+            State::Handshake { deadline, .. } if deadline <= now => Some("no reply to the handshake (ehlo)"),
+            State::Ready { .. } if self.lease.reply_deadline().is_some_and(|at| at <= now) => {
+                Some("no reply to a lease renewal")
+            }
+            State::Ready { .. } if self.reconnect_at.is_some_and(|at| at <= now) => {
+                Some("closed the connection to return abandoned requests")
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn close_connection(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
+        if let Some(conn) = self.link.conn() {
+            effects.push(Effect::Close { conn });
+            self.connection_ended(now, reason, effects);
+        }
+    }
+
+    /// Logs the end of a connection that is already closed, and prepares for the next one.
+    pub(super) fn connection_ended(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
+        if self.link.ready_conn().is_some() {
+            log(effects, Level::Warn, format!("disconnected from the coordinator: {reason}; reconnecting"));
+        } else {
+            self.log_connect_failure(reason, effects);
+        }
+        self.reset_connection(now);
+    }
+
+    fn reset_connection(&mut self, now: Mono) {
+        self.link.failed(now);
+        self.in_flight.disconnected();
+        self.lease.disconnected();
+        self.is_recv_pending = false;
+    }
+
+    pub(super) fn log_connect_failure(&mut self, reason: &str, effects: &mut Vec<Effect>) {
+        let is_new = !self.logged_failures.iter().any(|logged| logged == reason);
+        let level = if is_new { Level::Warn } else { Level::Debug };
+        log(effects, level, connect_failure_text(reason));
+        if is_new {
+            self.logged_failures.truncate(MAX_LOGGED_FAILURES - 1);
+            self.logged_failures.push_front(reason.to_owned());
+        }
+    }
+}
+
+fn write_completion(completion: &MoverCompletion, report: MdtReport, out: &mut Vec<u8>) {
+    let write = if report == MdtReport::Withheld {
+        client::write_withheld
+    } else if completion.cancel && completion.status == CANCEL_UNSUPPORTED {
+        client::write_goes_on
+    } else if completion.unheard && !completion.cancel {
+        client::write_unheard
+    } else {
+        client::write_done
+    };
+    write(completion.key.cookie, completion.dfid, completion.status, out);
+}
+
+/// Converts a limit to its form in `recv`, where -1 means unlimited.
+fn wire_limit(max: Option<u32>) -> i32 {
+    max.map_or(-1, |max| i32::try_from(max).unwrap_or(i32::MAX))
+}
+
+fn connect_failure_text(reason: &str) -> String {
+    format!("cannot connect to the coordinator: {reason}; retrying")
+}
+
+fn unexpected(message: &ServerMessage) -> SessionError {
+    let name = match message {
+        ServerMessage::Ehlo(_) => "ehlo",
+        ServerMessage::Recv(_) => "recv",
+        ServerMessage::Done(_) => "done",
+        ServerMessage::Queue { .. } => "queue",
+        ServerMessage::Lock(_) => "lock",
+        ServerMessage::Status(_) => "status",
+        ServerMessage::Lease(_) => "lease",
+        ServerMessage::Report(_) => "report",
+    };
+    SessionError::UnexpectedReply(name)
+}
