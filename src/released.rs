@@ -520,7 +520,7 @@ pub mod lustre {
     }
     pub mod path { pub use coordinatool_lustre::path::{PathError, fid_of}; }
     pub mod tunables {
-        pub use coordinatool_lustre::tunables::{Control, MdtSettings, Remark, SYSFS, Tunables};
+        pub use coordinatool_lustre::tunables::{Control, MdtSettings, MdtWarning as Remark, SYSFS, Tunables};
     }
 }
 
@@ -731,9 +731,8 @@ pub mod sim {
 
 #[cfg(any(feature = "hsm-daemon", feature = "sim"))]
 pub mod store {
-    pub use coordinatool_hsm_store::{
-        EmbeddedStore, Health, NoStore, PART, Recovered, Recovery, Snapshot, Store, StoreError, UnderWay,
-    };
+    pub use coordinatool_hsm_store::{EmbeddedStore, Health, NoStore, Recovered, Recovery, Snapshot, Store};
+    pub use coordinatool_hsm_store::{REQUESTS_PER_RECOVERY_PART as PART, StoreError, SyncWait as UnderWay};
     pub mod disk { pub use coordinatool_hsm_store::disk::{DirSegments, open_private}; }
     pub mod embedded { pub use coordinatool_hsm_store::embedded::{EmbeddedStore, SEGMENT_BYTES}; }
     pub mod journal { pub use coordinatool_hsm_store::journal::{Journal, JournalOptions}; }
@@ -757,7 +756,8 @@ pub mod store {
         pub mod durability { pub use coordinatool_hsm_store::redis::durability::Durability; }
         pub mod link {
             pub use coordinatool_hsm_store::redis::Server;
-            pub use coordinatool_hsm_store::redis::error::{nobody_listens, once_loaded, takes_nothing};
+            pub use coordinatool_hsm_store::redis::error::{nobody_listens, once_loaded};
+            pub use coordinatool_hsm_store::redis::error::rejects_writes as takes_nothing;
             pub use coordinatool_hsm_store::redis::link::{Connecting, Link};
         }
         pub mod message {
@@ -765,7 +765,7 @@ pub mod store {
             pub use coordinatool_hsm_store::redis::released::{Command, FromValue, Pipe, Value};
         }
         pub mod meta {
-            pub use coordinatool_hsm_store::redis::meta::{Meta, Stamp, process};
+            pub use coordinatool_hsm_store::redis::meta::{CommitStamp as Stamp, Meta, server_run_id as process};
             pub use coordinatool_hsm_store::redis::released::{
                 read_stamp, read_stamp_of_all, stamp_of_all_read, stamp_read, write_all, write_clean, write_stamp,
             };

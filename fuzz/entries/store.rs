@@ -106,12 +106,12 @@ pub fn redis_spill(data: &[u8]) {
 
 /// Fuzzes the commit stamp in redis, which any redis client could have modified.
 pub fn redis_stamp(data: &[u8]) {
-    use coordinatool_hsm_store::redis::meta::Stamp;
+    use coordinatool_hsm_store::redis::meta::CommitStamp;
     use coordinatool_hsm_store::redis::names::validate_namespace;
 
     let text = String::from_utf8_lossy(data);
-    if let Some(stamp) = Stamp::parse(&text) {
-        assert_eq!(Stamp::parse(&stamp.to_string()), Some(stamp));
+    if let Some(stamp) = CommitStamp::parse(&text) {
+        assert_eq!(CommitStamp::parse(&stamp.to_string()), Some(stamp));
     }
     if validate_namespace(&text).is_ok() {
         assert!(!text.contains(['\n', '\r', '\0']));

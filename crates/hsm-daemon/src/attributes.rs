@@ -38,7 +38,8 @@ impl Lookups {
             threads: THREADS,
             batch: BATCH_SIZE,
             timeout: BatchTimeout::SinceQueued(LOOKUP_TIMEOUT),
-            cache: (0, Duration::ZERO),
+            cache_capacity: 0,
+            cache_lifetime: Duration::ZERO,
         };
         Pool::start(AttributeResolver(mount), config, on_result).map(Self)
     }

@@ -18,15 +18,16 @@ use crate::{config, host_checks, stores};
 
 /// Runs all checks and prints every problem. The exit code is 1 if there is at least one error.
 pub(crate) fn run(options: &Options) -> ExitCode {
-    let Examined { mut loaded, mut problems, places } = config::examine(options, &config::System);
+    let Examined { mut loaded, mut problems, key_origins } = config::examine(options, &config::System);
     let mut warnings = Vec::new();
 
     for Finding { key, text, is_warning } in host_checks::check(&mut loaded.settings) {
         if is_warning {
             warnings.push(text);
-        } else if let Some(place) = places.get(key) {
+        } else if let Some(place) = key_origins.get(key) {
             problems.push(Problem::at(place, format!("{key}: {text}")));
         } else {
+            // The key has its default value, so there is no line to name.
             problems.push(Problem::at(key, text));
         }
     }

@@ -134,6 +134,13 @@ struct NotAppended {
     first: usize,
 }
 
+/// Whether another commit may follow at once. If so, the store may postpone a sync to collect a larger batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MoreCommits {
+    MayFollow,
+    NoneWaiting,
+}
+
 struct Worker {
     store: Box<dyn Store>,
     report: Box<dyn FnMut(Report) + Send>,
@@ -163,8 +170,8 @@ impl Worker {
     }
 
     /// The main loop of the store thread. Runs until `Job::Close`, or until the `Committer` is dropped, in
-    /// which case the store is not closed. While there is a backlog or the store is full, retries every
-    /// `RETRY_INTERVAL`.
+    /// which case the store is not closed. While the store is full or there is a backlog (operations whose
+    /// write has failed), retries every `RETRY_INTERVAL`.
     fn run(mut self, queue: &Reader<Job>) {
         if !self.store.has_room() {
             // A previous run filled the store.
@@ -175,25 +182,27 @@ impl Worker {
         // it.
         let mut retry_at: Option<Instant> = None;
         loop {
-            let maintenance_at = self.maintain().map(|wait| Instant::now() + wait);
-            // `false`: no further commit is about to follow, so the store need not wait for a larger batch.
-            self.begin_sync(false);
+            let maintenance_at = self.maintain_store().map(|wait| Instant::now() + wait);
+            self.try_begin_sync(MoreCommits::NoneWaiting);
 
             if self.backlog.is_empty() && !self.is_full {
                 retry_at = None;
-            } else if *retry_at.get_or_insert_with(|| Instant::now() + RETRY_INTERVAL) <= Instant::now() {
-                self.retry();
+            } else if retry_at.is_none() {
+                retry_at = Some(Instant::now() + RETRY_INTERVAL);
+            } else if retry_at.is_some_and(|at| at <= Instant::now()) {
+                self.retry_backlog();
                 retry_at = None;
                 continue;
             }
 
             let deadline = retry_at.into_iter().chain(maintenance_at).min();
-            match self.next(queue, deadline) {
+            match self.wait_for_work(queue, deadline) {
                 Next::Job(job) => {
                     if self.process_jobs(job, queue).is_break() {
                         return;
                     }
                 }
+                // The store has a reply to a sync, or must check whether one has timed out.
                 Next::Readable => self.advance_syncs(),
                 Next::Timeout => {}
                 Next::Disconnected => return,
@@ -202,7 +211,7 @@ impl Worker {
     }
 
     /// Waits for a job, for progress of an in-flight sync, or until the deadline `until`.
-    fn next(&self, queue: &Reader<Job>, until: Option<Instant>) -> Next<Job> {
+    fn wait_for_work(&self, queue: &Reader<Job>, until: Option<Instant>) -> Next<Job> {
         let Some(syncs) = self.store.under_way() else { return queue.next(until) };
         let at = until.map_or(syncs.until, |until| until.min(syncs.until));
         // Do not wake up for every commit: a small batch would have to wait for the in-flight sync anyway.
@@ -213,7 +222,7 @@ impl Worker {
 
     /// Runs the store's background maintenance and reports snapshot requests and health changes. Returns the
     /// time until the next call is due.
-    fn maintain(&mut self) -> Option<Duration> {
+    fn maintain_store(&mut self) -> Option<Duration> {
         let wait = self.store.tend();
         if let Some(number) = self.store.wants_snapshot()
             && number != self.requested_snapshot
@@ -229,7 +238,7 @@ impl Worker {
         wait
     }
 
-    fn snapshot(&mut self, part: &Snapshot) {
+    fn write_snapshot_part(&mut self, part: &Snapshot) {
         if let Err(error) = self.store.snapshot(part) {
             tracing::error!("{error}; writing the snapshot of all requests will be retried later");
             return;
@@ -243,11 +252,11 @@ impl Worker {
         let mut next = Some(first);
         while let Some(job) = next {
             match job {
-                Job::Commit(number, ops) => self.commit(number, ops),
+                Job::Commit(number, ops) => self.append_commit(number, ops),
                 Job::Snapshot(part) => {
                     // The snapshot part must be written after all earlier commits.
                     self.finish_syncs();
-                    self.snapshot(&part);
+                    self.write_snapshot_part(&part);
                     break;
                 }
                 Job::Close => {
@@ -257,8 +266,8 @@ impl Worker {
                 }
             }
 
-            // `true`: more commits may follow at once, so the store may decline and collect a larger batch.
-            if self.begin_sync(true) {
+            let has_begun_sync = self.try_begin_sync(MoreCommits::MayFollow);
+            if has_begun_sync {
                 break;
             }
             next = queue.try_next();
@@ -267,7 +276,7 @@ impl Worker {
     }
 
     /// Adds a commit to the open group. The operations that cannot be appended go to the backlog.
-    fn commit(&mut self, number: u64, ops: Vec<StoreOp>) {
+    fn append_commit(&mut self, number: u64, ops: Vec<StoreOp>) {
         self.open.upto = number;
         let mut ops = Arc::new(ops);
 
@@ -290,9 +299,8 @@ impl Worker {
     }
 
     /// Starts a sync of the appended commits if the store is ready for one, and returns whether it did.
-    /// `more` means that further commits may follow immediately.
-    fn begin_sync(&mut self, more: bool) -> bool {
-        if self.open.upto == 0 || !self.store.wants_sync(more) {
+    fn try_begin_sync(&mut self, more: MoreCommits) -> bool {
+        if self.open.upto == 0 || !self.store.wants_sync(more == MoreCommits::MayFollow) {
             return false;
         }
 
@@ -312,7 +320,7 @@ impl Worker {
     /// Blocks until every appended commit is durable or has failed.
     fn finish_syncs(&mut self) {
         loop {
-            self.begin_sync(false);
+            self.try_begin_sync(MoreCommits::NoneWaiting);
             match self.store.under_way() {
                 Some(syncs) => drop(job_queue::readable(syncs.descriptor, Some(syncs.until))),
                 None => return,
@@ -392,7 +400,7 @@ impl Worker {
     /// In a store without room, first writes only the removals, to free space. Once the backlog is empty,
     /// reports that the store is no longer full. The commits that were reported as failed are not reported
     /// again.
-    fn retry(&mut self) {
+    fn retry_backlog(&mut self) {
         self.finish_syncs();
 
         if self.is_full && !self.store.has_room() {
@@ -475,7 +483,7 @@ impl Worker {
 
     fn close(&mut self) {
         if !self.backlog.is_empty() {
-            self.retry();
+            self.retry_backlog();
         }
         let lost = self.backlog.len();
         let result = self.store.close().map_err(|error| error.to_string());

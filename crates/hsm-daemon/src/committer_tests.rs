@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_store::samples::{assign, item, put, remove};
-use coordinatool_hsm_store::{Recovery, UnderWay};
+use coordinatool_hsm_store::{Recovery, SyncWait};
 use parking_lot::Mutex;
 
 use super::*;
@@ -158,12 +158,12 @@ impl Store for FakeStore {
         !more && self.disk.lock().begun.len() < 3
     }
 
-    fn under_way(&self) -> Option<UnderWay<'_>> {
+    fn under_way(&self) -> Option<SyncWait<'_>> {
         let descriptor = self.async_fd.as_ref()?.as_fd();
         if self.disk.lock().begun.is_empty() {
             return None;
         }
-        Some(UnderWay { descriptor, until: Instant::now() + Duration::from_secs(60), enough: 1 })
+        Some(SyncWait { descriptor, until: Instant::now() + Duration::from_secs(60), enough: 1 })
     }
 
     fn go_on(&mut self) -> Result<usize, StoreError> {
@@ -395,7 +395,7 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     let all = || reports.try_iter().collect::<Vec<_>>();
     for number in 1..=5 {
         assert!(worker.process_jobs(Job::Commit(number, vec![put(number)]), &queue).is_continue());
-        worker.begin_sync(false);
+        worker.try_begin_sync(MoreCommits::NoneWaiting);
     }
     assert_eq!(all(), []);
     state.lock().answers = vec![Some(0), Some(1), None];
@@ -409,10 +409,10 @@ fn commits_are_durable_one_by_one_and_fail_together() {
     assert_eq!(all(), [two, Report::Done { upto: 3, failed: failed(3) }]);
     // No sync was started for commits 4 to 6, and commit 6 arrives after the failure.
     assert!(worker.process_jobs(Job::Commit(6, vec![put(6)]), &queue).is_continue());
-    worker.begin_sync(false);
+    worker.try_begin_sync(MoreCommits::NoneWaiting);
     let failed = (4..=6).flat_map(failed).collect();
     assert_eq!(all(), [Report::Done { upto: 6, failed }]);
-    worker.retry();
+    worker.retry_backlog();
     assert_eq!(state.lock().durable, (1..=6).map(put).collect::<Vec<_>>());
     assert!(worker.process_jobs(Job::Commit(7, vec![put(7)]), &queue).is_continue());
     state.lock().answers = vec![Some(1)];

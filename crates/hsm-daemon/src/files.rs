@@ -26,14 +26,14 @@ pub struct Files {
 }
 
 impl Files {
-    /// Starts the required threads, which pass their results to `send_event`. `space` enables monitoring of
-    /// the file system's space usage.
+    /// Starts the required threads, which pass their results to `send_event`. `monitors_space` enables
+    /// monitoring of the file system's space usage.
     ///
     /// Without a mount, only the locator is started.
     pub fn start(
         mount: Option<CurrentMount>,
         locator: Option<LocatorSettings>,
-        space: bool,
+        monitors_space: bool,
         send_event: impl Fn(Event) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let send_event: EventSink = Arc::new(send_event);
@@ -44,8 +44,9 @@ impl Files {
             lookups = Some(Lookups::start(mount, move |found| send_event(Event::LookedUp(found)))?);
         }
 
+        // The thread that measures the space exits when `Files`, which owns this token, is dropped.
         let lifetime = Arc::new(());
-        if space && let Some(mount) = mount.clone() {
+        if monitors_space && let Some(mount) = mount.clone() {
             let send_event = Arc::clone(&send_event);
             let owner = Arc::downgrade(&lifetime);
             space::watch_while(

@@ -127,6 +127,7 @@ impl Supervisor {
             match child.try_wait() {
                 Ok(None) => {}
                 Ok(Some(status)) => {
+                    // This code means an error that the user must fix, which the manager has logged.
                     let help = if status.code() == Some(i32::from(EXIT_USAGE)) {
                         " (see its earlier log messages)"
                     } else {

@@ -27,9 +27,9 @@ pub struct CoreHandle {
 
 /// The receiving end of a [`CoreHandle`]. Each term runs the closures while it lasts.
 #[derive(Debug, Clone)]
-pub(crate) struct Calls(Rc<Mutex<mpsc::Receiver<Call>>>);
+pub(crate) struct QueuedCalls(Rc<Mutex<mpsc::Receiver<Call>>>);
 
-impl Calls {
+impl QueuedCalls {
     /// Runs the closures until all handles are dropped.
     pub(crate) async fn run(self, shell: Rc<Shell>) {
         let mut received = self.0.lock().await;
@@ -50,9 +50,9 @@ impl Calls {
 }
 
 impl CoreHandle {
-    pub(crate) fn new() -> (Self, Calls) {
+    pub(crate) fn new() -> (Self, QueuedCalls) {
         let (calls, received) = mpsc::channel(MAX_QUEUED_CALLS);
-        (Self { calls }, Calls(Rc::new(Mutex::new(received))))
+        (Self { calls }, QueuedCalls(Rc::new(Mutex::new(received))))
     }
 
     /// Runs a short closure in the main loop and returns its result.

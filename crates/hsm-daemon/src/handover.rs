@@ -77,7 +77,7 @@ impl Inherited {
     /// Groups the passed descriptors by purpose. A registration for different archive ids is discarded.
     pub fn sort(passed: Passed, archive_ids: &[u32]) -> Self {
         match passed.0 {
-            Ok(named) => Self::of(named, &root_name(archive_ids)),
+            Ok(named) => Self::classify(named, &root_name(archive_ids)),
             Err(error) => {
                 tracing::warn!("cannot use the file descriptors passed by the service manager: {error}");
                 Self::default()
@@ -96,7 +96,7 @@ impl Inherited {
     /// Groups descriptors by their name and file type. A directory that is not part of the one usable
     /// registration goes to `old_roots`, so that the caller can end its registration. All other unusable
     /// descriptors are closed.
-    fn of(found: impl IntoIterator<Item = (String, OwnedFd)>, expected_root_name: &str) -> Self {
+    fn classify(found: impl IntoIterator<Item = (String, OwnedFd)>, expected_root_name: &str) -> Self {
         let mut listeners = VecDeque::new();
         let mut pipes = Vec::new();
         let mut roots = Vec::new();
@@ -134,8 +134,10 @@ impl Inherited {
             (1, 1) => pipes.pop().zip(roots.pop()).map(|(pipe, root)| Registration { pipe, root }),
             _ => None,
         };
+        // Close the unused pipes before their roots, to unblock the kernel.
         drop(pipes);
 
+        // The port of a socket can stay busy for a moment even if this run closes its copy.
         let passed_a_socket = listeners.iter().chain(&others).any(|fd| kind_of(fd) == Some(FileType::Socket));
         drop(others);
         old_roots.extend(roots);
@@ -250,7 +252,7 @@ mod tests {
         ];
         for (number, (given, listeners, registration)) in cases.into_iter().enumerate() {
             let fds = given.iter().map(|(name, make)| ((*name).to_owned(), make()));
-            let found = Inherited::of(fds, &one);
+            let found = Inherited::classify(fds, &one);
             let got = (found.listeners.len(), found.registration.is_some());
             assert_eq!(got, (listeners, registration), "case {number}");
         }

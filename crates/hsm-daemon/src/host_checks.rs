@@ -37,31 +37,31 @@ fn warning_finding(key: &'static str, text: impl Into<String>) -> Finding {
 /// Runs all checks. If the default host name does not resolve, replaces it in `settings` with the fallback
 /// that the daemon would use.
 pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
-    let mut found = check_ports(settings);
+    let mut findings = check_ports(settings);
 
-    let hosts: Vec<String> = settings.host.split(',').map(|name| check_host(name, &mut found)).collect();
+    let hosts: Vec<String> = settings.host.split(',').map(|name| check_host(name, &mut findings)).collect();
     settings.host = hosts.join(",");
 
-    found.extend(check_redis(settings));
-    found.extend(check_groups(settings));
-    found.extend(check_http_addresses(settings));
-    found.extend(check_certificate(&settings.security));
-    found.extend(check_restore_ahead_program(settings));
-    found
+    findings.extend(check_redis(settings));
+    findings.extend(check_groups(settings));
+    findings.extend(check_http_addresses(settings));
+    findings.extend(check_certificate(&settings.security));
+    findings.extend(check_restore_ahead_program(settings));
+    findings
 }
 
 fn check_ports(settings: &Settings) -> Vec<Finding> {
     let security = &settings.security;
     let ports = [("port", &settings.port, security.plain), ("tls_port", &security.tls_port, security.tls)];
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (key, port, is_used) in ports {
         if is_used && listener::look_up(THIS_HOST, Some(port), listener::Retry::Never).is_err() {
             let text = format!("`{port}` is not a port number or a service name from /etc/services");
-            found.push(error_finding(key, text));
+            findings.push(error_finding(key, text));
         }
     }
-    found
+    findings
 }
 
 fn check_groups(settings: &Settings) -> Vec<Finding> {
@@ -71,32 +71,34 @@ fn check_groups(settings: &Settings) -> Vec<Finding> {
         ("local_group", &settings.security.local.group),
     ];
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (key, name) in groups {
         let Some(name) = name else { continue };
         match local_socket::group(key, name) {
             Ok(_) => {}
-            Err(error) if error.raw_os_error().is_some() => found.push(error_finding(key, error.to_string())),
+            Err(error) if error.raw_os_error().is_some() => {
+                findings.push(error_finding(key, error.to_string()))
+            }
             // The lookup has succeeded without a result. That error names the key, which a finding does too.
-            Err(_) => found.push(error_finding(key, format!("there is no group {name:?}"))),
+            Err(_) => findings.push(error_finding(key, format!("there is no group {name:?}"))),
         }
     }
-    found
+    findings
 }
 
 fn check_http_addresses(settings: &Settings) -> Vec<Finding> {
     let addresses =
         [("metrics_listen", &settings.metrics_listen), ("api_listen", &settings.security.api_listen)];
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (key, address) in addresses {
         if let Some(address) = address
             && let Err(error) = address.to_socket_addrs()
         {
-            found.push(error_finding(key, format!("cannot resolve `{address}`: {error}")));
+            findings.push(error_finding(key, format!("cannot resolve `{address}`: {error}")));
         }
     }
-    found
+    findings
 }
 
 /// Checks the daemon's certificate for each key that needs one with the role server.
@@ -104,16 +106,16 @@ fn check_certificate(security: &SecuritySettings) -> Vec<Finding> {
     let keys =
         [("api_listen", security.api_listen.is_some()), ("observers", !security.observers().is_empty())];
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (key, is_set) in keys {
         if is_set
             && let Some(files) = security.certificate_files()
             && let Err(error) = Endpoint::open(Role::Server, files, Trust::default())
         {
-            found.push(error_finding(key, error.to_string()));
+            findings.push(error_finding(key, error.to_string()));
         }
     }
-    found
+    findings
 }
 
 fn check_restore_ahead_program(settings: &Settings) -> Option<Finding> {
@@ -124,30 +126,31 @@ fn check_restore_ahead_program(settings: &Settings) -> Option<Finding> {
 }
 
 /// Checks one name from the `host` key, and returns the name that the daemon would listen on.
-fn check_host(name: &str, found: &mut Vec<Finding>) -> String {
+fn check_host(name: &str, findings: &mut Vec<Finding>) -> String {
     let error = match listener::look_up(name, None, listener::Retry::Never) {
         Ok(addresses) => {
             if !addresses.iter().any(is_local_address) {
                 let text = format!(
                     "`{name}` is not an address of this host; the daemon cannot start here until it is"
                 );
-                found.push(warning_finding("host", text));
+                findings.push(warning_finding("host", text));
             }
             return name.to_owned();
         }
         Err(error) => error,
     };
 
+    // Only the default name has a fallback, which is the loopback address.
     if let Some(fallback) = instead_of(name, error.error_num()) {
         let text = format!(
             "`{name}`, the default of `host`, does not resolve; the daemon will only be reachable from this \
              host"
         );
-        found.push(warning_finding("host", text));
+        findings.push(warning_finding("host", text));
         return fallback.to_owned();
     }
 
-    found.push(if matches!(error.kind(), LookupErrorKind::Again) {
+    findings.push(if matches!(error.kind(), LookupErrorKind::Again) {
         error_finding("host", format!("the daemon cannot start: {}", listener::no_name_server(name)))
     } else {
         unresolved_finding("host", name, "port", &error)
@@ -191,9 +194,11 @@ fn check_redis(settings: &Settings) -> Vec<Finding> {
     let server = &settings.redis_server;
     let access = &settings.redis_access;
     let sentinels = access.sentinels.as_ref();
-    let mut found = match sentinels {
+    let mut findings = match sentinels {
         Some(sentinels) => check_sentinels(sentinels),
-        None => resolve("redis_host", &Address::new(&server.host, server.port)).into_iter().collect(),
+        None => {
+            check_redis_address("redis_host", &Address::new(&server.host, server.port)).into_iter().collect()
+        }
     };
 
     let password_files = [
@@ -204,19 +209,22 @@ fn check_redis(settings: &Settings) -> Vec<Finding> {
         if let Some(path) = path
             && let Err(reason) = stores::read_password(path)
         {
-            found.push(error_finding(key, format!("cannot use {}: {reason}", path.display())));
+            findings.push(error_finding(key, format!("cannot use {}: {reason}", path.display())));
         }
     }
 
     if let Some(Err(error)) = access.tls.as_ref().map(TlsFiles::check) {
-        found.push(error_finding(error.key, error.to_string()));
+        findings.push(error_finding(error.key, error.to_string()));
     }
-    found
+    findings
 }
 
 fn check_sentinels(sentinels: &RedisSentinels) -> Vec<Finding> {
-    let mut unresolved: Vec<_> =
-        sentinels.addresses.iter().filter_map(|address| resolve("redis_sentinel", address)).collect();
+    let mut unresolved: Vec<_> = sentinels
+        .addresses
+        .iter()
+        .filter_map(|address| check_redis_address("redis_sentinel", address))
+        .collect();
 
     // One Sentinel is enough to start.
     if unresolved.len() < sentinels.addresses.len() {
@@ -228,7 +236,7 @@ fn check_sentinels(sentinels: &RedisSentinels) -> Vec<Finding> {
 }
 
 /// Checks that the host name of a redis server or a Sentinel resolves.
-fn resolve(key: &'static str, address: &Address) -> Option<Finding> {
+fn check_redis_address(key: &'static str, address: &Address) -> Option<Finding> {
     match address {
         Address::Tcp { host, .. } if !host.eq_ignore_ascii_case("localhost") => {
             let error = listener::look_up(host, None, listener::Retry::Never).err()?;

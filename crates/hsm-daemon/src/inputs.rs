@@ -25,10 +25,10 @@ pub struct Inputs {
     /// Scratch buffer for socket reads, shared by all connections.
     pub buffer: RefCell<Vec<u8>>,
     limit: usize,
-    held: Cell<usize>,
+    total_bytes: Cell<usize>,
     /// Peers that buffer at least `LARGE_BUFFER_BYTES`, with their byte counts, oldest first.
-    large: RefCell<BTreeMap<u64, (Rc<Connection>, usize)>>,
-    last: Cell<u64>,
+    large_buffers: RefCell<BTreeMap<u64, (Rc<Connection>, usize)>>,
+    last_arrival_number: Cell<u64>,
     warnings: RateLimitedLog,
     /// Rate limit for log lines about malformed messages. Each peer could send a thousand of them per second.
     pub nonsense: RateLimitedLog,
@@ -40,9 +40,9 @@ impl Inputs {
         Self {
             buffer: RefCell::new(vec![0; READ_BUFFER_BYTES]),
             limit,
-            held: Cell::new(0),
-            large: RefCell::default(),
-            last: Cell::new(0),
+            total_bytes: Cell::new(0),
+            large_buffers: RefCell::default(),
+            last_arrival_number: Cell::new(0),
             warnings: RateLimitedLog::default(),
             nonsense: RateLimitedLog::up_to(MAX_MALFORMED_LOG_LINES),
         }
@@ -50,9 +50,9 @@ impl Inputs {
 
     /// Disconnects peers, oldest incomplete message first, until the total is within the limit.
     fn enforce_limit(&self) {
-        while self.held.get() > self.limit {
-            let Some((_, (connection, bytes))) = self.large.borrow_mut().pop_first() else { return };
-            self.held.set(self.held.get() - bytes);
+        while self.total_bytes.get() > self.limit {
+            let Some((_, (connection, bytes))) = self.large_buffers.borrow_mut().pop_first() else { return };
+            self.total_bytes.set(self.total_bytes.get() - bytes);
             let limit = self.limit;
             self.warnings.log(format_args!(
                 "Clients: incomplete messages exceed max_input_buffers ({limit} bytes); \
@@ -69,14 +69,14 @@ impl Inputs {
 pub struct BufferShare {
     inputs: Rc<Inputs>,
     bytes: usize,
-    /// The peer's key in `Inputs::large`, if it has a large buffer.
-    place: Option<u64>,
+    /// The peer's key in `Inputs::large_buffers`, if it has a large buffer.
+    arrival_number: Option<u64>,
 }
 
 impl BufferShare {
     /// Creates an empty share.
     pub fn new(inputs: &Rc<Inputs>) -> Self {
-        Self { inputs: Rc::clone(inputs), bytes: 0, place: None }
+        Self { inputs: Rc::clone(inputs), bytes: 0, arrival_number: None }
     }
 
     /// Records that this peer now buffers `bytes`, and enforces the total limit.
@@ -88,25 +88,25 @@ impl BufferShare {
         }
         let inputs = &self.inputs;
 
-        let mut large = inputs.large.borrow_mut();
-        if let Some(place) = self.place {
+        let mut large_buffers = inputs.large_buffers.borrow_mut();
+        if let Some(arrival_number) = self.arrival_number {
             // A peer that is being disconnected has already been subtracted from the total.
-            let Some((_, listed_bytes)) = large.get_mut(&place) else { return };
+            let Some((_, listed_bytes)) = large_buffers.get_mut(&arrival_number) else { return };
             *listed_bytes = bytes;
             if bytes < LARGE_BUFFER_BYTES {
-                large.remove(&place);
-                self.place = None;
+                large_buffers.remove(&arrival_number);
+                self.arrival_number = None;
             }
         } else if bytes >= LARGE_BUFFER_BYTES {
             // The keys increase, so the first entry is always the oldest.
-            let place = inputs.last.get() + 1;
-            inputs.last.set(place);
-            large.insert(place, (Rc::clone(connection), bytes));
-            self.place = Some(place);
+            let arrival_number = inputs.last_arrival_number.get() + 1;
+            inputs.last_arrival_number.set(arrival_number);
+            large_buffers.insert(arrival_number, (Rc::clone(connection), bytes));
+            self.arrival_number = Some(arrival_number);
         }
-        drop(large);
+        drop(large_buffers);
 
-        inputs.held.set(inputs.held.get() - self.bytes + bytes);
+        inputs.total_bytes.set(inputs.total_bytes.get() - self.bytes + bytes);
         self.bytes = bytes;
         inputs.enforce_limit();
     }
@@ -114,9 +114,11 @@ impl BufferShare {
 
 impl Drop for BufferShare {
     fn drop(&mut self) {
-        let counted = self.place.is_none_or(|place| self.inputs.large.borrow_mut().remove(&place).is_some());
+        let counted = self.arrival_number.is_none_or(|arrival_number| {
+            self.inputs.large_buffers.borrow_mut().remove(&arrival_number).is_some()
+        });
         if counted {
-            self.inputs.held.set(self.inputs.held.get() - self.bytes);
+            self.inputs.total_bytes.set(self.inputs.total_bytes.get() - self.bytes);
         }
     }
 }

@@ -101,7 +101,8 @@ pub fn bind(host: &str, port: &str, log_label: &str) -> io::Result<std::net::Tcp
 /// [`bind`].
 ///
 /// Without a match, it closes the inherited sockets that have the configured port, and can block for 10 s
-/// until the port is free. The other inherited sockets stay in `inherited`.
+/// until the port is free. The other inherited sockets stay in `inherited`. `log_label` is empty or "for TLS
+/// ".
 pub fn adopt_or_bind(
     inherited: &mut Inherited,
     host: &str,
@@ -117,6 +118,7 @@ pub fn adopt_or_bind(
         configured.extend(resolve(host, port)?);
     }
 
+    // Take the inherited sockets one by one, until one of them has a configured address.
     let mut others = Vec::new();
     let mut found = None;
     while let Some(fd) = inherited.listener() {
@@ -138,7 +140,7 @@ pub fn adopt_or_bind(
     // Another address with the same port can block the new one, as the wildcard address does.
     for (other, address) in others {
         if found.is_none() && configured.iter().any(|wanted| wanted.port() == address.port()) {
-            log_closing(&other);
+            close_unused(other);
         } else {
             inherited.put_back(other.into());
         }
@@ -165,16 +167,17 @@ fn bind_when_released(host: &str, port: &str, log_label: &str) -> io::Result<std
 /// Closes the inherited listening sockets that were not reused.
 pub fn close_others(inherited: &mut Inherited) {
     while let Some(fd) = inherited.listener() {
-        log_closing(&fd.into());
+        close_unused(fd.into());
     }
 }
 
-fn log_closing(listener: &std::net::TcpListener) {
+fn close_unused(listener: std::net::TcpListener) {
     if let Ok(address) = listener.local_addr() {
         tracing::info!(
             "closing the socket on {address} from the previous run: this address is no longer configured"
         );
     }
+    drop(listener);
 }
 
 /// Resolves a listen address.
@@ -236,7 +239,9 @@ pub async fn accept(listener: TcpListener, admit: impl FnMut(TcpStream, SocketAd
     accept_each(listener, admit).await;
 }
 
-/// Like [`accept`], with any type for the reason.
+/// Accepts connections forever and passes them to `admit`, whose error is logged as the reason for a refusal.
+///
+/// When the process is out of file descriptors, new connections are closed, so that a mover notices at once.
 pub(crate) async fn accept_each<Reason: fmt::Display>(
     listener: TcpListener,
     mut admit: impl FnMut(TcpStream, SocketAddr) -> Result<(), Reason>,
@@ -280,7 +285,7 @@ async fn close_next(listener: &TcpListener) -> Option<SocketAddr> {
 
 /// Returns whether the peer has already closed a connection that has waited in the listen queue. Its `ehlo`
 /// must be ignored: the mover may have received more requests from another daemon since it sent its claims.
-pub(crate) fn is_abandoned(stream: &TcpStream) -> bool {
+pub(crate) fn has_peer_closed(stream: &TcpStream) -> bool {
     let mut fds = [PollFd::new(stream, PollFlags::RDHUP)];
     poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
@@ -341,7 +346,7 @@ impl Acceptor {
     pub fn plain(&self, stream: TcpStream, address: SocketAddr) -> Result<(), String> {
         if self.shell.tenure().is_some()
             && self.started.elapsed() < BACKLOG_DRAIN_TIME
-            && is_abandoned(&stream)
+            && has_peer_closed(&stream)
         {
             return Ok(());
         }

@@ -57,8 +57,9 @@ pub(crate) struct PoolConfig {
     /// Maximum number of queries per batch.
     pub batch: usize,
     pub timeout: BatchTimeout,
-    /// Capacity of the result cache, and the lifetime of its entries.
-    pub cache: (usize, Duration),
+    /// Maximum number of cached results.
+    pub cache_capacity: usize,
+    pub cache_lifetime: Duration,
 }
 
 /// Handle to the lookup threads. They exit when it is dropped.
@@ -71,18 +72,18 @@ struct Shared<O: Resolver> {
     on_result: Box<dyn Fn(Found<O::Value>) + Send + Sync>,
     config: PoolConfig,
     state: Mutex<State<O>>,
-    work: Condvar,
+    batch_queued: Condvar,
     /// Notifies the timeout thread that a deadline may have been added.
-    timeouts: Condvar,
+    deadline_added: Condvar,
 }
 
 struct State<O: Resolver> {
-    next: u64,
+    last_batch_number: u64,
     queue: VecDeque<u64>,
     /// Batches without a result, by batch number.
-    pending: BTreeMap<u64, Vec<O::Query>>,
+    unanswered: BTreeMap<u64, Vec<O::Query>>,
     /// Deadlines of the batches whose timeout has started.
-    due: BTreeSet<(Instant, u64)>,
+    deadlines: BTreeSet<(Instant, u64)>,
     cache: Recent<Fid, O::Value>,
     closed: bool,
 }
@@ -90,8 +91,8 @@ struct State<O: Resolver> {
 impl<O: Resolver> Drop for Pool<O> {
     fn drop(&mut self) {
         self.shared.state.lock().closed = true;
-        self.shared.work.notify_all();
-        self.shared.timeouts.notify_all();
+        self.shared.batch_queued.notify_all();
+        self.shared.deadline_added.notify_all();
     }
 }
 
@@ -105,13 +106,12 @@ impl<O: Resolver> Pool<O> {
         config: PoolConfig,
         on_result: impl Fn(Found<O::Value>) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let (capacity, lifetime) = config.cache;
         let state = State {
-            next: 0,
+            last_batch_number: 0,
             queue: VecDeque::new(),
-            pending: BTreeMap::new(),
-            due: BTreeSet::new(),
-            cache: Recent::new(capacity, lifetime),
+            unanswered: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            cache: Recent::new(config.cache_capacity, config.cache_lifetime),
             closed: false,
         };
         let shared = Arc::new(Shared {
@@ -119,8 +119,8 @@ impl<O: Resolver> Pool<O> {
             on_result: Box::new(on_result),
             config,
             state: Mutex::new(state),
-            work: Condvar::new(),
-            timeouts: Condvar::new(),
+            batch_queued: Condvar::new(),
+            deadline_added: Condvar::new(),
         });
 
         let spawn = |task: fn(&Shared<O>)| {
@@ -128,7 +128,7 @@ impl<O: Resolver> Pool<O> {
             coordinatool_system::threads::spawn(config.name, move || task(&shared))
         };
         for _ in 0..config.threads {
-            spawn(work)?;
+            spawn(resolve_batches)?;
         }
         spawn(report_timeouts)?;
         Ok(Self { shared })
@@ -153,18 +153,18 @@ impl<O: Resolver> Pool<O> {
         }
 
         for part in uncached.chunks(config.batch) {
-            state.next += 1;
-            let number = state.next;
-            state.pending.insert(number, part.to_vec());
+            state.last_batch_number += 1;
+            let number = state.last_batch_number;
+            state.unanswered.insert(number, part.to_vec());
             state.queue.push_back(number);
             if let BatchTimeout::SinceQueued(timeout) = config.timeout {
-                state.due.insert((now + timeout, number));
+                state.deadlines.insert((now + timeout, number));
             }
         }
 
         drop(state);
-        self.shared.work.notify_all();
-        self.shared.timeouts.notify_all();
+        self.shared.batch_queued.notify_all();
+        self.shared.deadline_added.notify_all();
         if !cached.is_empty() {
             (self.shared.on_result)(cached);
         }
@@ -173,19 +173,19 @@ impl<O: Resolver> Pool<O> {
 
 /// The loop of a worker thread: resolves one batch at a time, without holding the lock, until the pool is
 /// dropped. Answers that arrive after the batch's timeout are cached, but not delivered.
-fn work<O: Resolver>(shared: &Shared<O>) {
+fn resolve_batches<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     while !state.closed {
         let Some(number) = state.queue.pop_front() else {
-            shared.work.wait(&mut state);
+            shared.batch_queued.wait(&mut state);
             continue;
         };
         // The batch may have timed out while all threads were blocked on an MDT.
-        let Some(batch) = state.pending.get(&number).cloned() else { continue };
+        let Some(batch) = state.unanswered.get(&number).cloned() else { continue };
         if let BatchTimeout::SinceStarted(timeout) = shared.config.timeout {
-            state.due.insert((Instant::now() + timeout, number));
+            state.deadlines.insert((Instant::now() + timeout, number));
         }
-        shared.timeouts.notify_all();
+        shared.deadline_added.notify_all();
 
         let answers = MutexGuard::unlocked(&mut state, || shared.resolver.resolve(&batch));
         let now = Instant::now();
@@ -194,7 +194,7 @@ fn work<O: Resolver>(shared: &Shared<O>) {
         }
 
         // A batch that has timed out in the meantime already has its result.
-        if state.pending.remove(&number).is_some() {
+        if state.unanswered.remove(&number).is_some() {
             let found = batch.iter().map(O::key).map(|key| (key, answers.get(&key.fid).cloned()));
             MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
         }
@@ -205,18 +205,18 @@ fn work<O: Resolver>(shared: &Shared<O>) {
 fn report_timeouts<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     while !state.closed {
-        let Some(&(deadline, number)) = state.due.first() else {
-            shared.timeouts.wait(&mut state);
+        let Some(&(deadline, number)) = state.deadlines.first() else {
+            shared.deadline_added.wait(&mut state);
             continue;
         };
         let left = deadline.saturating_duration_since(Instant::now());
-        if state.pending.contains_key(&number) && !left.is_zero() {
-            shared.timeouts.wait_for(&mut state, left);
+        if state.unanswered.contains_key(&number) && !left.is_zero() {
+            shared.deadline_added.wait_for(&mut state, left);
             continue;
         }
 
-        state.due.remove(&(deadline, number));
-        let Some(batch) = state.pending.remove(&number) else { continue };
+        state.deadlines.remove(&(deadline, number));
+        let Some(batch) = state.unanswered.remove(&number) else { continue };
         tracing::warn!(requests = batch.len(), "{}", O::TIMEOUT_MESSAGE);
         let found = batch.iter().map(|query| (O::key(query), None));
         MutexGuard::unlocked(&mut state, || (shared.on_result)(found.collect()));
@@ -263,7 +263,14 @@ mod tests {
     ) -> (Pool<Numbers>, Receiver<Found<u32>>, Receiver<usize>) {
         let (found, finds) = mpsc::channel();
         let (asked, asks) = mpsc::channel();
-        let config = PoolConfig { name: "numbers", threads: 1, batch: 2, timeout, cache: (10, lifetime) };
+        let config = PoolConfig {
+            name: "numbers",
+            threads: 1,
+            batch: 2,
+            timeout,
+            cache_capacity: 10,
+            cache_lifetime: lifetime,
+        };
         (
             Pool::start(Numbers { asked }, config, move |answers| found.send(answers).unwrap()).unwrap(),
             finds,
@@ -296,7 +303,7 @@ mod tests {
         let (pool, finds, _asks) = self::pool(BatchTimeout::SinceStarted(short), LONG);
         pool.look_up(vec![key(1, 666), key(2, 3), key(3, 4)]);
         assert_eq!(finds.recv().unwrap(), [(key(1, 666), None), (key(2, 3), None)]);
-        let behind = &pool.shared.state.lock().pending;
+        let behind = &pool.shared.state.lock().unanswered;
         assert_eq!(behind.values().flatten().copied().collect::<Vec<_>>(), [key(3, 4)]);
     }
 }

@@ -1,15 +1,19 @@
 //! Keeps released functions working that the daemon no longer calls. The crate `coordinatool` has the
 //! released names of the types.
 
+use std::time::Duration;
+
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::config::Limits;
 use coordinatool_hsm_core::{ConnId, Coordinator, OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::message::Message;
 use coordinatool_http::access::Access;
+use coordinatool_lustre::tunables::Tunables;
 
 use crate::config::ValueError;
 use crate::config::work_limits;
 use crate::handle::{CoreHandle, Stopping};
+use crate::reconcile::Reconciler;
 use crate::security::settings::SecuritySettings;
 use crate::security::{Policy, Principal};
 use crate::shell::{PeerMessage, Shell};
@@ -38,6 +42,13 @@ impl CoreHandle {
     /// The released name of [`Self::execute`].
     pub async fn order(&self, who: String, command: OperatorCommand) -> Result<OperatorReply, Stopping> {
         self.execute(who, command).await
+    }
+}
+
+impl Reconciler {
+    /// The released name of [`Self::record_tunables`].
+    pub fn learn(&self, found: &Tunables) -> Option<Duration> {
+        self.record_tunables(found)
     }
 }
 

@@ -11,7 +11,9 @@ use coordinatool_hsm_store::redis::spill::Spill;
 use coordinatool_hsm_store::redis::{
     Access, Address, ConnectError, Endpoint, Login, RedisStore, SentinelSettings,
 };
-use coordinatool_hsm_store::{EmbeddedStore, PART, Recovered, Recovery, Store, StoreError, Tenure};
+use coordinatool_hsm_store::{
+    EmbeddedStore, REQUESTS_PER_RECOVERY_PART, Recovered, Recovery, Store, StoreError, Tenure,
+};
 
 use super::config::{Redis, Settings, StoreKind};
 use crate::config;
@@ -299,31 +301,32 @@ pub fn read(
     // The requests of a leftover journal are sorted in among the others, so then all must be collected first.
     let leftover_journal = embedded.filter(|directory| EmbeddedStore::is_at(directory));
     let mut collected = Vec::new();
-    let mut is_wanted = true;
-    let recovery = store.recover_in_parts(&mut |requests, suspect| {
+    let mut wants_more = true;
+    let recovery = store.recover_in_parts(&mut |requests, may_have_lost_assignments| {
         if leftover_journal.is_some() {
             collected.extend(requests);
         } else {
-            is_wanted = take(Event::Recovered { requests, suspect });
+            wants_more = take(Event::Recovered { requests, suspect: may_have_lost_assignments });
         }
-        is_wanted
+        wants_more
     })?;
     log_recovery(store, &recovery);
 
+    // Notes are the stored records that are not requests, such as the drained movers.
     let mut notes = store.take_notes();
     if let Some(directory) = leftover_journal {
         migrate_journal(directory, store, &mut collected, &mut notes)?;
         let mut remaining = collected.into_iter();
-        while is_wanted && remaining.len() > 0 {
-            let requests = remaining.by_ref().take(PART).collect();
-            is_wanted = take(Event::Recovered { requests, suspect: recovery.suspect });
+        while wants_more && remaining.len() > 0 {
+            let requests = remaining.by_ref().take(REQUESTS_PER_RECOVERY_PART).collect();
+            wants_more = take(Event::Recovered { requests, suspect: recovery.suspect });
         }
     }
 
-    if is_wanted && !notes.is_empty() {
-        is_wanted = take(Event::RecoveredNotes(notes));
+    if wants_more && !notes.is_empty() {
+        wants_more = take(Event::RecoveredNotes(notes));
     }
-    if is_wanted {
+    if wants_more {
         take(Event::RecoveryEnded);
     }
     Ok(())

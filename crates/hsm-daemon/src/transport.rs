@@ -137,6 +137,7 @@ impl Transport {
             // Return the plaintext that is already decrypted, if there is any.
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
+                    // Neither the EOF nor plaintext that did not fit would make the socket readable again.
                     tls.needs_another_read = tls.peer_closed || length == buffer.len();
                     return Ok(length);
                 }

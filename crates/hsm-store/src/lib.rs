@@ -36,7 +36,7 @@ pub use tenure::Tenure;
 pub type Recovered = (ActionItem, Option<String>);
 
 /// Number of requests per part in [`Store::recover_in_parts`].
-pub const PART: usize = 1000;
+pub const REQUESTS_PER_RECOVERY_PART: usize = 1000;
 
 /// Stores requests and their assignments to movers, so that they survive a crash.
 pub trait Store: Send {
@@ -53,7 +53,7 @@ pub trait Store: Send {
         // `suspect` is only known after all requests have been read, so buffer the parts.
         let mut parts: Vec<Vec<Recovered>> = Vec::new();
         let recovery = self.recover(&mut |item, mover| match parts.last_mut() {
-            Some(part) if part.len() < PART => part.push((item, mover)),
+            Some(part) if part.len() < REQUESTS_PER_RECOVERY_PART => part.push((item, mover)),
             _ => parts.push(vec![(item, mover)]),
         })?;
 
@@ -93,7 +93,7 @@ pub trait Store: Send {
     }
 
     /// Returns the descriptor and deadline to wait for while syncs are in flight.
-    fn under_way(&self) -> Option<UnderWay<'_>> {
+    fn under_way(&self) -> Option<SyncWait<'_>> {
         None
     }
 
@@ -148,7 +148,7 @@ pub trait Store: Send {
 
 /// Tells the caller how to wait for in-flight syncs.
 #[derive(Debug)]
-pub struct UnderWay<'a> {
+pub struct SyncWait<'a> {
     /// Becomes readable when a sync may have finished.
     pub descriptor: BorrowedFd<'a>,
     /// Deadline for calling [`Store::go_on`], even if the descriptor is not readable.

@@ -22,6 +22,8 @@ const HEAD_LEN: usize = 40;
 const HEAD_MAGIC: [u8; 8] = *b"coordtJ\n";
 /// Size of a frame header in bytes.
 pub const FRAME_HEAD: usize = 24;
+/// Each frame starts at a multiple of this offset.
+const FRAME_ALIGNMENT: usize = 8;
 const FRAME_MAGIC: [u8; 4] = [0xc7, b'R', b'e', 0x9c];
 /// Maximum payload size in bytes. This is more than one message of the mover protocol can contain.
 pub const MAX_PAYLOAD: usize = 256 << 20;
@@ -153,7 +155,7 @@ impl Kind {
 
 /// Returns the size of a frame with this payload length, including header and padding.
 pub fn frame_len(payload: usize) -> usize {
-    (FRAME_HEAD + payload).next_multiple_of(8)
+    (FRAME_HEAD + payload).next_multiple_of(FRAME_ALIGNMENT)
 }
 
 /// Encodes a frame that will be written at `offset` in the segment, and appends it to `out`.
@@ -204,35 +206,36 @@ impl FrameAt {
 /// Decodes the frame at the start of `bytes`, which were read from `offset` in the segment. Returns the frame
 /// and its payload if it is complete and its checksums match.
 pub fn read_frame<'a>(head: &SegmentHead, offset: u32, bytes: &'a [u8]) -> Option<(FrameAt, &'a [u8])> {
-    match probe(head.salt(), offset, bytes) {
-        Probe::Good(frame) => Some((frame, bytes.get(FRAME_HEAD..FRAME_HEAD + frame.payload as usize)?)),
-        Probe::BadPayload(_) | Probe::Nothing => None,
+    match check_frame(head.salt(), offset, bytes) {
+        FrameCheck::Good(frame) => Some((frame, bytes.get(FRAME_HEAD..FRAME_HEAD + frame.payload as usize)?)),
+        FrameCheck::BadPayload(_) | FrameCheck::NoFrame => None,
     }
 }
 
-enum Probe {
+enum FrameCheck {
     Good(FrameAt),
     /// The header is valid, so the frame's length is known, but the payload is corrupt.
     BadPayload(FrameAt),
-    Nothing,
+    /// The header is invalid, or the frame is cut off.
+    NoFrame,
 }
 
-fn probe(salt: u32, offset: u32, bytes: &[u8]) -> Probe {
-    let Some(head) = bytes.get(..FRAME_HEAD) else { return Probe::Nothing };
+fn check_frame(salt: u32, offset: u32, bytes: &[u8]) -> FrameCheck {
+    let Some(head) = bytes.get(..FRAME_HEAD) else { return FrameCheck::NoFrame };
     let (Some(payload), Some(body_crc), Some(crc)) = (u32_at(head, 4), u32_at(head, 12), u32_at(head, 16))
     else {
-        return Probe::Nothing;
+        return FrameCheck::NoFrame;
     };
     if !head.starts_with(&FRAME_MAGIC) || crc != head_crc(salt, offset, head) {
-        return Probe::Nothing;
+        return FrameCheck::NoFrame;
     }
 
-    let Some(kind) = Kind::from_byte(head[8]) else { return Probe::Nothing };
+    let Some(kind) = Kind::from_byte(head[8]) else { return FrameCheck::NoFrame };
     let frame = FrameAt { offset, payload, kind };
     match bytes.get(FRAME_HEAD..FRAME_HEAD + payload as usize) {
-        Some(body) if crc32fast::hash(body) == body_crc => Probe::Good(frame),
-        Some(_) => Probe::BadPayload(frame),
-        None => Probe::Nothing,
+        Some(body) if crc32fast::hash(body) == body_crc => FrameCheck::Good(frame),
+        Some(_) => FrameCheck::BadPayload(frame),
+        None => FrameCheck::NoFrame,
     }
 }
 
@@ -279,18 +282,18 @@ fn find_frames_and_gaps(salt: u32, bytes: &[u8]) -> (Vec<FrameAt>, Vec<(usize, u
     let mut offset = FIRST_FRAME;
 
     while offset + FRAME_HEAD <= bytes.len() {
-        match probe(salt, offset as u32, &bytes[offset..]) {
-            Probe::Good(frame) => {
+        match check_frame(salt, offset as u32, &bytes[offset..]) {
+            FrameCheck::Good(frame) => {
                 frames.push(frame);
                 offset = frame.end();
             }
-            Probe::BadPayload(frame) => {
+            FrameCheck::BadPayload(frame) => {
                 gaps.push((offset, frame.end().min(bytes.len())));
                 offset = frame.end();
             }
-            Probe::Nothing => {
+            FrameCheck::NoFrame => {
                 // Without a valid header the frame's length is unknown, so search for the next header.
-                let Some(next) = next_frame(salt, bytes, offset + 8) else { break };
+                let Some(next) = next_frame(salt, bytes, offset + FRAME_ALIGNMENT) else { break };
                 gaps.push((offset, next));
                 offset = next;
             }
@@ -308,7 +311,10 @@ fn is_all_zeros(bytes: &[u8]) -> bool {
 /// Returns the first offset at or after `from` that has a valid frame header.
 fn next_frame(salt: u32, bytes: &[u8], from: usize) -> Option<usize> {
     let mut places = memchr::memmem::find_iter(bytes.get(from..)?, &FRAME_MAGIC).map(|at| from + at);
-    places.find(|&at| at.is_multiple_of(8) && !matches!(probe(salt, at as u32, &bytes[at..]), Probe::Nothing))
+    places.find(|&at| {
+        at.is_multiple_of(FRAME_ALIGNMENT)
+            && !matches!(check_frame(salt, at as u32, &bytes[at..]), FrameCheck::NoFrame)
+    })
 }
 
 /// A decoded frame payload.
@@ -427,32 +433,43 @@ fn parse(kind: Kind, payload: &[u8]) -> Option<Record> {
 }
 
 /// Decodes the payload that [`push_put`] writes. `rest` starts after the key.
-fn parse_put(key: RequestKey, rest: &[u8]) -> Option<Record> {
+fn parse_put(key: RequestKey, mut rest: &[u8]) -> Option<Record> {
+    let sequence = take_u64(&mut rest)?;
+    let dfid = Fid::new(take_u64(&mut rest)?, take_u32(&mut rest)?, take_u32(&mut rest)?);
+    // The fields are read in the order in which they are listed here.
+    let mut item = ActionItem {
+        fid: key.fid,
+        cookie: key.cookie,
+        dfid,
+        extent_offset: take_u64(&mut rest)?,
+        extent_length: take_u64(&mut rest)?,
+        gid: take_u64(&mut rest)?,
+        flags: take_u64(&mut rest)?,
+        timestamp: take_u64(&mut rest)? as i64,
+        action: Action::from_hsma(take_u32(&mut rest)?)?,
+        archive_id: take_u32(&mut rest)?,
+        data: Default::default(),
+        extra: Default::default(),
+    };
+
     // The two fields of variable length must fill the payload exactly.
-    let data_len = u32_at(rest, 72)? as usize;
-    let extra_len = u32_at(rest, 76)? as usize;
-    let data_end = PUT_FIELDS_LEN.checked_add(data_len)?;
-    let data = rest.get(PUT_FIELDS_LEN..data_end)?;
-    let extra = rest.get(data_end..)?;
+    let data_len = take_u32(&mut rest)? as usize;
+    let extra_len = take_u32(&mut rest)? as usize;
+    let (data, extra) = rest.split_at_checked(data_len)?;
     if extra.len() != extra_len {
         return None;
     }
+    item.data = data.into();
+    item.extra = std::str::from_utf8(extra).ok()?.into();
+    Some(Record { op: StoreOp::Put(item), sequence })
+}
 
-    let item = ActionItem {
-        action: Action::from_hsma(u32_at(rest, 64)?)?,
-        fid: key.fid,
-        dfid: fid_at(rest, 8)?,
-        extent_offset: u64_at(rest, 24)?,
-        extent_length: u64_at(rest, 32)?,
-        cookie: key.cookie,
-        gid: u64_at(rest, 40)?,
-        archive_id: u32_at(rest, 68)?,
-        flags: u64_at(rest, 48)?,
-        data: data.into(),
-        timestamp: u64_at(rest, 56)? as i64,
-        extra: std::str::from_utf8(extra).ok()?.into(),
-    };
-    Some(Record { op: StoreOp::Put(item), sequence: u64_at(rest, 0)? })
+fn take_u32(rest: &mut &[u8]) -> Option<u32> {
+    u32_at(rest.split_off(..4)?, 0)
+}
+
+fn take_u64(rest: &mut &[u8]) -> Option<u64> {
+    u64_at(rest.split_off(..8)?, 0)
 }
 
 #[cfg(test)]

@@ -271,67 +271,28 @@ pub fn parse_line(line: &[u8]) -> Result<Line, LineError> {
     Lines::default().read(line).map(|(line, _)| line)
 }
 
-/// Parses Lustre's own text, after any prefix has been removed.
+/// Parses one record of `active_requests` or `actions`, after any prefix of `lctl` has been removed.
 fn parse_text(line: &str) -> Result<Line, LineError> {
     if line.is_empty() {
         return Ok(Line::Empty);
     }
     let words = Words::split(line)?;
-    // Check the first and last fields to detect truncation. In every Lustre version the last one is `done=`
-    // in `active_requests` and `data=` in `actions`.
-    // `logged` means that the line is from `actions`, because only that listing has these keys.
-    let logged = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
-    for key in ["fid", if logged { "data" } else { "done" }] {
+
+    // Only `actions`, the action log, has these keys.
+    let is_from_action_log = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
+
+    // A line that was cut off lacks its first or its last field, which are the same in every Lustre version.
+    let last_key = if is_from_action_log { "data" } else { "done" };
+    for key in ["fid", last_key] {
         words.get(key).ok_or(LineError::Torn(key))?;
     }
 
-    let action = words.required("action")?;
-    let action = ACTIONS
-        .into_iter()
-        .find(|known| known.name() == action)
-        .ok_or_else(|| bad("action", action, "ARCHIVE, RESTORE, REMOVE or CANCEL"))?;
-    let cookie = words.required("compound/cookie")?;
-    let cookie = cookie
-        .split_once('/')
-        .and_then(|(compound, cookie)| hex(compound).and(hex(cookie)))
-        .ok_or_else(|| bad("compound/cookie", cookie, "two numbers such as 0x0/0x617d23ef"))?;
-    let extent = words.required("extent")?;
-    let (extent_offset, extent_length) = extent
-        .split_once('-')
-        .and_then(|(offset, length)| Some((hex(offset)?, hex(length)?)))
-        .ok_or_else(|| bad("extent", extent, "offset and length such as 0x0-0xffffffffffffffff"))?;
-    let expected = "hexadecimal digits in brackets";
-    let printed = words.bracketed("data", expected)?;
-    let printed = hex_bytes(printed).ok_or_else(|| bad("data", printed, expected))?;
-
-    let data = match words.get("datalen") {
-        Some(_) => {
-            let datalen: u32 = words.decimal("datalen")?;
-            let length = usize::try_from(datalen).unwrap_or(usize::MAX);
-            match printed.len().cmp(&length) {
-                std::cmp::Ordering::Less => Data::CutFrom(datalen),
-                std::cmp::Ordering::Equal => Data::Whole,
-                std::cmp::Ordering::Greater => {
-                    return Err(LineError::DataLength { datalen, printed: printed.len() });
-                }
-            }
-        }
-        None if printed.len() == PRINTED_DATA => Data::MaybeCut,
-        None => Data::Whole,
-    };
-
-    let state = if logged {
-        let status = words.required("status")?;
-        let found = LogStatus::NAMES.iter().find(|(name, _)| *name == status);
-        let expected = "WAITING, STARTED, FAILED, CANCELED or SUCCEED";
-        State::Logged(found.map(|(_, status)| *status).ok_or_else(|| bad("status", status, expected))?)
-    } else {
-        State::Active {
-            canceled: words.decimal::<u32>("canceled")? != 0,
-            uuid: words.get("uuid").unwrap_or_default().into(),
-            done: words.decimal("done")?,
-        }
-    };
+    let action = words.action()?;
+    let cookie = words.cookie()?;
+    let (extent_offset, extent_length) = words.extent()?;
+    let printed_data = words.printed_data()?;
+    let data = words.data_completeness(printed_data.len())?;
+    let state = if is_from_action_log { State::Logged(words.log_status()?) } else { words.active_state()? };
 
     let item = ActionItem {
         action,
@@ -343,11 +304,72 @@ fn parse_text(line: &str) -> Result<Line, LineError> {
         gid: words.hex("gid")?,
         archive_id: words.decimal("archive#")?,
         flags: words.hex("flags")?,
-        data: printed,
+        data: printed_data,
         timestamp: 0,
         extra: "".into(),
     };
     Ok(Line::Record(Box::new(Record { item, data, state })))
+}
+
+/// The fields of a record that have a syntax of their own.
+impl Words<'_> {
+    fn action(&self) -> Result<Action, LineError> {
+        let name = self.required("action")?;
+        let action = ACTIONS.into_iter().find(|action| action.name() == name);
+        action.ok_or_else(|| bad("action", name, "ARCHIVE, RESTORE, REMOVE or CANCEL"))
+    }
+
+    fn cookie(&self) -> Result<u64, LineError> {
+        let value = self.required("compound/cookie")?;
+        value
+            .split_once('/')
+            .and_then(|(compound, cookie)| hex(compound).and(hex(cookie)))
+            .ok_or_else(|| bad("compound/cookie", value, "two numbers such as 0x0/0x617d23ef"))
+    }
+
+    /// Returns the offset and the length.
+    fn extent(&self) -> Result<(u64, u64), LineError> {
+        let value = self.required("extent")?;
+        value
+            .split_once('-')
+            .and_then(|(offset, length)| Some((hex(offset)?, hex(length)?)))
+            .ok_or_else(|| bad("extent", value, "offset and length such as 0x0-0xffffffffffffffff"))
+    }
+
+    fn printed_data(&self) -> Result<Box<[u8]>, LineError> {
+        let expected = "hexadecimal digits in brackets";
+        let digits = self.bracketed("data", expected)?;
+        hex_bytes(digits).ok_or_else(|| bad("data", digits, expected))
+    }
+
+    /// Compares the number of `printed` bytes of user data with the real length, if the line gives it.
+    fn data_completeness(&self, printed: usize) -> Result<Data, LineError> {
+        if self.get("datalen").is_none() {
+            return Ok(if printed == PRINTED_DATA { Data::MaybeCut } else { Data::Whole });
+        }
+
+        let datalen: u32 = self.decimal("datalen")?;
+        match printed.cmp(&usize::try_from(datalen).unwrap_or(usize::MAX)) {
+            std::cmp::Ordering::Less => Ok(Data::CutFrom(datalen)),
+            std::cmp::Ordering::Equal => Ok(Data::Whole),
+            std::cmp::Ordering::Greater => Err(LineError::DataLength { datalen, printed }),
+        }
+    }
+
+    fn log_status(&self) -> Result<LogStatus, LineError> {
+        let value = self.required("status")?;
+        let found = LogStatus::NAMES.iter().find(|(name, _)| *name == value);
+        let expected = "WAITING, STARTED, FAILED, CANCELED or SUCCEED";
+        found.map(|(_, status)| *status).ok_or_else(|| bad("status", value, expected))
+    }
+
+    fn active_state(&self) -> Result<State, LineError> {
+        Ok(State::Active {
+            canceled: self.decimal::<u32>("canceled")? != 0,
+            uuid: self.get("uuid").unwrap_or_default().into(),
+            done: self.decimal("done")?,
+        })
+    }
 }
 
 impl fmt::Display for LogStatus {

@@ -10,7 +10,7 @@ use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 
 use super::call::Call;
-use super::link::{CurrentMount, FromLustre, Tell};
+use super::link::{CurrentMount, FromLustre, LustreCallback};
 use super::mdt_queue::Execute;
 use super::mdt_router::{FindMdt, Router};
 use super::mount::Mount;
@@ -34,7 +34,7 @@ impl std::fmt::Debug for Calls {
 impl Calls {
     /// Starts the threads that look up each file's MDT, because that lookup can block too. Per-MDT threads
     /// start on demand.
-    pub fn start(mount: CurrentMount, notify: Tell) -> io::Result<Self> {
+    pub fn start(mount: CurrentMount, notify: LustreCallback) -> io::Result<Self> {
         let execute: Execute = {
             let mount = mount.clone();
             let notify = Arc::clone(&notify);
@@ -51,13 +51,13 @@ impl Calls {
 
     /// Completes a request with a positive errno. The result arrives as [`super::link::FromLustre::Ended`],
     /// with EAGAIN if that MDT's queue is full.
-    pub fn end(&self, item: ActionItem, errno: i32) {
+    pub fn complete_request(&self, item: ActionItem, errno: i32) {
         self.route(Call::Complete(Box::new(item), errno));
     }
 
     /// Submits a call. The result arrives as [`super::link::FromLustre::Answered`], with EAGAIN if that MDT's
     /// queue is full.
-    pub fn ask(&self, call: LustreCall) {
+    pub fn submit(&self, call: LustreCall) {
         self.route(Call::Other(call));
     }
 
@@ -78,7 +78,7 @@ fn execute_call(call: &Call, mount: &CurrentMount) -> FromLustre {
 
     // An MDT that has lost a request may have lost the copytool registration with it.
     if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = reply {
-        mount.doubt();
+        mount.request_registration_renewal();
     }
     reply
 }

@@ -81,7 +81,7 @@ impl Copytools {
     }
 
     /// Returns how many requests the MDTs have sent to a copytool, or `None` if it is not listed.
-    pub fn sent_to(&self, uuid: &str) -> Option<u64> {
+    pub fn request_count_of(&self, uuid: &str) -> Option<u64> {
         self.sent.get(uuid).copied()
     }
 
@@ -119,7 +119,7 @@ mod tests {
     fn requests_are_summed_over_the_mdts() {
         let mut both = read(&format!("mdt.lus-MDT0000.hsm.agents={A}"));
         both.merge(&read(&format!("mdt.lus-MDT001a.hsm.agents=\n{A}")));
-        assert_eq!((both.sent_to("a"), both.mdts()), (Some(10), &[0, 26].into()));
+        assert_eq!((both.request_count_of("a"), both.mdts()), (Some(10), &[0, 26].into()));
     }
 
     #[test]

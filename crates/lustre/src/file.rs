@@ -14,6 +14,9 @@ use rustix::io::Errno;
 
 use super::sys;
 
+// The released names.
+pub use self::{HsmFileError as LookError, read_hsm_file as look, request_progress as under_way};
+
 /// The HSM state of a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HsmFile {
@@ -30,7 +33,7 @@ pub struct HsmFile {
 
 /// The reason why a file's HSM state cannot be read. The messages are meant to follow the file's path.
 #[derive(Debug, thiserror::Error)]
-pub enum LookError {
+pub enum HsmFileError {
     #[error("{}", text(.0))]
     Open(io::Error),
     #[error("is a directory")]
@@ -45,7 +48,7 @@ pub enum LookError {
     Ask(io::Error),
 }
 
-impl LookError {
+impl HsmFileError {
     /// Returns the underlying errno, if any.
     pub fn errno(&self) -> Option<i32> {
         match self {
@@ -82,46 +85,46 @@ pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd,
 }
 
 /// Opens a regular file for ioctls; symbolic links are followed.
-fn open(path: &Path) -> Result<OwnedFd, LookError> {
+fn open(path: &Path) -> Result<OwnedFd, HsmFileError> {
     let file = open_for_ioctl(path, OFlags::empty()).map_err(|errno| match path.metadata() {
-        Ok(metadata) if metadata.is_dir() => LookError::Directory,
+        Ok(metadata) if metadata.is_dir() => HsmFileError::Directory,
         // Sockets, for example, cannot be opened.
-        Ok(metadata) if !metadata.is_file() => LookError::Special,
-        _ => LookError::Open(errno.into()),
+        Ok(metadata) if !metadata.is_file() => HsmFileError::Special,
+        _ => HsmFileError::Open(errno.into()),
     })?;
     // Request only the file type, because the size would require a query to the OSTs.
     let attributes =
         statx(&file, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE).map(|attributes| attributes.stx_mode.into());
     // Fall back to `fstat` on kernels before 4.11, which lack statx(2).
     let mode = attributes.or_else(|_| fstat(&file).map(|stat| stat.st_mode));
-    match FileType::from_raw_mode(mode.map_err(|errno| LookError::Ask(errno.into()))?) {
+    match FileType::from_raw_mode(mode.map_err(|errno| HsmFileError::Ask(errno.into()))?) {
         FileType::RegularFile => Ok(file),
-        FileType::Directory => Err(LookError::Directory),
-        _ => Err(LookError::Special),
+        FileType::Directory => Err(HsmFileError::Directory),
+        _ => Err(HsmFileError::Special),
     }
 }
 
-fn classify_ioctl_error(error: io::Error) -> LookError {
+fn classify_ioctl_error(error: io::Error) -> HsmFileError {
     match error.raw_os_error() {
-        Some(libc::ENOTTY | libc::ENOSYS | libc::EOPNOTSUPP) => LookError::NotLustre,
-        _ => LookError::Ask(error),
+        Some(libc::ENOTTY | libc::ENOSYS | libc::EOPNOTSUPP) => HsmFileError::NotLustre,
+        _ => HsmFileError::Ask(error),
     }
 }
 
 /// Reads the HSM state of a file. Symbolic links are followed.
 ///
 /// # Errors
-/// See [`LookError`].
-pub fn look(path: &Path) -> Result<HsmFile, LookError> {
+/// See [`HsmFileError`].
+pub fn read_hsm_file(path: &Path) -> Result<HsmFile, HsmFileError> {
     let file = open(path)?;
     let state = sys::state_get(file.as_fd()).map_err(classify_ioctl_error)?;
     let fid = sys::fid_of(file.as_fd()).map_err(classify_ioctl_error)?;
-    let stat = fstat(&file).map_err(|errno| LookError::Ask(errno.into()))?;
+    let stat = fstat(&file).map_err(|errno| HsmFileError::Ask(errno.into()))?;
     // After a restore, `stat` may go on returning the size that the client cached while the file was released
     // (seen on 2.17.57). A seek to the end always queries the OSTs (`ll_file_seek`, llite/file.c), but would
     // block during a restore.
     let size = if state.hus_states & HS_RELEASED == 0 {
-        seek(&file, SeekFrom::End(0)).map_err(|errno| LookError::Ask(errno.into()))?
+        seek(&file, SeekFrom::End(0)).map_err(|errno| HsmFileError::Ask(errno.into()))?
     } else {
         u64::try_from(stat.st_size).unwrap_or(0)
     };
@@ -132,8 +135,8 @@ pub fn look(path: &Path) -> Result<HsmFile, LookError> {
 /// This makes the MDT scan all its requests (`mdt_hsm_get_action`, mdt/mdt_hsm_cdt_client.c).
 ///
 /// # Errors
-/// See [`LookError`].
-pub fn under_way(path: &Path) -> Result<Option<u64>, LookError> {
+/// See [`HsmFileError`].
+pub fn request_progress(path: &Path) -> Result<Option<u64>, HsmFileError> {
     let action = sys::current_action(open(path)?.as_fd()).map_err(classify_ioctl_error)?;
     let moved = match { action.hca_location }.length {
         // Until the request runs, the field holds the requested length (the whole file) rather than progress.
@@ -246,7 +249,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         std::fs::write(&file, "").unwrap();
-        let text = |path: &Path| look(path).unwrap_err().to_string();
+        let text = |path: &Path| read_hsm_file(path).unwrap_err().to_string();
         assert_eq!(text(&file), "is not in a Lustre file system");
         assert_eq!(text(dir.path()), "is a directory");
         assert_eq!(text(&dir.path().join("none")), "No such file or directory");

@@ -21,9 +21,9 @@ pub struct Health {
     /// Indexes of the MDTs whose HSM coordinator is stopped.
     pub stopped_mdts: Vec<u32>,
     /// Set to the cause if the guard cannot currently detect a second daemon.
-    pub unguarded: Option<String>,
+    pub guard_error: Option<String>,
     /// The latest daemon that was refused because this one is running, and when.
-    pub refused: Option<(Claim, Instant)>,
+    pub refused_daemon: Option<(Claim, Instant)>,
 }
 
 /// A period without a registration.

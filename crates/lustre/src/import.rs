@@ -49,14 +49,15 @@ pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Resu
     sys::import(file.as_fd(), &mut attributes)
 }
 
-/// Creates a released file with the attributes of `copy`. `bind` must attach the copy to the new FID. It runs
-/// first, so that a crash cannot leave a released file without a copy. After an error, the file is deleted.
+/// Creates a released file with the attributes of `copy`. `attach_copy` must attach the copy to the new FID.
+/// It runs first, so that a crash cannot leave a released file without a copy. After an error, the file is
+/// deleted.
 pub fn import(
     directory: impl AsFd,
     name: &Path,
     copy: &Metadata,
     archive_id: u32,
-    bind: impl FnOnce(Fid) -> io::Result<()>,
+    attach_copy: impl FnOnce(Fid) -> io::Result<()>,
 ) -> io::Result<()> {
     let attributes = hsm_user_import {
         hui_size: copy.len(),
@@ -72,7 +73,8 @@ pub fn import(
 
     // The file has the mode of an unfinished one until the last step, so a repeated import can replace it.
     let file = create_unfinished(directory.as_fd(), name)?;
-    let result = sys::fid_of(file.as_fd()).and_then(bind).and_then(|()| import_into(&file, attributes));
+    let result =
+        sys::fid_of(file.as_fd()).and_then(attach_copy).and_then(|()| import_into(&file, attributes));
     if result.is_err() {
         let _ = unlinkat(&directory, name, AtFlags::empty());
     }

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
-use super::link::{CurrentMount, FromLustre, Tell};
+use super::link::{CurrentMount, FromLustre, LustreCallback};
 use super::mount::{Mount, MountError};
 use super::pipe::{Pipe, ReadOutcome};
 use super::registration_check::RegistrationWatch;
@@ -44,13 +44,13 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the pipe stays open after the MDTs have removed the registration.
 const LAST_LIST_WAIT: Duration = Duration::from_millis(200);
 
-const RUN: u8 = 0;
+const RUNNING: u8 = 0;
 /// Unregistration is in progress, so end-of-file on the pipe is expected.
-const UNREGISTER: u8 = 1;
+const UNREGISTERING: u8 = 1;
 /// Unregistration is complete: read the remaining data, then exit.
-const DRAIN: u8 = 2;
+const DRAINING: u8 = 2;
 /// Another process takes over the pipe: exit at the next frame boundary.
-const HAND_OVER: u8 = 3;
+const HANDING_OVER: u8 = 3;
 
 /// A registered copytool.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ pub(super) struct Control {
     /// Whether a registration currently exists.
     registered: AtomicBool,
     /// Set to make the reader renew the registration.
-    renew: AtomicBool,
+    is_renewal_due: AtomicBool,
     /// When the last action list arrived, in milliseconds since `start`.
     last_list: std::sync::atomic::AtomicU64,
     start: Instant,
@@ -79,9 +79,9 @@ pub(super) struct Control {
 impl Control {
     fn new() -> io::Result<Self> {
         Ok(Self {
-            state: AtomicU8::new(RUN),
+            state: AtomicU8::new(RUNNING),
             registered: AtomicBool::new(false),
-            renew: AtomicBool::new(false),
+            is_renewal_due: AtomicBool::new(false),
             last_list: 0.into(),
             start: Instant::now(),
             wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
@@ -114,15 +114,15 @@ impl Control {
     }
 
     /// Makes the reader renew the registration.
-    pub(super) fn renew(&self) {
-        self.renew.store(true, Ordering::Release);
+    pub(super) fn request_renewal(&self) {
+        self.is_renewal_due.store(true, Ordering::Release);
         self.wake();
     }
 
     /// Returns whether the daemon is registered and not shutting down. An MDT may still have dropped the
     /// registration unnoticed.
     pub(super) fn is_registered(&self) -> bool {
-        self.registered.load(Ordering::Acquire) && self.state() == RUN
+        self.registered.load(Ordering::Acquire) && self.state() == RUNNING
     }
 
     /// Returns the time since the last action list or registration.
@@ -143,7 +143,11 @@ impl Copytool {
     ///
     /// # Errors
     /// Fails if the file system rejects the registration for any other reason.
-    pub fn start(mount: CurrentMount, archive_ids: Vec<u32>, notify: Tell) -> Result<Self, MountError> {
+    pub fn start(
+        mount: CurrentMount,
+        archive_ids: Vec<u32>,
+        notify: LustreCallback,
+    ) -> Result<Self, MountError> {
         Self::replace(Vec::new(), mount, archive_ids, notify)
     }
 
@@ -153,7 +157,7 @@ impl Copytool {
         old: Vec<OwnedFd>,
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        notify: Tell,
+        notify: LustreCallback,
     ) -> Result<Self, MountError> {
         let (first_result, first) = sync_channel(1);
         let copytool = Self::read(mount, archive_ids, notify, Startup::Register { old, first_result })?;
@@ -175,19 +179,19 @@ impl Copytool {
     pub fn adopt(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        notify: Tell,
+        notify: LustreCallback,
         pipe: OwnedFd,
     ) -> Result<Self, MountError> {
         tracing::info!("took over the Lustre copytool registration from the previous daemon process");
         // An administrator who restarts the daemon expects that to repair a lost registration.
-        mount.doubt();
+        mount.request_registration_renewal();
         Self::read(mount, archive_ids, notify, Startup::Resume(pipe))
     }
 
     fn read(
         mount: CurrentMount,
         archive_ids: Vec<u32>,
-        notify: Tell,
+        notify: LustreCallback,
         startup: Startup,
     ) -> Result<Self, MountError> {
         let current = mount.get();
@@ -206,27 +210,27 @@ impl Copytool {
     /// indefinitely.
     pub fn stop(&mut self) {
         let mount = self.mount.get();
-        self.control.enter(UNREGISTER);
+        self.control.enter(UNREGISTERING);
         if !self.control.registered.load(Ordering::Acquire) {
-            return self.control.enter(DRAIN);
+            return self.control.enter(DRAINING);
         }
         let control = Arc::clone(&self.control);
         let unregister = move || {
             if let Err(error) = unregister_after_last_list(&mount) {
                 tracing::warn!("cannot unregister the Lustre copytool: {error}");
             }
-            control.enter(DRAIN);
+            control.enter(DRAINING);
         };
         if let Err(error) = coordinatool_system::threads::spawn_detached("unregister", unregister) {
             tracing::warn!("cannot unregister the Lustre copytool: {error}");
-            self.control.enter(DRAIN);
+            self.control.enter(DRAINING);
         }
     }
 
     /// Stops the reader at a frame boundary and leaves the registration in place. Call
     /// [`Copytool::take_registration`] after [`FromLustre::Stopped`] arrives.
     pub fn hand_over(&self) {
-        self.control.enter(HAND_OVER);
+        self.control.enter(HANDING_OVER);
     }
 
     /// Returns the pipe and the mount's root descriptor after [`Copytool::hand_over`], so that another
@@ -252,7 +256,7 @@ impl Copytool {
 /// process reads.
 impl Drop for Copytool {
     fn drop(&mut self) {
-        if self.control.state() != RUN || self.is_finished() {
+        if self.control.state() != RUNNING || self.is_finished() {
             return;
         }
         self.stop();
@@ -292,7 +296,7 @@ struct PipeReader {
     mount: CurrentMount,
     archive_ids: Vec<u32>,
     control: Arc<Control>,
-    notify: Tell,
+    notify: LustreCallback,
 }
 
 impl PipeReader {
@@ -319,13 +323,13 @@ impl PipeReader {
                 report(Ok(()));
                 Some(pipe)
             }
-            Err(error) if error.may_pass() => {
+            Err(error) if error.is_transient() => {
                 let text = error.to_string();
                 tracing::warn!(
                     "{text}; retrying; no requests arrive from Lustre until registration succeeds"
                 );
                 report(Ok(()));
-                self.register_again(text)
+                self.register_again(Some(text))
             }
             Err(error) => {
                 report(Err(error));
@@ -343,10 +347,10 @@ impl PipeReader {
             // The next process cannot get the start of a frame that this one has read, so finish the frame
             // first.
             let state = self.control.state();
-            if state == HAND_OVER && pipe.is_between_frames() {
+            if state == HANDING_OVER && pipe.is_between_frames() {
                 return Some(pipe.into_fd());
             }
-            if state == RUN && self.control.renew.swap(false, Ordering::AcqRel) {
+            if state == RUNNING && self.control.is_renewal_due.swap(false, Ordering::AcqRel) {
                 pipe = self.renew(pipe)?;
                 continue;
             }
@@ -354,13 +358,14 @@ impl PipeReader {
             match pipe.read(&mut |list| self.forward_list(list)) {
                 ReadOutcome::Data => {}
                 // The registration had ended before this read, so the pipe stays empty.
-                ReadOutcome::Empty if state == DRAIN => return None,
+                ReadOutcome::Empty if state == DRAINING => return None,
                 ReadOutcome::Empty => self.control.wait(Some(pipe.as_fd()), None),
-                ReadOutcome::Closed(_) if state != RUN => return None,
+                // The end of the pipe is expected while the daemon is stopping.
+                ReadOutcome::Closed(_) if state != RUNNING => return None,
                 ReadOutcome::Closed(cause) => {
                     self.report_lost_registration(&cause);
                     drop(pipe);
-                    pipe = self.register_again(String::new())?;
+                    pipe = self.register_again(None)?;
                 }
             }
         }
@@ -397,18 +402,18 @@ impl PipeReader {
                 tracing::error!(
                     "{last_error}; retrying; no requests arrive from Lustre until registration succeeds"
                 );
-                self.register_again(last_error)
+                self.register_again(Some(last_error))
             }
         }
     }
 
     /// Retries until registration succeeds or the reader is stopped. An error equal to `last_error` is not
     /// logged again.
-    fn register_again(&self, mut last_error: String) -> Option<Pipe> {
+    fn register_again(&self, mut last_error: Option<String>) -> Option<Pipe> {
         let mut backoff = MIN_BACKOFF;
         loop {
             self.control.wait(None, Some(backoff));
-            if self.control.state() != RUN {
+            if self.control.state() != RUNNING {
                 return None;
             }
             match self.reopen_and_register() {
@@ -418,9 +423,9 @@ impl PipeReader {
                 }
                 Err(error) => {
                     let text = error.to_string();
-                    if text != last_error {
+                    if last_error.as_ref() != Some(&text) {
                         tracing::warn!("{text}; retrying");
-                        last_error = text;
+                        last_error = Some(text);
                     }
                 }
             }
@@ -463,7 +468,7 @@ impl PipeReader {
         self.record_registration(started_at);
 
         // If the shutdown began during the registration, `stop` found nothing to unregister. Do that here.
-        if [UNREGISTER, DRAIN].contains(&self.control.state()) {
+        if [UNREGISTERING, DRAINING].contains(&self.control.state()) {
             self.call_while_reading(vec![&mut pipe], || unregister_after_last_list(mount))?;
         }
         Ok(pipe)
@@ -548,7 +553,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mount = CurrentMount::new(Mount::for_tests(dir.path()));
         let (sender, lists) = sync_channel(1);
-        let notify: Tell = Arc::new(move |message| drop(sender.send(message)));
+        let notify: LustreCallback = Arc::new(move |message| drop(sender.send(message)));
         let reader =
             PipeReader { mount, archive_ids: Vec::new(), control: Arc::new(Control::new().unwrap()), notify };
         let (read_end, write_end) = pipe_with(PipeFlags::NONBLOCK).unwrap();

@@ -15,6 +15,7 @@ mod call;
 pub mod calls;
 pub mod copytools;
 pub mod entry;
+pub mod epoch_locks;
 pub mod feed;
 pub mod file;
 #[doc(hidden)]
@@ -34,6 +35,7 @@ mod mountinfo;
 pub mod path;
 mod pipe;
 mod registration_check;
+mod released;
 mod released_files;
 mod restore_layout;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
@@ -41,7 +43,6 @@ mod sys;
 pub mod targets;
 pub mod transfer;
 pub mod tunables;
-pub mod witness;
 
 /// The directory in the file system's root where running daemons store their claim files.
 pub const GUARD_DIRECTORY: &str = ".coordinatool";

@@ -28,7 +28,9 @@ pub enum FromLustre {
 }
 
 /// Callback that delivers a message to the event loop. It must not block.
-pub type Tell = Arc<dyn Fn(FromLustre) + Send + Sync>;
+pub type LustreCallback = Arc<dyn Fn(FromLustre) + Send + Sync>;
+/// The released name of [`LustreCallback`].
+pub use LustreCallback as Tell;
 
 /// Shared handle to the current mount, which is replaced when the file system is remounted.
 #[derive(Debug, Clone)]
@@ -37,14 +39,18 @@ pub struct CurrentMount(Arc<Current>);
 #[derive(Debug)]
 struct Current {
     mount: Mutex<Arc<Mount>>,
-    doubt: AtomicBool,
+    is_renewal_requested: AtomicBool,
     health: Mutex<Health>,
 }
 
 impl CurrentMount {
     pub fn new(mount: Mount) -> Self {
         let mount = Mutex::new(Arc::new(mount));
-        Self(Arc::new(Current { mount, doubt: AtomicBool::new(false), health: Mutex::default() }))
+        Self(Arc::new(Current {
+            mount,
+            is_renewal_requested: AtomicBool::new(false),
+            health: Mutex::default(),
+        }))
     }
 
     pub fn get(&self) -> Arc<Mount> {
@@ -62,12 +68,13 @@ impl CurrentMount {
     }
 
     /// Requests a renewal of the registration soon, because an MDT may have dropped it.
-    pub fn doubt(&self) {
-        self.0.doubt.store(true, Ordering::Relaxed);
+    pub fn request_registration_renewal(&self) {
+        self.0.is_renewal_requested.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether [`Self::doubt`] was called since the last call, and clears the flag.
+    /// Returns whether [`Self::request_registration_renewal`] was called since the last call, and clears the
+    /// flag.
     pub(super) fn take_renewal_request(&self) -> bool {
-        self.0.doubt.swap(false, Ordering::Relaxed)
+        self.0.is_renewal_requested.swap(false, Ordering::Relaxed)
     }
 }

@@ -12,7 +12,7 @@ use lustreapi_sys::Fid;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::call::Call;
-use super::link::Tell;
+use super::link::LustreCallback;
 use super::mdt_queue::{Execute, MdtQueue};
 
 /// Number of concurrent sequence lookups.
@@ -34,7 +34,7 @@ pub(super) struct Router(Arc<Shared>);
 struct Shared {
     find: FindMdt,
     execute: Execute,
-    notify: Tell,
+    notify: LustreCallback,
     state: Mutex<State>,
     lookup_ready: Condvar,
 }
@@ -56,7 +56,7 @@ struct State {
 
 impl Router {
     /// Starts the lookup threads. Per-MDT threads start on demand.
-    pub(super) fn start(find: FindMdt, execute: Execute, notify: Tell) -> io::Result<Self> {
+    pub(super) fn start(find: FindMdt, execute: Execute, notify: LustreCallback) -> io::Result<Self> {
         let state = Mutex::default();
         let router = Self(Arc::new(Shared { find, execute, notify, state, lookup_ready: Condvar::new() }));
         for _ in 0..LOOKUP_THREADS {
@@ -188,7 +188,7 @@ mod tests {
         let (send, results) = channel();
         let made = send.clone();
         let execute: Execute = Arc::new(move |call| drop(made.send(call.failed(libc::ESTALE))));
-        let notify: Tell = Arc::new(move |message| drop(send.send(message)));
+        let notify: LustreCallback = Arc::new(move |message| drop(send.send(message)));
         (Router::start(find, execute, notify).unwrap(), results)
     }
 

@@ -75,7 +75,7 @@ impl MountError {
 
     /// Returns whether a retry may succeed: an MDT's coordinator is stopped, or an earlier registration still
     /// exists.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         self.is(libc::ENXIO) || self.is_registered_twice()
     }
 
@@ -154,26 +154,27 @@ impl Mount {
     /// if it is not a regular file.
     pub fn open_file(&self, fid: Fid) -> io::Result<OwnedFd> {
         const PATH_FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
-        let other = |errno: i32| io::Error::from_raw_os_error(errno);
-        let by_fid =
+
+        // An O_PATH descriptor refers to a file without opening it.
+        let fid_directory =
             rustix::fs::openat(&self.root, ".lustre/fid", PATH_FLAGS | OFlags::DIRECTORY, Mode::empty())
                 .map_err(|errno| match errno {
-                    Errno::NOENT | Errno::NOTDIR | Errno::ACCESS => other(libc::EOPNOTSUPP),
-                    errno => errno.into(),
+                    Errno::NOENT | Errno::NOTDIR | Errno::ACCESS => Errno::OPNOTSUPP,
+                    errno => errno,
                 })?;
-        let found = rustix::fs::openat(&by_fid, fid.file_name(), PATH_FLAGS, Mode::empty())?;
+        let path_fd = rustix::fs::openat(&fid_directory, fid.file_name(), PATH_FLAGS, Mode::empty())?;
 
         // Request only the file type. The size would require a query to the OSTs, which may be unavailable.
-        let attributes = rustix::fs::statx(&found, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
+        let attributes = rustix::fs::statx(&path_fd, "", AtFlags::EMPTY_PATH, StatxFlags::TYPE)?;
         if FileType::from_raw_mode(attributes.stx_mode.into()) != FileType::RegularFile {
-            return Err(other(libc::EINVAL));
+            return Err(Errno::INVAL.into());
         }
 
         // Opening through the descriptor ensures that this is the file whose type was checked.
-        let again = format!("/proc/self/fd/{}", found.as_raw_fd());
+        let proc_path = format!("/proc/self/fd/{}", path_fd.as_raw_fd());
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        rustix::fs::open(again, flags, Mode::empty()).map_err(|errno| match errno {
-            Errno::NOENT | Errno::STALE => other(libc::EAGAIN),
+        rustix::fs::open(proc_path, flags, Mode::empty()).map_err(|errno| match errno {
+            Errno::NOENT | Errno::STALE => Errno::AGAIN.into(),
             errno => errno.into(),
         })
     }

@@ -34,11 +34,11 @@ impl Pipe {
         Self { fd, frames: Frames::default(), chunk: vec![0; READ_BUFFER_BYTES] }
     }
 
-    /// Reads once and calls `list` for each complete action list.
-    pub(super) fn read(&mut self, list: &mut dyn FnMut(Vec<u8>)) -> ReadOutcome {
+    /// Reads once and calls `on_list` for each complete action list.
+    pub(super) fn read(&mut self, on_list: &mut dyn FnMut(Vec<u8>)) -> ReadOutcome {
         match rustix::io::read(&self.fd, &mut self.chunk) {
             Ok(0) => ReadOutcome::Closed("the kernel closed the copytool pipe".to_owned()),
-            Ok(len) if self.frames.push(&self.chunk[..len], list) => {
+            Ok(len) if self.frames.push(&self.chunk[..len], on_list) => {
                 ReadOutcome::Closed("the file system is being unmounted".to_owned())
             }
             Ok(_) | Err(Errno::INTR) => ReadOutcome::Data,
@@ -70,9 +70,9 @@ struct Frames {
 }
 
 impl Frames {
-    /// Appends bytes and calls `list` for each complete action list. Returns whether the kernel announced an
-    /// unmount.
-    fn push(&mut self, more: &[u8], list: &mut dyn FnMut(Vec<u8>)) -> bool {
+    /// Appends bytes and calls `on_list` for each complete action list. Returns whether the kernel announced
+    /// an unmount.
+    fn push(&mut self, more: &[u8], on_list: &mut dyn FnMut(Vec<u8>)) -> bool {
         self.bytes.extend_from_slice(more);
 
         let mut consumed = 0;
@@ -85,7 +85,8 @@ impl Frames {
                 Ok(None) => break,
                 // Continue at the next place that looks like a header, so that the later lists are not lost.
                 Err(error) => {
-                    let skip = (1..rest.len()).find(|skip| may_begin(&rest[*skip..])).unwrap_or(rest.len());
+                    let skip =
+                        (1..rest.len()).find(|skip| may_begin_frame(&rest[*skip..])).unwrap_or(rest.len());
                     tracing::error!("{error}; skipping {skip} bytes of the copytool pipe");
                     consumed += skip;
                     continue;
@@ -93,7 +94,7 @@ impl Frames {
             };
 
             match frame {
-                Frame::ActionList(payload) => list(payload.to_vec()),
+                Frame::ActionList(payload) => on_list(payload.to_vec()),
                 Frame::Shutdown => is_unmounting = true,
                 Frame::Other { transport, msgtype } => {
                     tracing::debug!(
@@ -111,7 +112,7 @@ impl Frames {
 
 /// Returns whether `bytes` could be the start of a valid frame, checking as much of the header as is
 /// available.
-fn may_begin(bytes: &[u8]) -> bool {
+fn may_begin_frame(bytes: &[u8]) -> bool {
     let magic = KUC_MAGIC.to_ne_bytes();
     let known = bytes.len().min(magic.len());
     bytes[..known] == magic[..known]

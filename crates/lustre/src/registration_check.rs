@@ -35,8 +35,9 @@ const MAX_IDLE: Duration = Duration::from_secs(30);
 /// With several MDTs, the registration is renewed this often even under load, because requests from one MDT
 /// can hide that another has dropped it.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// Minimum time between two renewals for [`Reason::Doubt`], because an MDT restart triggers many in a row.
-const MIN_DOUBT_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum time between two renewals for [`Reason::Requested`], because an MDT restart triggers many in a
+/// row.
+const MIN_REQUESTED_RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of directories to open while searching for one on each MDT.
 const MAX_DIRECTORIES: usize = 1000;
 /// The time after which an incomplete search for directories is repeated.
@@ -106,11 +107,15 @@ impl Prober {
         if !self.control.is_registered() {
             return;
         }
-        let probe =
-            Probe { mdts, stopped, doubt: self.mount.take_renewal_request(), idle: self.control.idle_time() };
-        if let Some(reason) = self.policy.decide(self.started_at.elapsed(), probe) {
+        let probe = Probe {
+            mdts,
+            stopped,
+            is_renewal_requested: self.mount.take_renewal_request(),
+            idle: self.control.idle_time(),
+        };
+        if let Some(reason) = self.policy.decide_renewal(self.started_at.elapsed(), probe) {
             reason.log();
-            self.control.renew();
+            self.control.request_renewal();
         }
     }
 
@@ -131,7 +136,7 @@ struct Probe {
     /// MDTs whose coordinator is stopped.
     stopped: Vec<u32>,
     /// Whether there was a sign of a lost registration since the previous round.
-    doubt: bool,
+    is_renewal_requested: bool,
     /// The time since Lustre last sent a request, or since the registration.
     idle: Duration,
 }
@@ -143,7 +148,7 @@ enum Reason {
     MdtAdded,
     /// The registration may be lost: an MDT lost requests or listed no copytool, or the previous daemon
     /// process made the registration.
-    Doubt,
+    Requested,
     Idle,
     Age,
 }
@@ -159,7 +164,9 @@ impl Reason {
             Self::MdtAdded => {
                 tracing::info!("the file system has a new MDT; renewing the copytool registration")
             }
-            Self::Doubt => tracing::info!("an MDT may have dropped the copytool registration; renewing it"),
+            Self::Requested => {
+                tracing::info!("an MDT may have dropped the copytool registration; renewing it")
+            }
             Self::Idle | Self::Age => tracing::debug!("renewing the copytool registration as a precaution"),
         }
     }
@@ -170,17 +177,17 @@ struct RenewalPolicy {
     /// The MDTs at the latest renewal, or at the first probe.
     mdts: Option<BTreeSet<u32>>,
     was_stopped: bool,
-    doubt: bool,
+    is_renewal_requested: bool,
     renewed_at: Option<Duration>,
 }
 
 impl RenewalPolicy {
     /// Returns why the registration must be renewed now, and assumes that the caller then renews it. Returns
-    /// `None` while any MDT's coordinator is stopped. A doubt is remembered until the next renewal. `now` is
-    /// the time since the prober started.
-    fn decide(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
-        self.doubt |= probe.doubt;
-        let known = self.mdts.get_or_insert_with(|| probe.mdts.clone());
+    /// `None` while any MDT's coordinator is stopped. A requested renewal is remembered until the next one.
+    /// `now` is the time since the prober started.
+    fn decide_renewal(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
+        self.is_renewal_requested |= probe.is_renewal_requested;
+        let known_mdts = self.mdts.get_or_insert_with(|| probe.mdts.clone());
         if !probe.stopped.is_empty() {
             self.was_stopped = true;
             return None;
@@ -189,13 +196,17 @@ impl RenewalPolicy {
         let age = now.saturating_sub(self.renewed_at.unwrap_or_default());
         let reason = if self.was_stopped {
             Reason::CoordinatorRestarted
-        } else if !probe.mdts.is_subset(known) {
+        } else if !probe.mdts.is_subset(known_mdts) {
             Reason::MdtAdded
-        } else if self.doubt && (self.renewed_at.is_none() || age >= MIN_DOUBT_INTERVAL) {
-            Reason::Doubt
+        } else if self.is_renewal_requested
+            && (self.renewed_at.is_none() || age >= MIN_REQUESTED_RENEWAL_INTERVAL)
+        {
+            Reason::Requested
         } else if probe.idle >= MAX_IDLE {
+            // Silence may mean that the MDTs no longer know this copytool.
             Reason::Idle
         } else if probe.mdts.len() > 1 && age >= MAX_AGE {
+            // Requests from one MDT can hide that another has dropped the registration.
             Reason::Age
         } else {
             return None;
@@ -285,19 +296,19 @@ mod tests {
     fn when_the_registration_is_renewed() {
         let healthy = || Probe { mdts: [0, 1].into(), ..Probe::default() };
         let stopped = |mdts: &[u32]| Probe { stopped: mdts.to_vec(), ..healthy() };
-        let doubt = || Probe { doubt: true, ..healthy() };
+        let is_renewal_requested = || Probe { is_renewal_requested: true, ..healthy() };
         let idle = |seconds| Probe { idle: Duration::from_secs(seconds), ..healthy() };
         let mut policy = RenewalPolicy::default();
         for (now, probe, expected) in [
             // An inherited registration is renewed at the first probe.
-            (10, doubt(), Some(Reason::Doubt)),
+            (10, is_renewal_requested(), Some(Reason::Requested)),
             // There is no renewal while a coordinator is stopped.
             (20, stopped(&[0, 1]), None),
-            (400, Probe { doubt: true, idle: MAX_AGE, ..stopped(&[1]) }, None),
+            (400, Probe { is_renewal_requested: true, idle: MAX_AGE, ..stopped(&[1]) }, None),
             (410, healthy(), Some(Reason::CoordinatorRestarted)),
             // A renewal request that arrives within the minimum interval is deferred, not lost.
-            (420, doubt(), None),
-            (440, healthy(), Some(Reason::Doubt)),
+            (420, is_renewal_requested(), None),
+            (440, healthy(), Some(Reason::Requested)),
             (460, idle(29), None),
             (470, idle(30), Some(Reason::Idle)),
             // Requests keep arriving, but perhaps from one MDT only.
@@ -307,7 +318,7 @@ mod tests {
             (790, healthy(), None),
             (2000, Probe { mdts: [0].into(), ..healthy() }, None),
         ] {
-            assert_eq!(policy.decide(Duration::from_secs(now), probe), expected, "at {now} s");
+            assert_eq!(policy.decide_renewal(Duration::from_secs(now), probe), expected, "at {now} s");
         }
     }
 }

@@ -104,7 +104,7 @@ pub struct Tunables {
 
 /// A warning about an MDT's settings. The first field is the MDT's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Remark {
+pub enum MdtWarning {
     /// The MDT's coordinator is not enabled.
     NotEnabled(String, Control),
     /// `max_requests` is very low.
@@ -126,7 +126,7 @@ pub fn enable_advice(mdt: &str) -> String {
     )
 }
 
-impl fmt::Display for Remark {
+impl fmt::Display for MdtWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotEnabled(mdt, control) => write!(
@@ -263,42 +263,42 @@ impl Tunables {
     }
 
     /// Returns the warnings that apply now and did not apply to `before`.
-    pub fn remarks(&self, before: &Self) -> Vec<Remark> {
-        let old = before.all_remarks();
-        self.all_remarks().into_iter().filter(|remark| !old.contains(remark)).collect()
+    pub fn remarks(&self, before: &Self) -> Vec<MdtWarning> {
+        let old = before.all_warnings();
+        self.all_warnings().into_iter().filter(|warning| !old.contains(warning)).collect()
     }
 
     /// Returns the conditions that can stop an MDT from dispatching requests. `active` is the number of
     /// active requests per MDT index.
-    pub fn obstacles(&self, active: &BTreeMap<u32, u64>) -> Vec<Remark> {
-        let all = self.all_remarks().into_iter();
-        let mut obstacles: Vec<Remark> =
-            all.filter(|remark| !matches!(remark, Remark::LongTimeout(..))).collect();
+    pub fn obstacles(&self, active: &BTreeMap<u32, u64>) -> Vec<MdtWarning> {
+        let all = self.all_warnings().into_iter();
+        let mut obstacles: Vec<MdtWarning> =
+            all.filter(|warning| !matches!(warning, MdtWarning::LongTimeout(..))).collect();
         for (mdt, settings) in &self.mdts {
             let active = index_of(mdt).and_then(|index| active.get(&index)).copied().unwrap_or(0);
             if let Some(max) = settings.max_requests.filter(|max| active >= *max && active > 0) {
-                obstacles.retain(|remark| !matches!(remark, Remark::FewRequests(of, _) if of == mdt));
-                obstacles.push(Remark::AllGiven(mdt.clone(), max));
+                obstacles.retain(|warning| !matches!(warning, MdtWarning::FewRequests(of, _) if of == mdt));
+                obstacles.push(MdtWarning::AllGiven(mdt.clone(), max));
             }
         }
         obstacles
     }
 
-    fn all_remarks(&self) -> Vec<Remark> {
+    fn all_warnings(&self) -> Vec<MdtWarning> {
         let mut remarks = Vec::new();
         for (mdt, settings) in &self.mdts {
             let name = || mdt.clone();
             if let Some(control) = settings.control.filter(|control| *control != Control::Enabled) {
-                remarks.push(Remark::NotEnabled(name(), control));
+                remarks.push(MdtWarning::NotEnabled(name(), control));
             }
             if settings.agents == Some(0) {
-                remarks.push(Remark::NoAgent(name()));
+                remarks.push(MdtWarning::NoAgent(name()));
             }
             if let Some(max) = settings.max_requests.filter(|max| *max <= DEFAULT_MAX_REQUESTS) {
-                remarks.push(Remark::FewRequests(name(), max));
+                remarks.push(MdtWarning::FewRequests(name(), max));
             }
             if let Some(timeout) = settings.active_request_timeout.filter(|timeout| *timeout > LONG_TIMEOUT) {
-                remarks.push(Remark::LongTimeout(name(), timeout));
+                remarks.push(MdtWarning::LongTimeout(name(), timeout));
             }
         }
         remarks
@@ -314,7 +314,7 @@ pub(super) fn index_of(mdt: &str) -> Option<u32> {
     u32::from_str_radix(mdt.rsplit_once("-MDT")?.1, 16).ok()
 }
 
-impl Remark {
+impl MdtWarning {
     /// Returns the index of the MDT that the warning is about.
     pub fn mdt(&self) -> Option<u32> {
         let (Self::NotEnabled(mdt, _)
@@ -391,7 +391,7 @@ mod tests {
         ]);
         let messages = |tunables: &Tunables, active: u64| -> Vec<String> {
             let obstacles = tunables.obstacles(&BTreeMap::from([(0, active), (1, active)]));
-            assert!(obstacles.iter().all(|remark| remark.mdt() == Some(0)), "{obstacles:?}");
+            assert!(obstacles.iter().all(|warning| warning.mdt() == Some(0)), "{obstacles:?}");
             obstacles.iter().map(ToString::to_string).collect()
         };
         let some = messages(&tunables, 9);
@@ -455,7 +455,8 @@ mod tests {
         ]);
         let mdt = || "lus-MDT0001".to_owned();
         let month = Duration::from_secs(2_678_400);
-        let wanted = [Remark::NotEnabled(mdt(), Control::Disabled), Remark::LongTimeout(mdt(), month)];
+        let wanted =
+            [MdtWarning::NotEnabled(mdt(), Control::Disabled), MdtWarning::LongTimeout(mdt(), month)];
         assert_eq!(after.remarks(&before), wanted);
         assert!(after.remarks(&after).is_empty());
         assert_eq!(after.remarks(&Tunables::default()).len(), 3);

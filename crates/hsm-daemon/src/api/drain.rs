@@ -66,9 +66,14 @@ pub(super) async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes
         return Err(Problem::new(ErrorKind::Conflict, why));
     }
 
-    // Without the hold, new requests could start at any time, so a count of zero would mean nothing.
+    wait_for_running_requests(&context, &name, deadline).await
+}
+
+/// Responds when no request is running, or at the deadline. Fails if the hold `name` ends before that.
+async fn wait_for_running_requests(context: &Context, name: &str, deadline: Instant) -> ApiResult {
     loop {
         let drain = context.core.query(|core, _| core.drain()).await?;
+        // Without the hold, new requests could start at any time, so a count of zero would mean nothing.
         if !drain.holds.iter().any(|hold| hold.name == name) {
             let why = format!("the hold `{name}` expired or was ended during the drain");
             return Err(Problem::new(ErrorKind::Conflict, why));

@@ -5,6 +5,7 @@
 //! instead. An event may be sent before the change that it describes is durable.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Query, State};
@@ -34,16 +35,23 @@ const IDLE_ALERT_POLL_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct EventSubscribers {
     followers: Followers,
-    /// Time of the last check (nanoseconds since the epoch) and the alerts that it found.
-    alerts: watch::Sender<(i64, Vec<ApiAlert>)>,
+    alerts: watch::Sender<AlertCheck>,
     start_times: Mutex<StartTimes>,
+}
+
+/// The result of the latest check of the alerts.
+#[derive(Debug, Clone, Default)]
+struct AlertCheck {
+    /// Nanoseconds since the epoch.
+    checked_at: i64,
+    active: Vec<ApiAlert>,
 }
 
 impl Default for EventSubscribers {
     fn default() -> Self {
         Self {
             followers: Followers::default(),
-            alerts: watch::channel((0, Vec::new())).0,
+            alerts: watch::Sender::default(),
             start_times: Mutex::default(),
         }
     }
@@ -68,7 +76,7 @@ pub async fn watch_alerts(context: Context) {
 
         checked_at = Instant::now();
         if let Ok(status) = status::gather(&context).await {
-            context.follow.alerts.send_replace((status.now, status.alerts));
+            context.follow.alerts.send_replace(AlertCheck { checked_at: status.now, active: status.alerts });
         }
     }
 }
@@ -163,18 +171,18 @@ struct Subscription {
 }
 
 /// The stream has ended.
-struct Ended;
+struct StreamEnded;
 
 impl Subscription {
-    /// Sends the active alerts, and then each new event and alert change that matches the filter. Never
-    /// returns `Ok`: the stream ends when the client disconnects, when it reads so slowly that it misses
+    /// Sends the active alerts, and then each new event and alert change that matches the filter. The
+    /// stream ends when the client disconnects, when it reads so slowly that it misses
     /// events, or when the daemon stops.
     async fn stream(
         mut self,
         context: &Context,
         mut core_events: broadcast::Receiver<FeedEvent>,
-        mut alerts: watch::Receiver<(i64, Vec<ApiAlert>)>,
-    ) -> Result<(), Ended> {
+        mut alerts: watch::Receiver<AlertCheck>,
+    ) -> Result<Infallible, StreamEnded> {
         // Query the status directly, because the alerts published for other subscribers may be stale.
         if let Ok(status) = status::gather(context).await {
             self.send_alert_changes(status.now, &status.alerts).await?;
@@ -184,27 +192,27 @@ impl Subscription {
             tokio::select! {
                 received = core_events.recv() => match received {
                     Ok(event) => self.send(&ApiEvent::from(&event)).await?,
-                    Err(error) => return self.send_final_event(error).await,
+                    Err(error) => return Err(self.send_final_event(error).await),
                 },
                 changed = alerts.changed() => {
-                    changed.map_err(|_| Ended)?;
-                    let (at, current) = alerts.borrow_and_update().clone();
-                    self.send_alert_changes(at, &current).await?;
+                    changed.map_err(|_| StreamEnded)?;
+                    let check = alerts.borrow_and_update().clone();
+                    self.send_alert_changes(check.checked_at, &check.active).await?;
                 }
-                () = self.follower.gone() => return Err(Ended),
+                () = self.follower.gone() => return Err(StreamEnded),
             }
         }
     }
 
     /// Sends an event if it matches the filter.
-    async fn send(&self, event: &ApiEvent) -> Result<(), Ended> {
+    async fn send(&self, event: &ApiEvent) -> Result<(), StreamEnded> {
         if self.filter.wants(event) && !self.follower.tell(event).await {
-            return Err(Ended);
+            return Err(StreamEnded);
         }
         Ok(())
     }
 
-    async fn send_alert_changes(&mut self, at: i64, current: &[ApiAlert]) -> Result<(), Ended> {
+    async fn send_alert_changes(&mut self, at: i64, current: &[ApiAlert]) -> Result<(), StreamEnded> {
         for event in self.sent_alerts.update(at, current) {
             self.send(&event).await?;
         }
@@ -212,7 +220,7 @@ impl Subscription {
     }
 
     /// Tells the client why its stream ends, whatever its filter is.
-    async fn send_final_event(&self, error: RecvError) -> Result<(), Ended> {
+    async fn send_final_event(&self, error: RecvError) -> StreamEnded {
         let (cause, text) = match error {
             RecvError::Lagged(missed) => {
                 ("slow", format!("{missed} events were dropped because this client read them too slowly"))
@@ -220,7 +228,7 @@ impl Subscription {
             RecvError::Closed => ("stopping", "the daemon is stopping".to_owned()),
         };
         self.follower.tell(&ApiEvent::of_end(Clock::new().now().wall.0, cause, text)).await;
-        Err(Ended)
+        StreamEnded
     }
 }
 

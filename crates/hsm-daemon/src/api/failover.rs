@@ -56,14 +56,14 @@ fn standby_problem(view: &View) -> Problem {
     Problem::new(ErrorKind::Standby, text)
 }
 
-fn handle(context: &Context) -> Result<&Handle, Problem> {
+fn failover_handle(context: &Context) -> Result<&Handle, Problem> {
     let text = "failover is off; set `failover on` in coordinatool.conf to run a standby daemon";
     context.failover.as_ref().ok_or_else(|| Problem::new(ErrorKind::Conflict, text))
 }
 
 /// `GET /api/v1/hsm/failover`
 pub(super) async fn status(State(context): State<Context>) -> ApiResult {
-    Ok(good(StatusCode::OK, &handle(&context)?.view.borrow().status))
+    Ok(good(StatusCode::OK, &failover_handle(&context)?.view.borrow().status))
 }
 
 /// `POST /api/v1/hsm/switchover`: `{"to": NAME}`. Responds when the next daemon is serving.
@@ -72,16 +72,17 @@ pub(super) async fn status(State(context): State<Context>) -> ApiResult {
 /// The switchover is not undone in either case.
 pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let Switchover { to } = body::parse(&bytes)?;
-    let Handle { mut view, switchovers } = handle(&context)?.clone();
-    let started = Instant::now();
+    let Handle { mut view, switchovers } = failover_handle(&context)?.clone();
+    let started_at = Instant::now();
     let before = view.borrow().status.clone();
 
-    let (reply, chosen) = oneshot::channel();
-    // If the send fails, the reply channel is dropped, which is handled below.
+    // The active term chooses the standby and stops. A standby drops the request, and with it `reply`.
+    let (reply, choice) = oneshot::channel();
     let _ = switchovers.send(SwitchoverRequest { who: caller.to_string(), to, reply }).await;
-    let chosen = chosen.await.map_err(|_| standby_problem(&view.borrow()))?;
-    let chosen = chosen.map_err(|error| Problem::new(ErrorKind::Conflict, error))?;
+    let Ok(choice) = choice.await else { return Err(standby_problem(&view.borrow())) };
+    let chosen = choice.map_err(|error| Problem::new(ErrorKind::Conflict, error))?;
 
+    // The next term has a higher epoch, whichever daemon serves it.
     let next_term = view.wait_for(|view| view.status.serving && view.status.epoch > before.epoch);
     let Ok(Ok(after)) = tokio::time::timeout(SWITCHOVER_TIMEOUT, next_term).await else {
         let seconds = SWITCHOVER_TIMEOUT.as_secs();
@@ -98,7 +99,7 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
         let text = format!("{chosen} did not take over, and {to} is active instead; see the log of {chosen}");
         return Err(Problem::new(ErrorKind::Internal, text));
     }
-    let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let took_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
     Ok(good(
         StatusCode::OK,
         SwitchedOver { from: before.name, to, epoch: epoch.unwrap_or_default(), took_ms },

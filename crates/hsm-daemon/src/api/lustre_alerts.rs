@@ -19,10 +19,12 @@ const SECOND_DAEMON_ALERT_DURATION: Duration = Duration::from_secs(3600);
 pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();
 
-    if let Some(period) = &health.unregistered
-        && (period.error.is_some() || now.saturating_duration_since(period.since) >= REGISTRATION_GRACE)
+    if let Some(unregistered) = &health.unregistered
+        && (unregistered.error.is_some()
+            || now.saturating_duration_since(unregistered.since) >= REGISTRATION_GRACE)
     {
-        let cause = period.error.as_deref().unwrap_or("an MDT is not responding");
+        // Without an error, the first attempt to register is still waiting.
+        let cause = unregistered.error.as_deref().unwrap_or("an MDT is not responding");
         let text = format!(
             "the daemon is not registered as a copytool, so new requests stay queued on the MDTs: {cause}"
         );
@@ -38,7 +40,7 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
         alerts.push(alert::new(Severity::Critical, AlertKind::CoordinatorStopped, &mdt, text, None));
     }
 
-    if let Some((other, refused_at)) = &health.refused
+    if let Some((other, refused_at)) = &health.refused_daemon
         && now.saturating_duration_since(*refused_at) < SECOND_DAEMON_ALERT_DURATION
     {
         let text =
@@ -46,7 +48,7 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
         alerts.push(alert::new(Severity::Warning, AlertKind::SecondDaemon, other.host(), text, None));
     }
 
-    if let Some(cause) = &health.unguarded {
+    if let Some(cause) = &health.guard_error {
         let text = format!("protection against a second daemon for {fsname} is not active: {cause}");
         alerts.push(alert::new(Severity::Warning, AlertKind::Unguarded, "", text, None));
     }
@@ -68,7 +70,7 @@ mod tests {
             ..Health::default()
         };
         let refused =
-            Health { refused: Claim::parse("host=hsm2,pid=9").zip(Some(since)), ..Health::default() };
+            Health { refused_daemon: Claim::parse("host=hsm2,pid=9").zip(Some(since)), ..Health::default() };
         let cases = [
             (Health::default(), 0, None),
             (unregistered(None), 4, None),
@@ -82,7 +84,7 @@ mod tests {
             (refused.clone(), 3599, Some(("second_daemon", "hsm2 (pid 9)"))),
             (refused, 3600, None),
             (
-                Health { unguarded: Some("read-only".into()), ..Health::default() },
+                Health { guard_error: Some("read-only".into()), ..Health::default() },
                 0,
                 Some(("unguarded", "read-only")),
             ),

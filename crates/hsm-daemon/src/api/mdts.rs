@@ -9,7 +9,7 @@ use std::time::Duration;
 use coordinatool_hsm_core::Coordinator;
 use coordinatool_hsm_core::listing::{BySequence, ListCursor};
 use coordinatool_hsm_core::ops::{MdtLoad, Top};
-use coordinatool_lustre::tunables::Remark;
+use coordinatool_lustre::tunables::MdtWarning;
 
 use super::Context;
 use crate::handle::Stopping;
@@ -23,7 +23,7 @@ pub(super) struct Mdts {
     /// Request counts by MDT and action.
     pub loads: Vec<MdtLoad>,
     /// Conditions that stop MDTs from sending requests.
-    pub obstacles: Vec<Remark>,
+    pub obstacles: Vec<MdtWarning>,
 }
 
 impl Mdts {
@@ -34,7 +34,7 @@ impl Mdts {
 }
 
 /// Counts all requests by FID sequence, in steps short enough for the main loop.
-async fn count(context: &Context) -> Result<BySequence, Stopping> {
+async fn count_by_fid_sequence(context: &Context) -> Result<BySequence, Stopping> {
     let mut counts = BySequence::new();
     let mut next = Some(ListCursor::default());
     while let Some(from) = next {
@@ -57,35 +57,36 @@ pub(super) async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> 
     context.intake.known_mdts(&sequences)
 }
 
-/// Collects the current per-MDT counts and obstacles.
+/// Counts the requests of each MDT, and finds the obstacles: settings that keep an MDT from sending more.
 ///
 /// Requests whose MDT is not found within `MDT_LOOKUP_TIMEOUT` are counted under the MDT `None`, and are left
 /// out of the check for obstacles.
 pub(super) async fn gather(context: &Context) -> Result<Mdts, Stopping> {
-    let in_daemon = count(context).await?;
-    let on_mdts = context.core.query(|core, _| core.waiting_at_mdts().clone()).await?;
-    let sequences =
-        in_daemon.keys().map(|(seq, _)| *seq).chain(on_mdts.keys().map(|(seq, _)| *seq)).collect();
-    let mdt_indexes = mdt_indexes(context, sequences).await;
+    let in_daemon = count_by_fid_sequence(context).await?;
+    let waiting_at_mdts = context.core.query(|core, _| core.waiting_at_mdts().clone()).await?;
+    let sequences = in_daemon.keys().chain(waiting_at_mdts.keys()).map(|(sequence, _)| *sequence).collect();
+    let mdt_of_sequence = mdt_indexes(context, sequences).await;
 
-    // `given` counts the requests that each MDT has sent, which its `max_requests` limits.
+    // Sum up by MDT and action. An MDT's `max_requests` limits the total that it has sent to this daemon.
     let mut loads: BTreeMap<(Option<u32>, &str), MdtLoad> = BTreeMap::new();
-    let mut given: BTreeMap<u32, u64> = BTreeMap::new();
-    for (&(seq, action), states) in &in_daemon {
-        let mdt = mdt_indexes.get(&seq).copied();
+    let mut sent_by_mdt: BTreeMap<u32, u64> = BTreeMap::new();
+    for (&(sequence, action), states) in &in_daemon {
+        let mdt = mdt_of_sequence.get(&sequence).copied();
         let load = loads.entry((mdt, action.name())).or_default();
         for (state, count) in states {
             *load.states.entry(state.name().to_owned()).or_insert(0) += count;
             if let Some(mdt) = mdt {
-                *given.entry(mdt).or_insert(0) += count;
+                *sent_by_mdt.entry(mdt).or_insert(0) += count;
             }
         }
     }
-    for (&(seq, action), count) in &on_mdts {
-        loads.entry((mdt_indexes.get(&seq).copied(), action.name())).or_default().at_mdt += count;
+    for (&(sequence, action), count) in &waiting_at_mdts {
+        let mdt = mdt_of_sequence.get(&sequence).copied();
+        loads.entry((mdt, action.name())).or_default().at_mdt += count;
     }
 
     let loads =
         loads.into_iter().map(|((mdt, action), load)| MdtLoad { mdt, action: action.to_owned(), ..load });
-    Ok(Mdts { loads: loads.collect(), obstacles: context.intake.obstacles(&given) })
+    let reconciler = &context.intake;
+    Ok(Mdts { loads: loads.collect(), obstacles: reconciler.obstacles(&sent_by_mdt) })
 }

@@ -12,7 +12,7 @@ use coordinatool_hsm_core::ops::{
 use coordinatool_hsm_core::views::{Find, HistoryQuery};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_http::envelope::good;
-use coordinatool_lustre::tunables::Remark;
+use coordinatool_lustre::tunables::MdtWarning;
 use lustreapi_sys::Fid;
 use serde::Deserialize;
 
@@ -74,7 +74,7 @@ async fn at_mdt(context: &Context, fid: Fid) -> Option<AtMdt> {
     // A request that the MDT has already sent is not held up there.
     let mdt = super::mdts::mdt_indexes(context, [fid.seq].into()).await.get(&fid.seq).copied();
     let mdts = super::mdts::gather(context).await.unwrap_or_default();
-    let affects_file = |remark: &&Remark| !started && (mdt.is_none() || remark.mdt() == mdt);
+    let affects_file = |warning: &&MdtWarning| !started && (mdt.is_none() || warning.mdt() == mdt);
     let obstacles = mdts.obstacles.iter().filter(affects_file).map(ToString::to_string).collect();
     Some(AtMdt { action: action.name().to_owned(), started, obstacles })
 }
@@ -170,14 +170,16 @@ pub(super) async fn dead_letters(
     };
     let select = select.to_core().map_err(invalid)?;
 
-    let mut letters: Vec<DeadLetter> = Vec::new();
-    let mut after = Some(0);
-    while let Some(from) = after {
+    // Read the list in parts, so that a long one does not block the main loop.
+    let includes_retrying = parameters.trying;
+    let mut failed_requests: Vec<DeadLetter> = Vec::new();
+    let mut next_position = Some(0);
+    while let Some(position) = next_position {
         let select = select.clone();
-        let part = move |core: &Coordinator, _| core.letters_part(from, &select, parameters.trying);
-        let (part, next) = context.core.query(part).await?;
-        letters.extend(part.iter().map(DeadLetter::from));
-        after = next;
+        let read_part = move |core: &Coordinator, _| core.letters_part(position, &select, includes_retrying);
+        let (part, position_after_part) = context.core.query(read_part).await?;
+        failed_requests.extend(part.iter().map(DeadLetter::from));
+        next_position = position_after_part;
     }
-    Ok(good(StatusCode::OK, letters))
+    Ok(good(StatusCode::OK, failed_requests))
 }

@@ -156,7 +156,7 @@ async fn process_upload(
             Ok(Some(part)) => send_steps(core, id, session.push(&part)).await?,
             Ok(None) => {
                 let (steps, tunables) = session.end();
-                if let Some(timeout) = reconciler.learn(&tunables) {
+                if let Some(timeout) = reconciler.record_tunables(&tunables) {
                     core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
                 }
                 break steps;
@@ -169,7 +169,7 @@ async fn process_upload(
 
     let reply = reply.await.map_err(|_| Stopping)?;
     if let OperatorReply::Reconciled(report) = &reply {
-        session.conclude(report);
+        session.record_report(report);
     }
     Ok(reply)
 }

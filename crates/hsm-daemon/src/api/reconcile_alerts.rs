@@ -18,7 +18,7 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
     let mut alerts = Vec::new();
     for predecessor in &condition.predecessors {
         alerts.extend(unreconciled_alert(predecessor, condition));
-        if let Some(text) = registration_text(predecessor, condition.has_source, fsname) {
+        if let Some(text) = registration_text(predecessor, condition.has_listing_source, fsname) {
             alerts.push(warning(AlertKind::PredecessorRegistered, &predecessor.host, text, None));
         }
     }
@@ -42,7 +42,7 @@ pub(super) fn reconcile_alerts(condition: &Condition, fsname: &str) -> Vec<HsmAl
 
 /// Returns the action that reconciles from the configured source, or from an upload if there is none.
 fn reconcile_again(condition: &Condition) -> SuggestedAction {
-    if condition.has_source {
+    if condition.has_listing_source {
         SuggestedAction::Reconcile
     } else {
         SuggestedAction::ReconcileManually { adopt: None }
@@ -52,13 +52,13 @@ fn reconcile_again(condition: &Condition) -> SuggestedAction {
 /// Returns the alert for a predecessor whose requests no automatic reconciliation is going to adopt.
 fn unreconciled_alert(predecessor: &Predecessor, condition: &Condition) -> Option<HsmAlert> {
     let is_source_working =
-        condition.has_source && condition.failure.is_none() && !condition.lacks_request_list;
+        condition.has_listing_source && condition.failure.is_none() && !condition.lacks_request_list;
     if predecessor.is_reconciled || is_source_working {
         return None;
     }
 
     let host = &predecessor.host;
-    let fix = if condition.has_source {
+    let fix = if condition.has_listing_source {
         "The configured source has not provided hsm.active_requests and hsm.agents; fix it, or reconcile \
          manually"
     } else {
@@ -84,7 +84,7 @@ fn unobserved_mdt_alert(mdt: &str, last_observer: Option<&str>, observer_errors:
 
 /// Returns the alert for a daemon with `failover on` whose successor could not read the MDTs' lists.
 pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
-    if condition.has_source || !condition.has_lustre {
+    if condition.has_listing_source || !condition.has_lustre {
         return None;
     }
     let text = "`failover` is on, but the daemon cannot read the MDTs' request lists. After a takeover, the \
@@ -94,9 +94,9 @@ pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
 }
 
 /// Returns the alert text for a predecessor whose mount is registered as a copytool, still or again. Returns
-/// `None` otherwise, and if its client UUID is unknown. `has_source` means that the daemon can read the MDTs'
-/// listings by itself.
-fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) -> Option<String> {
+/// `None` otherwise, and if its client UUID is unknown. `has_listing_source` means that the daemon can read
+/// the MDTs' listings by itself.
+fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname: &str) -> Option<String> {
     let host = &predecessor.host;
     let uuid = predecessor.uuid.as_deref()?;
     let fix = format!(
@@ -106,7 +106,8 @@ fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) 
 
     match predecessor.registration {
         Registration::Present => {
-            let effect = if has_source {
+            // Reconciliation adopts these requests from a listing, which has only the start of their data.
+            let effect = if has_listing_source {
                 "arrive late and with truncated data"
             } else {
                 "are stuck until you reconcile"
@@ -116,12 +117,15 @@ fn registration_text(predecessor: &Predecessor, has_source: bool, fsname: &str) 
                  send to it {effect}, and an MDT can block on it. {fix}"
             ))
         }
-        Registration::Returned => Some(format!(
+        Registration::RegisteredAgain => Some(format!(
             "the mount of the previous daemon on {host} has registered a copytool again, and its requests \
              are not adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is \
              another copytool, restart this daemon to clear the alert"
         )),
-        Registration::Unknown | Registration::Ending | Registration::Gone | Registration::Replaced => None,
+        Registration::Unknown
+        | Registration::MissingOnce
+        | Registration::Gone
+        | Registration::ReplacedByOwn => None,
     }
 }
 
@@ -132,7 +136,7 @@ fn unadopted_action(unadopted: &Unadopted, condition: &Condition) -> Option<Sugg
         Unadopted::OwnUuidUnknown | Unadopted::UnknownClient { .. } => {
             Some(SuggestedAction::ReconcileManually { adopt: Some(AdoptOption::All) })
         }
-        Unadopted::Undecided(_) | Unadopted::Departing(_) => Some(reconcile_again(condition)),
+        Unadopted::MdtQueryFailed(_) | Unadopted::DepartureUnconfirmed(_) => Some(reconcile_again(condition)),
         Unadopted::OtherArchives(_) => None,
     }
 }
@@ -147,7 +151,7 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
             "{STUCK}, because the daemon cannot read /sys/fs/lustre/llite/*/uuid; if no other copytool is \
              registered, adopt all requests"
         ),
-        Unadopted::Undecided(count) => format!(
+        Unadopted::MdtQueryFailed(count) => format!(
             "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and \
              reconcile again"
         ),
@@ -155,7 +159,7 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
             "the previous daemon has requests for archives that this daemon does not serve ({count} in \
              all); add their `archive_id` and restart, or cancel them with `lfs hsm_cancel`"
         ),
-        Unadopted::Departing(uuid) => format!(
+        Unadopted::DepartureUnconfirmed(uuid) => format!(
             "the copytool on client {uuid} has active requests but is not registered; they are adopted if \
              a reconciliation at least 5 s later confirms that"
         ),
@@ -174,10 +178,10 @@ mod tests {
 
     #[test]
     fn failover_needs_a_source_of_listings_unless_there_is_no_lustre() {
-        for (has_lustre, has_source, is_alert) in
+        for (has_lustre, has_listing_source, is_alert) in
             [(true, false, true), (true, true, false), (false, false, false)]
         {
-            let condition = Condition { has_lustre, has_source, ..Condition::default() };
+            let condition = Condition { has_lustre, has_listing_source, ..Condition::default() };
             assert_eq!(failover_source_alert(&condition).is_some(), is_alert);
         }
     }
@@ -186,8 +190,8 @@ mod tests {
     fn a_takeover_is_an_alert_only_if_no_listing_will_recover_it() {
         let predecessors = Predecessors::default();
         predecessors.add("a", "hsm1");
-        let condition = |has_source, failure: Option<&str>| Condition {
-            has_source,
+        let condition = |has_listing_source, failure: Option<&str>| Condition {
+            has_listing_source,
             failure: failure.map(str::to_owned),
             predecessors: predecessors.list(),
             ..Condition::default()

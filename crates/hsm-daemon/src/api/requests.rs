@@ -74,7 +74,7 @@ pub(super) async fn requests(
     tokio::spawn(async move {
         // If the client disconnects or the daemon stops, the response is truncated, which HTTP lets the
         // client detect.
-        let _ = write(&context, &select, parameters.state.as_deref(), parameters.limit, &send).await;
+        let _ = write_requests(&context, &select, parameters.state.as_deref(), parameters.limit, &send).await;
     });
     let body = Body::from_stream(ReceiverStream::new(receive));
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
@@ -96,7 +96,7 @@ async fn send(out: &Sender<Chunk>, chunk: Chunk) -> Result<(), Aborted> {
 ///
 /// `limit` counts the requests that match both `select` and `state`. Aborts in the middle of the JSON text if
 /// the client disconnects or reads nothing for `IDLE_TIMEOUT`, or if the daemon stops.
-async fn write(
+async fn write_requests(
     context: &Context,
     select: &views::Select,
     state: Option<&str>,

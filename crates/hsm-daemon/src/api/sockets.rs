@@ -119,7 +119,7 @@ impl Api {
     pub fn serve(&mut self, shell: &Rc<Shell>, parts: DaemonParts) -> io::Result<()> {
         let (core, calls) = CoreHandle::new();
         tokio::task::spawn_local(calls.run(Rc::clone(shell)));
-        self.serve_through(core, parts, shell.query(|_, now| now.wall), None)
+        self.start_thread(core, parts, shell.query(|_, now| now.wall), None)
     }
 
     /// Returns the address of `api_listen`. Call this before the API is served.
@@ -127,11 +127,12 @@ impl Api {
         self.remote.as_ref()?.0.address()
     }
 
-    /// Like [`Api::serve`], for a daemon whose coordinator is replaced in each term.
+    /// Starts the thread that serves the Unix socket, the metrics port and `api_listen`, unless none is
+    /// bound.
     ///
-    /// `core` leads to the coordinator of the current term. The sockets move to the API thread, so a second
-    /// call does nothing.
-    pub(crate) fn serve_through(
+    /// `core` leads to the coordinator of the current term, and `started` is the daemon's start time. The
+    /// sockets move to the API thread, so a second call does nothing.
+    pub(crate) fn start_thread(
         &mut self,
         core: CoreHandle,
         parts: DaemonParts,

@@ -14,7 +14,7 @@ use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
 use coordinatool_http::envelope::good;
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
-use coordinatool_lustre::tunables::Remark;
+use coordinatool_lustre::tunables::MdtWarning;
 use serde_json::Value;
 
 use super::lustre_alerts::lustre_alerts;
@@ -29,14 +29,15 @@ const TAGS: usize = 20;
 
 /// The state that the alerts need besides the status.
 struct AlertInputs {
-    given_up: u64,
+    failed_permanently: u64,
     operator_lock: Lock,
     paused: Vec<CorePaused>,
-    missing: MissingCopies,
-    unconfirmed: MissingCopies,
+    missing_copies: MissingCopies,
+    unconfirmed_copies: MissingCopies,
     waiting_at_mdts: u64,
-    refused: Vec<(String, String)>,
-    unresponsive: Vec<UnresponsiveMover>,
+    /// The id and the address of each mover.
+    refused_movers: Vec<(String, String)>,
+    unresponsive_movers: Vec<UnresponsiveMover>,
 }
 
 /// Returns the status without queues, movers and alerts. It is read in a single step of the main loop, so
@@ -48,8 +49,9 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
         let overview = core.overview(now);
         let drain = core.drain();
         let paused = core.paused_archives();
-        let (given_up, dead_letters) = core.letter_counts();
-        let (kept, most) = core.history_kept();
+        let (failed_permanently, failed) = core.letter_counts();
+        let (history_length, history_capacity) = core.history_kept();
+        let cancels_in_progress = core.orders();
 
         let status = ApiStatus {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -61,23 +63,31 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
             running: Counts::from(counters.running),
             done: Counts::from(counters.done),
             counters,
-            dead_letters,
-            history: History { kept: kept as u64, most: most as u64 },
+            dead_letters: failed,
+            history: History { kept: history_length as u64, most: history_capacity as u64 },
+            // The requests that no connected mover may run.
             stranded: core.stranded().iter().map(Stranded::from).collect(),
             paused: paused.iter().map(PausedArchive::from).collect(),
-            orders: core.orders().iter().map(|(_, order)| CancelReport::new(order, now.wall)).collect(),
+            orders: cancels_in_progress
+                .iter()
+                .map(|(_, cancel)| CancelReport::new(cancel, now.wall))
+                .collect(),
             ..ApiStatus::default()
         };
 
         let inputs = AlertInputs {
-            given_up,
+            failed_permanently,
             operator_lock: drain.lock,
             paused,
-            missing: core.missing_copies(),
-            unconfirmed: core.unconfirmed_copies(),
+            missing_copies: core.missing_copies(),
+            unconfirmed_copies: core.unconfirmed_copies(),
             waiting_at_mdts: core.waiting_at_mdts().values().sum(),
-            refused: core.refused_movers(now).into_iter().map(|refused| (refused.id, refused.peer)).collect(),
-            unresponsive: core.unresponsive_movers(),
+            refused_movers: core
+                .refused_movers(now)
+                .into_iter()
+                .map(|refused| (refused.id, refused.peer))
+                .collect(),
+            unresponsive_movers: core.unresponsive_movers(),
         };
         (status, inputs)
     })
@@ -126,9 +136,9 @@ fn drop_clocks(value: &mut Value) {
 }
 
 /// Returns the severity and text of an obstacle. It is critical if the MDT sends no requests at all.
-fn obstacle(remark: &Remark) -> (Severity, String) {
-    let is_off = matches!(remark, Remark::NotEnabled(..) | Remark::NoAgent(_));
-    (if is_off { Severity::Critical } else { Severity::Warning }, remark.to_string())
+fn obstacle(warning: &MdtWarning) -> (Severity, String) {
+    let is_off = matches!(warning, MdtWarning::NotEnabled(..) | MdtWarning::NoAgent(_));
+    (if is_off { Severity::Critical } else { Severity::Warning }, warning.to_string())
 }
 
 /// Collects the current status, without individual requests.
@@ -163,20 +173,23 @@ fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity
         counters: &status.counters,
         movers: &status.movers,
         top: &status.top,
-        given_up: inputs.given_up,
+        given_up: inputs.failed_permanently,
         stranded: &status.stranded,
         paused: &inputs.paused,
         now: Wall(status.now),
-        missing: (inputs.missing.count, &inputs.missing.files),
+        missing: (inputs.missing_copies.count, &inputs.missing_copies.files),
         waiting_at_mdts: inputs.waiting_at_mdts,
-        refused: &inputs.refused,
+        refused: &inputs.refused_movers,
         obstacles,
     });
 
     found.extend(status.holds.iter().flatten().map(|hold| hold.hsm_alert(status.now)));
-    found.extend(inputs.unresponsive.iter().map(alerts::unresponsive_mover));
+    found.extend(inputs.unresponsive_movers.iter().map(alerts::unresponsive_mover));
     found.extend(alerts::from_store(&status.store));
-    found.extend(alerts::unconfirmed_copies(inputs.unconfirmed.count, &inputs.unconfirmed.files));
+    found.extend(alerts::unconfirmed_copies(
+        inputs.unconfirmed_copies.count,
+        &inputs.unconfirmed_copies.files,
+    ));
     found
 }
 

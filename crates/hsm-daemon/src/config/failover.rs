@@ -5,12 +5,18 @@ use super::{Lustre, Redis, Settings, StoreKind};
 /// A mover must notice a silent daemon and reach its successor well within its lease.
 const MIN_TIMEOUTS_PER_LEASE: u32 = 3;
 
-/// Returns the errors and the warnings.
-pub(super) fn check(settings: &Settings) -> (Vec<String>, Vec<String>) {
+#[derive(Debug)]
+pub(super) struct FailoverFindings {
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+/// Checks that the other settings suit `failover on`. Finds nothing if failover is off.
+pub(super) fn check(settings: &Settings) -> FailoverFindings {
     let mut errors = Vec::new();
     let mut warnings = Vec::new();
     if !settings.failover.enabled {
-        return (errors, warnings);
+        return FailoverFindings { errors, warnings };
     }
 
     if settings.redis != Redis::Configured || !matches!(settings.store, StoreKind::Auto | StoreKind::Redis) {
@@ -21,6 +27,7 @@ pub(super) fn check(settings: &Settings) -> (Vec<String>, Vec<String>) {
         );
     }
 
+    // A mover must notice a silent daemon and reach its successor before its lease expires.
     if settings.hsm.lease < settings.failover.timeout * MIN_TIMEOUTS_PER_LEASE {
         warnings.push(format!(
             "movers may stop their running requests during a takeover; set lease_ms and client_grace_ms to \
@@ -38,7 +45,7 @@ pub(super) fn check(settings: &Settings) -> (Vec<String>, Vec<String>) {
                 .to_owned(),
         );
     }
-    (errors, warnings)
+    FailoverFindings { errors, warnings }
 }
 
 #[cfg(test)]
@@ -63,7 +70,11 @@ mod tests {
             settings.failover.enabled = true;
             change(&mut settings);
             let found = check(&settings);
-            assert_eq!((found.0.len(), found.1.len()), (errors, warnings), "case {index}: {found:?}");
+            assert_eq!(
+                (found.errors.len(), found.warnings.len()),
+                (errors, warnings),
+                "case {index}: {found:?}"
+            );
         }
     }
 }

@@ -27,7 +27,7 @@ const MAX_ARCHIVE_IDS: usize = lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT
 impl Loader {
     /// Sets `key` to `value`, which comes from `place`.
     pub(super) fn set(&mut self, key: &'static str, value: &str, place: &str) -> Result<(), ValueError> {
-        self.places.insert(key, place.to_owned());
+        self.key_origins.insert(key, place.to_owned());
         if key.starts_with("redis_") {
             return self.redis.set(key, value, &mut self.settings);
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 /// Keys whose value is split into words with shell quoting rules.
-const SHELL_QUOTED: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
+const SHELL_QUOTED_KEYS: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
 /// Keys for which repeated lines accumulate. Their parsers reject contradictions.
 const CUMULATIVE: [&str; 7] =
     ["archive_id", "destination", "role", "limit_mover", "limit_hint", "limit_user", "redis_sentinel"];
@@ -14,7 +14,7 @@ const CUMULATIVE: [&str; 7] =
 const ONE_PER_FIRST_WORD: [&str; 4] =
     ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];
 /// Keys whose value is a single name, although their parsers accept spaces in it.
-const ONE_WORD: [&str; 7] = [
+const ONE_WORD_KEYS: [&str; 7] = [
     "client_id",
     "redis_host",
     "redis_user",
@@ -80,11 +80,12 @@ impl EarlierLines {
 /// literally.
 ///
 /// Also warns about numbers that are read as octal. Only the first finding is returned.
-pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
+pub(super) fn value_warning(key: &str, value: &str) -> Option<String> {
     if value.ends_with('\\') {
         return Some("the `\\` is part of the value: a line cannot be continued".to_owned());
     }
-    if SHELL_QUOTED.contains(&key) || (key, value) == ("redis_host", "\"\"") {
+    // Quotes do have a meaning in a shell command, and `redis_host ""` turns redis off.
+    if SHELL_QUOTED_KEYS.contains(&key) || (key, value) == ("redis_host", "\"\"") {
         return None;
     }
 
@@ -102,15 +103,15 @@ pub(super) fn of_value(key: &str, value: &str) -> Option<String> {
     if value.contains('$') || value.starts_with('~') {
         return Some(format!("`{value}` is used literally: variables and `~` are not expanded"));
     }
-    if ONE_WORD.contains(&key) && words.len() > 1 {
+    if ONE_WORD_KEYS.contains(&key) && words.len() > 1 {
         return Some(format!("`{value}` is used as one name, including the spaces"));
     }
 
-    pattern(key, &words).or_else(|| octal(key, &words))
+    pattern_warning(key, &words).or_else(|| octal_warning(key, &words))
 }
 
 /// Warns about wildcards and trailing colons, because tags and mover names are compared literally.
-fn pattern(key: &str, words: &[&str]) -> Option<String> {
+fn pattern_warning(key: &str, words: &[&str]) -> Option<String> {
     let names = match key {
         "archive_on_hosts" | "archive_on_hosts_ch" => words,
         "limit_mover" | "role" | "share_weight" => words.get(..1)?,
@@ -126,7 +127,7 @@ fn pattern(key: &str, words: &[&str]) -> Option<String> {
 }
 
 /// Warns about numbers with a leading zero. As in C, `010` means 8.
-fn octal(key: &str, words: &[&str]) -> Option<String> {
+fn octal_warning(key: &str, words: &[&str]) -> Option<String> {
     let numbers = match key {
         "archive_on_hosts" | "role" | "locator" => return None,
         "archive_on_hosts_ch" => words.get(1..2)?,
@@ -134,12 +135,12 @@ fn octal(key: &str, words: &[&str]) -> Option<String> {
         // Each of its two times can have a unit.
         "batch_archives_slices_sec" => {
             let mut plain_numbers = words.iter().filter(|word| !is_duration_with_unit(key, &[word]));
-            return plain_numbers.find_map(|word| octal_warning(word));
+            return plain_numbers.find_map(|word| octal_word_warning(word));
         }
         _ if NEVER_OCTAL.contains(&key) || is_duration_with_unit(key, words) => return None,
         _ => words,
     };
-    numbers.iter().flat_map(|word| word.split(',')).find_map(octal_warning)
+    numbers.iter().flat_map(|word| word.split(',')).find_map(octal_word_warning)
 }
 
 /// A duration with a unit is always decimal.
@@ -151,7 +152,7 @@ fn is_duration_with_unit(key: &str, words: &[&str]) -> bool {
 }
 
 /// Returns a warning if the number in `word` has another value than it would have as a decimal number.
-fn octal_warning(word: &str) -> Option<String> {
+fn octal_word_warning(word: &str) -> Option<String> {
     let number = word.strip_prefix("max=").or_else(|| word.strip_prefix("rate=")).unwrap_or(word);
     let digits = &number[..number.bytes().take_while(u8::is_ascii_digit).count()];
     let octal = u64::from_str_radix(digits.strip_prefix('0')?, 8).ok()?;
@@ -169,13 +170,15 @@ mod tests {
 
     #[test]
     fn a_unit_on_one_time_does_not_hide_that_the_other_is_octal() {
-        assert!(octal("batch_archives_slices_sec", &["0300", "1h"]).is_some());
-        assert!(octal("batch_archives_slices_sec", &["010s", "3600"]).is_none());
+        assert!(octal_warning("batch_archives_slices_sec", &["0300", "1h"]).is_some());
+        assert!(octal_warning("batch_archives_slices_sec", &["010s", "3600"]).is_none());
     }
 
     #[test]
     fn all_keys_named_here_exist() {
-        for key in [&SHELL_QUOTED[..], &CUMULATIVE, &ONE_PER_FIRST_WORD, &ONE_WORD, &NEVER_OCTAL].concat() {
+        for key in
+            [&SHELL_QUOTED_KEYS[..], &CUMULATIVE, &ONE_PER_FIRST_WORD, &ONE_WORD_KEYS, &NEVER_OCTAL].concat()
+        {
             assert!(keys::find(key).is_some(), "{key}");
         }
     }

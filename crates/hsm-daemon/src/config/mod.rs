@@ -106,7 +106,7 @@ pub(super) struct Examined {
     /// The errors. If there are any, the warnings are appended.
     pub(super) problems: Vec<Problem>,
     /// Where each key was last set.
-    pub(super) places: BTreeMap<&'static str, String>,
+    pub(super) key_origins: BTreeMap<&'static str, String>,
 }
 
 /// Loads the whole configuration, continuing after errors.
@@ -132,7 +132,7 @@ struct Loader {
     record: record::Settings,
     /// `lustre none` was set explicitly.
     lustre_none: bool,
-    places: BTreeMap<&'static str, String>,
+    key_origins: BTreeMap<&'static str, String>,
     notes: Vec<Note>,
     /// The warnings about single lines, variables and options. They are also in `notes`.
     line_warnings: Vec<Problem>,
@@ -140,13 +140,13 @@ struct Loader {
 }
 
 impl Loader {
-    fn problem(&mut self, place: &str, message: impl Into<String>) {
+    fn add_error(&mut self, place: &str, message: impl Into<String>) {
         self.problems.push(Problem::at(place, message));
     }
 
     /// Reports an error at the place where `key` was set.
-    fn problem_with_key(&mut self, key: &str, message: impl fmt::Display) {
-        let place = self.places.get(key).map_or(key, String::as_str);
+    fn add_error_at_key(&mut self, key: &str, message: impl fmt::Display) {
+        let place = self.key_origins.get(key).map_or(key, String::as_str);
         self.problems.push(Problem::at(place, format!("{key}: {message}")));
     }
 
@@ -169,7 +169,7 @@ impl Loader {
                 return;
             }
             Err(error) => {
-                return self.problem(&file_name, format!("cannot read the configuration file: {error}"));
+                return self.add_error(&file_name, format!("cannot read the configuration file: {error}"));
             }
         };
 
@@ -187,7 +187,7 @@ impl Loader {
             LineKind::Pair { key, value } => (key, value),
             LineKind::Bare { key } => (key, ""),
             LineKind::NotText => {
-                return self.problem(place, "this line is not valid UTF-8; save the file as UTF-8");
+                return self.add_error(place, "this line is not valid UTF-8; save the file as UTF-8");
             }
         };
         let Some(key) = keys::find(name) else {
@@ -200,14 +200,15 @@ impl Loader {
         // Movers read the same file. Their keys are not applied here, but they get the same warnings.
         if key.owner != Owner::Client {
             if let Err(error) = self.set(key.name, value, place) {
-                return self.problem(place, format!("{}: {error}", key.name));
+                return self.add_error(place, format!("{}: {error}", key.name));
             }
+            // The notes are shown only for a valid configuration.
             if self.problems.is_empty() {
                 self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
             }
         }
 
-        let warnings = [lints::of_value(key.name, value), earlier.record(line.number, key.name, value)];
+        let warnings = [lints::value_warning(key.name, value), earlier.record(line.number, key.name, value)];
         for warning in warnings.into_iter().flatten() {
             self.warn_at(place, format!("{}: {warning}", key.name));
         }
@@ -218,24 +219,25 @@ impl Loader {
             let Some(name) = key.env else { continue };
             let Some(value) = sources.env(name) else { continue };
             let Some(value) = value.to_str() else {
-                self.problem(name, "the value is not valid UTF-8");
+                self.add_error(name, "the value is not valid UTF-8");
                 continue;
             };
             match self.set(key.name, value, name) {
                 Ok(()) => self.notes.push(Note::Info(format!("environment: {name} set to '{value}'"))),
-                Err(error) => self.problem(name, error.to_string()),
+                Err(error) => self.add_error(name, error.to_string()),
             }
         }
     }
 
-    fn option(&mut self, key: &'static str, option: &str, value: &str) {
+    fn set_from_option(&mut self, key: &'static str, option: &str, value: &str) {
         if let Err(error) = self.set(key, value, option) {
-            self.problem(option, error.to_string());
+            self.add_error(option, error.to_string());
         }
     }
 
     /// Applies the command line. Call this after the file and the environment, whose values it overrides.
     fn read_options(&mut self, options: &Options) {
+        // Each row has the configuration key, the option that sets it, and the option's value.
         let texts = [
             ("host", "--host", options.host.as_deref()),
             ("port", "--port", options.port.as_deref()),
@@ -249,7 +251,7 @@ impl Loader {
         ];
         for (key, option, value) in texts {
             if let Some(value) = value {
-                self.option(key, option, value);
+                self.set_from_option(key, option, value);
             }
         }
 
@@ -262,7 +264,7 @@ impl Loader {
             self.archive_ids.clear();
         }
         for value in &options.archive {
-            self.option("archive_id", "--archive", value);
+            self.set_from_option("archive_id", "--archive", value);
         }
 
         // `--verbose` and `--quiet` move the log level relative to the configured one.
@@ -278,7 +280,7 @@ impl Loader {
             [mount] => {
                 if options.lustre.as_deref().is_some_and(|lustre| lustre.eq_ignore_ascii_case("none")) {
                     let text = "a mount point and `--lustre none` contradict each other; remove one of them";
-                    return self.problem(COMMAND_LINE, text);
+                    return self.add_error(COMMAND_LINE, text);
                 }
                 self.settings.lustre = Lustre::Mount(mount.clone());
             }
@@ -286,7 +288,7 @@ impl Loader {
                 let words: Vec<_> = more.iter().map(|path| path.display().to_string()).collect();
                 let text =
                     format!("unexpected argument `{}`: only one mount point can be given", words.join(" "));
-                self.problem(COMMAND_LINE, text);
+                self.add_error(COMMAND_LINE, text);
             }
         }
     }
@@ -302,9 +304,9 @@ impl Loader {
 
         if options.lustre.is_none() && !self.lustre_none {
             let text = "no mount point specified; give MOUNTPOINT, or use `--lustre none --fsname NAME`";
-            self.problem(COMMAND_LINE, text);
+            self.add_error(COMMAND_LINE, text);
         } else if self.settings.fsname.is_none() && self.problems.is_empty() {
-            self.problem(COMMAND_LINE, "`--lustre none` needs `--fsname NAME`");
+            self.add_error(COMMAND_LINE, "`--lustre none` needs `--fsname NAME`");
         }
     }
 
@@ -316,9 +318,9 @@ impl Loader {
         self.finish_timeouts();
         self.finish_outputs();
 
-        let (errors, warnings) = failover::check(&self.settings);
+        let failover::FailoverFindings { errors, warnings } = failover::check(&self.settings);
         for error in errors {
-            self.problem_with_key("failover", error);
+            self.add_error_at_key("failover", error);
         }
         self.notes.extend(warnings.into_iter().map(|text| Note::Warn(format!("failover: {text}"))));
 
@@ -328,20 +330,20 @@ impl Loader {
             self.problems.append(&mut self.line_warnings);
         }
         let loaded = Loaded { settings: self.settings, notes: self.notes };
-        Examined { loaded, problems: self.problems, places: self.places }
+        Examined { loaded, problems: self.problems, key_origins: self.key_origins }
     }
 
     fn finish_store(&mut self) {
         let (conflicts, warnings) = std::mem::take(&mut self.redis).finish(&mut self.settings);
         for Conflict { key, kind } in conflicts {
-            self.problem_with_key(key, kind);
+            self.add_error_at_key(key, kind);
         }
         self.notes.extend(warnings.into_iter().map(Note::Warn));
 
         if self.settings.store == StoreKind::Redis && self.settings.redis == Redis::Disabled {
             let text = "`store redis` needs a redis server, but `redis_host` is empty; remove one of the \
                         two settings";
-            self.problem("store", text);
+            self.add_error("store", text);
         }
     }
 

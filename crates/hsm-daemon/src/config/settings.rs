@@ -150,7 +150,8 @@ impl Default for Limits {
 
 impl Default for Settings {
     fn default() -> Self {
-        // The core's default is zero. A daemon must give its movers time to reconnect after a restart.
+        // `settle` is the time that movers get to reconnect and claim their running requests after a restart.
+        // The core's default is zero.
         let hsm = HsmConfig { settle: Duration::from_secs(12), ..HsmConfig::default() };
 
         Self {

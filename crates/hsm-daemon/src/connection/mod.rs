@@ -83,7 +83,7 @@ pub struct Connection {
     label: RefCell<String>,
     half_closed: Cell<bool>,
     close_reason: Cell<Option<&'static str>>,
-    probe: Cell<bool>,
+    is_probe_requested: Cell<bool>,
     /// The time limit of a failover term. It is checked before each write.
     tenure: Option<Tenure>,
 }
@@ -100,7 +100,7 @@ impl Connection {
             label: RefCell::new(label),
             half_closed: Cell::new(false),
             close_reason: Cell::new(None),
-            probe: Cell::new(false),
+            is_probe_requested: Cell::new(false),
             tenure: None,
         };
         if let Err(error) = connection.set_normal_keepalive() {
@@ -142,7 +142,7 @@ impl Connection {
             self.close_reason
                 .set(Some("it has closed its side of the connection, and another mover is using its id"));
         }
-        self.probe.set(true);
+        self.is_probe_requested.set(true);
         self.wake.notify_one();
     }
 

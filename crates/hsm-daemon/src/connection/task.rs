@@ -33,7 +33,7 @@ const SLICES_PER_YIELD: u32 = 4;
 const BAD_ITEMS_LOGGED: u64 = 10;
 
 /// After reading has stopped, the connection is closed if the peer accepts no output for this long.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
 const PROBE_DEAD_AFTER: Duration = Duration::from_millis(2000);
@@ -65,18 +65,19 @@ enum CloseCause {
 
 /// Serves one peer until its connection ends.
 ///
-/// The caller must have registered the connection with `Shell::connected`. `handshake` is the timeout for the
-/// peer's first message, not for TLS; zero disables it.
+/// The caller must have registered the connection with `Shell::connected`. A `first_message_timeout`
+/// of zero disables that timeout.
 pub async fn serve(
     shell: Rc<Shell>,
     connection: Rc<Connection>,
     peer: Address,
     names: Names,
     limits: Limits,
-    handshake: Duration,
+    first_message_timeout: Duration,
     inputs: Rc<Inputs>,
 ) {
     let conn = connection.id;
+    // The connection was registered with the peer's address. Its host name needs a reverse DNS lookup.
     let name = match peer {
         Address::Inet(peer) => names.of(peer).await,
         Address::Local(name) => name,
@@ -94,11 +95,15 @@ pub async fn serve(
         buffer_share: BufferShare::new(&inputs),
         inputs,
         may_have_message: false,
-        held: None,
+        deferred_message: None,
         turns: 0,
-        linger_until: None,
-        first_message_deadline: if handshake.is_zero() { None } else { Some(Instant::now() + handshake) },
-        probe_until: None,
+        flush_deadline: None,
+        first_message_deadline: if first_message_timeout.is_zero() {
+            None
+        } else {
+            Some(Instant::now() + first_message_timeout)
+        },
+        probe_ends_at: None,
     };
     let Err(cause) = task.run().await;
 
@@ -120,13 +125,13 @@ struct Task {
     /// The decoder may hold a complete message.
     may_have_message: bool,
     /// A message that must wait until the store has been recovered. Reading pauses until then.
-    held: Option<Message>,
+    deferred_message: Option<Message>,
     /// Turns since this task last yielded.
     turns: u32,
     /// Set once reading has stopped: the deadline by which the peer must accept more of the remaining output.
-    linger_until: Option<Instant>,
+    flush_deadline: Option<Instant>,
     first_message_deadline: Option<Instant>,
-    probe_until: Option<Instant>,
+    probe_ends_at: Option<Instant>,
 }
 
 impl Task {
@@ -140,7 +145,7 @@ impl Task {
             }
             // Another connection claims this mover's id. A probe shortens the TCP timeouts for a few seconds,
             // to find out whether this peer is still alive.
-            if self.connection.probe.take() {
+            if self.connection.is_probe_requested.take() {
                 self.begin_probe();
             }
 
@@ -149,16 +154,18 @@ impl Task {
                 // Yield, so that a fast reader of a long reply does not starve other tasks.
                 tokio::task::yield_now().await;
             }
-            if self.has_finished_lingering() {
+            if self.has_finished_flushing() {
                 return Err(CloseCause::Peer);
             }
 
-            // `held` is a message that had to wait for the recovery of the store.
-            if let Some(message) = self.held.take_if(|message| self.shell.takes_now(message)) {
+            // A message is deferred while the store is being recovered.
+            if let Some(message) = self.deferred_message.take_if(|message| self.shell.takes_now(message)) {
                 self.shell.handle(Event::Message { conn: self.connection.id, message });
             } else if self.may_read() && self.may_have_message {
                 self.take_turn().await;
-            } else if self.shell.store_is_behind() && self.linger_until.is_none() && !self.shell.stopping() {
+            } else if self.shell.store_is_behind() && self.flush_deadline.is_none() && !self.shell.stopping()
+            {
+                // Stop reading, so that peers cannot produce changes faster than the store writes them.
                 // Use a timeout, because the store may catch up between the check and the wait.
                 let _ = timeout(STORE_POLL_INTERVAL, self.shell.stored.notified()).await;
             } else if self.may_read() && self.connection.transport.holds_input() {
@@ -170,8 +177,8 @@ impl Task {
     }
 
     /// Returns whether reading has stopped, and the remaining output is sent or has timed out.
-    fn has_finished_lingering(&self) -> bool {
-        self.linger_until.is_some_and(|until| self.connection.all_sent() || Instant::now() >= until)
+    fn has_finished_flushing(&self) -> bool {
+        self.flush_deadline.is_some_and(|until| self.connection.all_sent() || Instant::now() >= until)
     }
 
     /// Handles some of the received messages, and yields if this peer has used up its turn.
@@ -190,11 +197,11 @@ impl Task {
         let deadline = self.deadline();
         tokio::select! {
             ready = self.connection.transport.readable(), if self.may_read() => {
-                ready.map_err(|error| self.failed(&error))?;
+                ready.map_err(|error| self.log_socket_error(&error))?;
                 self.read()
             }
             ready = self.connection.transport.writable(), if written != WriteOutcome::AllForNow => {
-                ready.map_err(|error| self.failed(&error))
+                ready.map_err(|error| self.log_socket_error(&error))
             }
             () = self.connection.wake.notified() => Ok(()),
             () = wait_until(deadline) => self.handle_deadlines(),
@@ -202,14 +209,14 @@ impl Task {
     }
 
     fn may_read(&self) -> bool {
-        self.linger_until.is_none()
-            && self.held.is_none()
+        self.flush_deadline.is_none()
+            && self.deferred_message.is_none()
             && !self.shell.stopping()
             && !self.connection.paused()
     }
 
     fn deadline(&self) -> Option<Instant> {
-        [self.linger_until, self.first_message_deadline, self.probe_until].into_iter().flatten().min()
+        [self.flush_deadline, self.first_message_deadline, self.probe_ends_at].into_iter().flatten().min()
     }
 
     fn handle_deadlines(&mut self) -> Result<(), CloseCause> {
@@ -224,9 +231,9 @@ impl Task {
             return Err(CloseCause::Closed("no message within the handshake timeout"));
         }
 
-        if self.probe_until.is_some_and(|at| at <= now) {
-            self.probe_until = None;
-            self.connection.set_normal_keepalive().map_err(|error| self.failed(&error))?;
+        if self.probe_ends_at.is_some_and(|at| at <= now) {
+            self.probe_ends_at = None;
+            self.connection.set_normal_keepalive().map_err(|error| self.log_socket_error(&error))?;
         }
         Ok(())
     }
@@ -239,10 +246,10 @@ impl Task {
                 self.connection.label.borrow()
             );
         }
-        self.probe_until = Some(Instant::now() + PROBE_DURATION);
+        self.probe_ends_at = Some(Instant::now() + PROBE_DURATION);
     }
 
-    fn failed(&self, error: &io::Error) -> CloseCause {
+    fn log_socket_error(&self, error: &io::Error) -> CloseCause {
         tracing::debug!("Clients: {}: {error}", self.connection.label.borrow());
         CloseCause::Peer
     }
@@ -269,15 +276,15 @@ impl Task {
                         outbox.wrote(written);
                         // Reading has stopped, but the peer still accepts output, so it gets more time for
                         // the rest.
-                        if self.linger_until.is_some() {
-                            self.linger_until = Some(Instant::now() + LINGER_TIMEOUT);
+                        if self.flush_deadline.is_some() {
+                            self.flush_deadline = Some(Instant::now() + FLUSH_TIMEOUT);
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                         return Ok(WriteOutcome::Blocked);
                     }
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(self.failed(&error)),
+                    Err(error) => return Err(self.log_socket_error(&error)),
                 },
 
                 // A long `status` reply is produced while it is sent, a few slices at a time.
@@ -292,8 +299,13 @@ impl Task {
                 // TLS may still have encrypted output of its own.
                 Next::Wait => {
                     drop(outbox);
-                    let blocked = connection.transport.flush().map_err(|error| self.failed(&error))?;
-                    return Ok(if blocked { WriteOutcome::Blocked } else { WriteOutcome::AllForNow });
+                    let has_unsent_output =
+                        connection.transport.flush().map_err(|error| self.log_socket_error(&error))?;
+                    return Ok(if has_unsent_output {
+                        WriteOutcome::Blocked
+                    } else {
+                        WriteOutcome::AllForNow
+                    });
                 }
                 Next::Close(reason) => return Err(CloseCause::Closed(reason)),
             }
@@ -314,7 +326,7 @@ impl Task {
                 self.may_have_message = true;
             }
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
-            Err(error) => return Err(self.failed(&error)),
+            Err(error) => return Err(self.log_socket_error(&error)),
         }
         Ok(())
     }
@@ -322,7 +334,7 @@ impl Task {
     fn stop_reading(&mut self) {
         self.may_have_message = false;
         self.first_message_deadline = None;
-        self.linger_until = Some(Instant::now() + LINGER_TIMEOUT);
+        self.flush_deadline = Some(Instant::now() + FLUSH_TIMEOUT);
     }
 
     /// Logs a refusal and returns the error reply if the peer is not permitted to send this message.
@@ -354,7 +366,7 @@ impl Task {
     fn handle_messages(&mut self) {
         let shell = Rc::clone(&self.shell);
         let mut left = MESSAGES_PER_TURN;
-        self.held = shell.receive(self.connection.id, || {
+        self.deferred_message = shell.receive(self.connection.id, || {
             left = left.checked_sub(1)?;
             self.next_message()
         });
@@ -365,7 +377,7 @@ impl Task {
         if self.connection.paused() {
             return None;
         }
-        let message = next_known(&mut self.decoder).or_else(|| self.read_message())?;
+        let message = next_known(&mut self.decoder).or_else(|| self.parse_next_message())?;
         self.first_message_deadline = None;
 
         if let Some(reply) = self.check_permission(&message) {
@@ -387,8 +399,9 @@ impl Task {
     ///
     /// Returns `None` for invalid input, and if no message is complete. In the second case, the buffer is
     /// counted against the limit for all peers, which can disconnect this peer or others.
-    fn read_message(&mut self) -> Option<Message> {
+    fn parse_next_message(&mut self) -> Option<Message> {
         let label = &self.connection.label;
+        // A peer can send invalid input very often, so this log has a rate limit.
         let log = &self.inputs.nonsense;
         let object = match self.decoder.next_object() {
             Ok(Some(object)) => object,

@@ -8,15 +8,16 @@ use coordinatool_hsm_core::failover::{self, Config, Finish, Predecessor};
 use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_store::Tenure;
 use coordinatool_hsm_store::redis::LeaseClient;
+use coordinatool_lustre::epoch_locks::EpochLocks;
 use coordinatool_lustre::link::CurrentMount;
-use coordinatool_lustre::witness::Witness;
 use coordinatool_system::logging::NOTICE;
 use coordinatool_system::supervisor;
 use tokio::sync::mpsc::{self, Receiver, UnboundedReceiver};
 use tokio::task::LocalSet;
 
+use super::signals::Signals;
 use super::stop::AtStop;
-use super::term::{LustreLink, Resources, Term};
+use super::term::{InputChannel, Resources, Term};
 use super::{Daemon, DaemonError, sole_daemon};
 use crate::api::sockets::Api;
 use crate::failover::elector::{Decision, Elector, Receivers};
@@ -39,7 +40,7 @@ struct Participant<'a> {
 }
 
 /// Why a term stops serving.
-enum Stop {
+enum StopCause {
     /// The process must exit.
     Exit,
     /// This standby should take over.
@@ -50,7 +51,7 @@ enum Stop {
 
 /// What the daemon does after a term.
 #[derive(PartialEq, Eq)]
-enum Next {
+enum AfterTerm {
     Standby,
     Exit,
 }
@@ -77,16 +78,16 @@ impl Daemon<'_> {
         lease: LeaseClient,
         resources: &mut Resources,
         api: &mut Api,
-        link: LustreLink,
+        channel: InputChannel,
     ) -> Result<(), DaemonError> {
-        let (config, witness) = self.election_config(&lease, resources, api)?;
+        let (config, epoch_locks) = self.election_config(&lease, resources, api)?;
         let summary = format!(
             "coordinatool {} joins the failover group of {} as {}",
             config.identity.version, self.fsname, config.name
         );
         let redis = stores::describe_redis(&self.settings);
         let (elector, Receivers { results, decisions }) =
-            Elector::start(config, resources.clock, lease, redis.clone(), witness)?;
+            Elector::start(config, resources.clock, lease, redis.clone(), epoch_locks)?;
 
         let (requests, switchovers) = mpsc::channel(1);
         let handle = Handle { view: elector.view(), switchovers: requests };
@@ -97,38 +98,40 @@ impl Daemon<'_> {
 
         // The election keeps running while the daemon leaves, because leaving needs exchanges with redis.
         let mut participant = Participant { elector: &elector, decisions, switchovers };
-        let alternate = async {
-            let result = self.alternate(&mut participant, resources, link).await;
+        let participate = async {
+            let result = self.stand_by_and_serve(&mut participant, resources, channel).await;
             supervisor::stopping();
             elector.leave().await;
             result
         };
         tokio::select! {
-            result = alternate => result,
+            result = participate => result,
             never = elector.run(results) => match never {},
         }
     }
 
-    /// Returns this daemon's part in the election, and the witness in Lustre if the mount supports one.
+    /// Returns this daemon's part in the election, and its access to the epoch locks if the mount supports
+    /// them.
     ///
-    /// The witness lets daemons notice each other through file locks in Lustre, independently of redis.
+    /// Through these file locks in Lustre, daemons notice each other independently of redis.
     fn election_config(
         &self,
         lease: &LeaseClient,
         resources: &Resources,
         api: &Api,
-    ) -> Result<(Config, Option<Witness>), DaemonError> {
+    ) -> Result<(Config, Option<EpochLocks>), DaemonError> {
         let (plain, tls) = resources.listeners.tcp();
         let bound = Bound {
             plain: plain.and_then(|listener| listener.local_addr().ok()),
             tls: tls.and_then(|listener| listener.local_addr().ok()),
             api: api.remote_address(),
         };
+        // The other daemons use these addresses to forward movers and to redirect API clients.
         let (name, mut identity) = identify(&self.settings.host, bound);
         identity.lustre_client = resources.reconciler.client_uuid();
 
-        let witness = resources.mount.clone().and_then(|mount| Witness::new(mount, lease.group()));
-        if witness.is_none() && resources.mount.is_some() {
+        let epoch_locks = resources.mount.clone().and_then(|mount| EpochLocks::new(mount, lease.group()));
+        if epoch_locks.is_none() && resources.mount.is_some() {
             tracing::warn!(
                 "failover: Lustre is not mounted with the option `flock`, so two daemons that reach \
                  different redis masters would not notice each other"
@@ -137,30 +140,32 @@ impl Daemon<'_> {
 
         let config = Config {
             name,
+            // Tells this process from an earlier one with the same name.
             run: coordinatool_system::random()?,
             identity,
             timeout: self.settings.failover.timeout,
             mover_lease: self.settings.hsm.lease,
-            has_witness: witness.is_some(),
+            has_witness: epoch_locks.is_some(),
         };
-        Ok((config, witness))
+        Ok((config, epoch_locks))
     }
 
-    async fn alternate(
+    async fn stand_by_and_serve(
         &mut self,
         participant: &mut Participant<'_>,
         resources: &mut Resources,
-        first_link: LustreLink,
+        first_channel: InputChannel,
     ) -> Result<(), DaemonError> {
-        let mut link = first_link;
-        while let Some((term, tenure)) = self.stand_by(participant, resources, &mut link).await? {
-            let link = std::mem::replace(&mut link, LustreLink::new());
+        let mut channel = first_channel;
+        while let Some((term, tenure)) = self.stand_by(participant, resources, &mut channel).await? {
+            let channel = std::mem::replace(&mut channel, InputChannel::new());
             // Dropping the set ends all tasks of the term, which closes its connections and stops its
             // threads.
             let tasks = LocalSet::new();
-            let next = tasks.run_until(self.lead(participant, resources, link, &term, &tenure)).await;
+            let next =
+                tasks.run_until(self.serve_term(participant, resources, channel, &term, &tenure)).await;
             tenure.end();
-            if next? == Next::Exit {
+            if next? == AfterTerm::Exit {
                 break;
             }
         }
@@ -170,15 +175,15 @@ impl Daemon<'_> {
     /// Waits until this daemon is elected. Returns `None` if it is stopped first.
     ///
     /// Meanwhile it redirects or forwards peers to the active daemon. Whenever another daemon starts serving,
-    /// it deletes this host's spill and ends the copytool registrations of the previous run, including the
-    /// one in `link`.
+    /// it deletes the queue changes that this host has buffered for redis, and ends the copytool
+    /// registrations of the previous run, including the one in `channel`.
     async fn stand_by(
         &mut self,
         participant: &mut Participant<'_>,
         resources: &mut Resources,
-        link: &mut LustreLink,
+        channel: &mut InputChannel,
     ) -> Result<Option<(failover::Term, Tenure)>, DaemonError> {
-        let Resources { listeners, signals, sole, calls, mount, reconciler, .. } = resources;
+        let Resources { listeners, signals, guard, api_calls, mount, reconciler, .. } = resources;
         let (plain, tls) = listeners.tcp();
         let forwarding = forward::serve(plain, tls, participant.elector.view());
         let mut forwarding = std::pin::pin!(forwarding);
@@ -194,9 +199,10 @@ impl Daemon<'_> {
             {
                 let is_first = announced_epoch.replace(active.epoch).is_none();
                 self.announce_standby(&active);
-                self.give_up_leftovers(link);
+                self.discard_state_of_earlier_terms(channel);
 
-                // An active daemon on the same mount shares this daemon's registration.
+                // A killed daemon may have left a registration on this mount. It must not be ended if the
+                // active daemon uses the same mount, because they share it.
                 if is_first
                     && active.identity.lustre_client != reconciler.client_uuid()
                     && let Some(mount) = mount
@@ -215,10 +221,12 @@ impl Daemon<'_> {
                 Ok(()) = view.changed() => {}
                 // A standby can neither hand over nor run the API's calls. Dropping them tells the callers.
                 Some(request) = participant.switchovers.recv() => drop(request),
-                () = calls.reject() => {}
+                () = api_calls.reject() => {}
                 Err(error) = &mut forwarding => return Err(error.into()),
-                () = self.until_stopped(None, Some(participant.elector), signals) => return Ok(None),
-                other = sole_daemon::replaced(sole.as_mut()) => return Err(self.replaced_by(other)),
+                () = self.handle_signals_until_stop(None, Some(participant.elector), signals) => {
+                    return Ok(None);
+                }
+                other = sole_daemon::replaced(guard.as_mut()) => return Err(self.replaced_by(other)),
             }
         }
     }
@@ -231,14 +239,14 @@ impl Daemon<'_> {
     }
 
     /// Discards the state of earlier runs and terms, which is outdated now that another daemon is serving.
-    fn give_up_leftovers(&mut self, link: &mut LustreLink) {
-        if link.adopted.is_some() {
+    fn discard_state_of_earlier_terms(&mut self, channel: &mut InputChannel) {
+        if channel.adopted_copytool.is_some() {
             tracing::warn!(
                 "ending the copytool registration of the previous run, because another daemon is active"
             );
-            *link = LustreLink::new();
+            *channel = InputChannel::new();
         }
-        super::end_registrations(std::mem::take(&mut self.old_roots));
+        super::end_registrations(std::mem::take(&mut self.stale_registrations));
         stores::discard_spill(&self.settings, &self.fsname);
     }
 
@@ -248,67 +256,55 @@ impl Daemon<'_> {
     /// exits if it has got a stop signal. The errors are a second stop signal and a takeover by a daemon that
     /// the election does not cover; neither is reported to the election. `tenure` is the term's permission to
     /// act, which ends with the lease.
-    async fn lead(
+    async fn serve_term(
         &mut self,
         participant: &mut Participant<'_>,
         resources: &mut Resources,
-        link: LustreLink,
+        channel: InputChannel,
         elected: &failover::Term,
         tenure: &Tenure,
-    ) -> Result<Next, DaemonError> {
+    ) -> Result<AfterTerm, DaemonError> {
         let elector = participant.elector;
-        begin_term(elected, &resources.reconciler);
-        self.evict_silent(&elected.predecessors, resources.reconciler.client_uuid());
+        record_predecessors(elected, &resources.reconciler);
+        self.evict_silent_predecessors(&elected.predecessors, resources.reconciler.client_uuid());
         supervisor::status(&format!("becoming active for {}", self.fsname));
 
-        let mut term = match self.start_elected(resources, link, elected, tenure).await {
+        let mut term = match self.start_elected(resources, channel, elected, tenure).await {
             Ok(term) => term,
             Err(error @ DaemonError::KilledTwice) => return Err(error),
             Err(error) => {
                 tracing::error!("cannot become active: {error}");
                 report_end(elector, tenure, failed_start(tenure, &error));
-                return Ok(if resources.signals.stop.was_received() { Next::Exit } else { Next::Standby });
+                return Ok(if resources.signals.stop.was_received() {
+                    AfterTerm::Exit
+                } else {
+                    AfterTerm::Standby
+                });
             }
         };
 
-        // `suspect`: the store may have lost assignments, so movers may run requests that look unassigned.
-        elector.handle(failover::Event::Serving { suspect: term.suspect });
+        elector.handle(failover::Event::Serving { suspect: term.may_have_lost_assignments });
         supervisor::status(&format!(
             "serving {} as the active daemon, with epoch {}",
             self.fsname, elected.epoch
         ));
 
-        let Resources { signals, sole, .. } = resources;
+        let Resources { signals, guard, .. } = resources;
         let stop = tokio::select! {
             // A stop signal may have arrived during the recovery.
-            () = std::future::ready(()), if signals.stop.was_received() => Stop::Exit,
-            () = self.until_stopped(Some(&term.shell), Some(elector), signals) => Stop::Exit,
+            () = std::future::ready(()), if signals.stop.was_received() => StopCause::Exit,
+            () = self.handle_signals_until_stop(Some(&term.shell), Some(elector), signals) => StopCause::Exit,
             stop = follow_election(participant, &term, tenure) => stop,
-            other = sole_daemon::replaced(sole.as_mut()) => return Err(self.replaced_by(other)),
+            other = sole_daemon::replaced(guard.as_mut()) => return Err(self.replaced_by(other)),
         };
-        let (next, successor) = match stop {
-            Stop::Exit => (Next::Exit, None),
-            Stop::HandOver(standby) => (Next::Standby, Some(standby)),
-            Stop::Interrupted => (Next::Standby, None),
-        };
+        let must_exit = matches!(stop, StopCause::Exit);
 
-        let stopped = term.stop(AtStop::Unregister, signals).await;
-        // The tenure may also have ended during a clean stop, and then redis lacks some changes.
-        let finish = match stopped {
-            Err(error @ DaemonError::KilledTwice) => return Err(error),
-            Ok(()) if tenure.is_valid() => Finish::Clean { successor },
-            Ok(()) => Finish::Interrupted,
-            Err(error) => {
-                tracing::error!("{error}");
-                Finish::Interrupted
-            }
-        };
-        report_end(elector, tenure, finish);
-        Ok(if signals.stop.was_received() { Next::Exit } else { next })
+        stop_and_report(&mut term, stop, elector, tenure, signals).await?;
+        Ok(if must_exit || signals.stop.was_received() { AfterTerm::Exit } else { AfterTerm::Standby })
     }
 
     /// Starts `failover_evict_command` for the predecessors on other mounts whose host is silent.
-    fn evict_silent(&self, predecessors: &[Predecessor], own_client: Option<String>) {
+    fn evict_silent_predecessors(&self, predecessors: &[Predecessor], own_client: Option<String>) {
         let template = &self.settings.failover.evict_command;
         if template.is_empty() {
             return;
@@ -321,7 +317,7 @@ impl Daemon<'_> {
     async fn start_elected(
         &mut self,
         resources: &mut Resources,
-        link: LustreLink,
+        channel: InputChannel,
         elected: &failover::Term,
         tenure: &Tenure,
     ) -> Result<Term, DaemonError> {
@@ -331,14 +327,14 @@ impl Daemon<'_> {
         outputs.core.lead(leadership, elected.intact);
 
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
-        let term = self.start_term(resources, listeners, outputs, link, Some(tenure.clone())).await?;
+        let term = self.start_term(resources, listeners, outputs, channel, Some(tenure.clone())).await?;
 
         // The next term trusts a serving one to have stored its hold of the recovered requests.
         let recovery = term.shell.last_commit();
         while !term.shell.is_stored(recovery) && tenure.is_valid() {
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
-        self.announce_serving(resources, &term.store);
+        self.announce_serving(resources, &term.store_description);
         Ok(term)
     }
 }
@@ -353,12 +349,12 @@ fn end_stale_registration(mount: &CurrentMount) {
             tracing::debug!("cannot end an earlier copytool registration: {error}");
         }
         // A term may have registered in the meantime.
-        mount.doubt();
+        mount.request_registration_renewal();
     });
 }
 
 /// Logs the start of a term, and has the requests of its predecessors adopted.
-fn begin_term(term: &failover::Term, reconciler: &Reconciler) {
+fn record_predecessors(term: &failover::Term, reconciler: &Reconciler) {
     tracing::info!(target: NOTICE, "becoming the active daemon with epoch {}", term.epoch);
     for Predecessor { name, lustre_client, .. } in &term.predecessors {
         tracing::warn!("taking over from {name}, which has not handed over");
@@ -376,6 +372,33 @@ fn failed_start(tenure: &Tenure, error: &DaemonError) -> Finish {
     }
 }
 
+/// Stops a term, and tells the election whether it has ended cleanly. Fails only after a second stop signal.
+async fn stop_and_report(
+    term: &mut Term,
+    cause: StopCause,
+    elector: &Elector,
+    tenure: &Tenure,
+    signals: &mut Signals,
+) -> Result<(), DaemonError> {
+    let successor = match cause {
+        StopCause::HandOver(standby) => Some(standby),
+        StopCause::Exit | StopCause::Interrupted => None,
+    };
+
+    let finish = match term.stop(AtStop::Unregister, signals).await {
+        Err(error @ DaemonError::KilledTwice) => return Err(error),
+        Ok(()) if tenure.is_valid() => Finish::Clean { successor },
+        // The tenure has ended before or during the stop, so redis lacks some changes.
+        Ok(()) => Finish::Interrupted,
+        Err(error) => {
+            tracing::error!("{error}");
+            Finish::Interrupted
+        }
+    };
+    report_end(elector, tenure, finish);
+    Ok(())
+}
+
 fn report_end(elector: &Elector, tenure: &Tenure, finish: Finish) {
     // End the tenure first, so that this term cannot act any more once the election lets a successor start.
     tenure.end();
@@ -386,7 +409,7 @@ fn report_end(elector: &Elector, tenure: &Tenure, finish: Finish) {
 }
 
 /// Carries out the decisions of the election and of operators, until the term must stop.
-async fn follow_election(participant: &mut Participant<'_>, term: &Term, tenure: &Tenure) -> Stop {
+async fn follow_election(participant: &mut Participant<'_>, term: &Term, tenure: &Tenure) -> StopCause {
     let mut tenure_checks = tokio::time::interval(TENURE_CHECK_INTERVAL);
     loop {
         let stop = tokio::select! {
@@ -401,7 +424,7 @@ async fn follow_election(participant: &mut Participant<'_>, term: &Term, tenure:
     }
 }
 
-fn apply_decision(decision: Decision, term: &Term) -> Option<Stop> {
+fn apply_decision(decision: Decision, term: &Term) -> Option<StopCause> {
     match decision {
         Decision::AllowRemoves(allowed) => {
             tracing::info!("remove requests are {}", if allowed { "dispatched" } else { "held" });
@@ -411,25 +434,28 @@ fn apply_decision(decision: Decision, term: &Term) -> Option<Stop> {
         Decision::Interrupt(cause) => Some(log_interruption(cause)),
         Decision::HandOver(standby) => {
             tracing::warn!("handing over to {standby}, because it reaches Lustre and this daemon does not");
-            Some(Stop::HandOver(standby))
+            Some(StopCause::HandOver(standby))
         }
         Decision::Lead(..) => unreachable!("the election starts a term only after the previous one"),
     }
 }
 
 /// Replies to an operator's switchover. The term continues if no standby can take over.
-fn switch_over(SwitchoverRequest { who, to, reply }: SwitchoverRequest, elector: &Elector) -> Option<Stop> {
+fn switch_over(
+    SwitchoverRequest { who, to, reply }: SwitchoverRequest,
+    elector: &Elector,
+) -> Option<StopCause> {
     let successor = elector.successor(to.as_deref());
     // The operator may have disconnected in the meantime.
     let _ = reply.send(successor.clone());
 
     let standby = successor.ok()?;
     tracing::info!(target: NOTICE, "handing over to {standby}, as requested by {who}");
-    Some(Stop::HandOver(standby))
+    Some(StopCause::HandOver(standby))
 }
 
 /// Stops the term if the store or a mover has ended its tenure.
-fn check_tenure(tenure: &Tenure, participant: &Participant<'_>) -> Option<Stop> {
+fn check_tenure(tenure: &Tenure, participant: &Participant<'_>) -> Option<StopCause> {
     if tenure.is_valid() {
         return None;
     }
@@ -448,7 +474,7 @@ fn check_tenure(tenure: &Tenure, participant: &Participant<'_>) -> Option<Stop> 
     })
 }
 
-fn log_interruption(cause: impl std::fmt::Display) -> Stop {
+fn log_interruption(cause: impl std::fmt::Display) -> StopCause {
     tracing::error!("this daemon is no longer active: {cause}");
-    Stop::Interrupted
+    StopCause::Interrupted
 }

@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_lustre::calls::Calls;
 use coordinatool_lustre::kuc::Copytool;
-use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
+use coordinatool_lustre::link::{CurrentMount, FromLustre, LustreCallback};
 use coordinatool_lustre::mount;
 use tokio::sync::mpsc::UnboundedSender;
 
@@ -28,7 +28,7 @@ impl Daemon<'_> {
     /// Returns the mount, and the registration of the previous run if there is one for this mount.
     ///
     /// Takes `self.mount`, so call it only once. An adopted registration starts sending requests to `inputs`
-    /// at once. One for another mount is added to `old_roots`, to be ended later.
+    /// at once. One for another mount is added to `stale_registrations`, to be ended later.
     pub(super) fn adopt_registration(
         &mut self,
         inputs: &UnboundedSender<Input>,
@@ -53,20 +53,21 @@ impl Daemon<'_> {
                 );
                 // Close the pipe first, to unblock the kernel if it is waiting to write to it.
                 drop(pipe);
-                self.old_roots.push(root);
+                self.stale_registrations.push(root);
                 Ok((Some(CurrentMount::new(mount)), None))
             }
         }
     }
 
-    /// Registers as a copytool unless a registration was `adopted`, and lets the shell call Lustre.
+    /// Registers as a copytool unless the previous run's registration was adopted, and lets the shell call
+    /// Lustre.
     ///
-    /// A new registration first ends those in `old_roots`. Also starts the threads for file lookups. Without
-    /// a mount, returns `None`, and every Lustre call of the shell fails.
+    /// A new registration first ends those in `stale_registrations`. Also starts the threads for file
+    /// lookups. Without a mount, returns `None`, and every Lustre call of the shell fails.
     pub(super) async fn connect_lustre(
         &mut self,
         mount: Option<CurrentMount>,
-        adopted: Option<Copytool>,
+        adopted_copytool: Option<Copytool>,
         shell: &Rc<Shell>,
         inputs: &UnboundedSender<Input>,
     ) -> Result<Option<Copytool>, DaemonError> {
@@ -76,16 +77,17 @@ impl Daemon<'_> {
             return Ok(None);
         };
 
-        let copytool = match adopted {
+        let copytool = match adopted_copytool {
             Some(copytool) => copytool,
             None => {
                 let ids = self.settings.hsm.archive_ids.clone();
-                let old_roots = std::mem::take(&mut self.old_roots);
+                let stale_registrations = std::mem::take(&mut self.stale_registrations);
                 let mount = mount.clone();
                 let send = Arc::clone(&send);
                 // This waits for every MDT, and the election must keep running in the meantime.
-                let register =
-                    tokio::task::spawn_blocking(move || Copytool::replace(old_roots, mount, ids, send));
+                let register = tokio::task::spawn_blocking(move || {
+                    Copytool::replace(stale_registrations, mount, ids, send)
+                });
                 register.await.map_err(std::io::Error::other)??
             }
         };
@@ -163,7 +165,7 @@ pub fn end_registrations(roots: Vec<OwnedFd>) {
 }
 
 /// Returns the callback through which the Lustre threads send messages to the main loop.
-fn lustre_sender(inputs: &UnboundedSender<Input>) -> Tell {
+fn lustre_sender(inputs: &UnboundedSender<Input>) -> LustreCallback {
     let inputs = inputs.clone();
     Arc::new(move |message| {
         // The send only fails while the process is exiting.
@@ -174,7 +176,7 @@ fn lustre_sender(inputs: &UnboundedSender<Input>) -> Tell {
 /// Replaces the Lustre calls when the daemon runs without Lustre. Every call fails, because no MDT has the
 /// request.
 struct NoLustre {
-    send: Tell,
+    send: LustreCallback,
 }
 
 impl LustreCalls for NoLustre {
@@ -189,10 +191,10 @@ impl LustreCalls for NoLustre {
 
 impl LustreCalls for Calls {
     fn end(&self, item: ActionItem, errno: i32) {
-        Calls::end(self, item, errno);
+        self.complete_request(item, errno);
     }
 
     fn ask(&self, call: LustreCall) {
-        Calls::ask(self, call);
+        self.submit(call);
     }
 }

@@ -32,7 +32,7 @@ pub use self::lustre::end_registrations;
 use self::signals::Signals;
 use self::sole_daemon::SoleDaemon;
 use self::stop::AtStop;
-use self::term::{LustreLink, Outputs, Resources};
+use self::term::{InputChannel, Outputs, Resources};
 use super::config::{Loaded, Lustre, Note, Settings};
 use super::ha_child::HaChild;
 use super::names::Names;
@@ -124,7 +124,7 @@ pub fn run(
 ) -> Result<(), DaemonError> {
     log_notes(&loaded.notes);
     let settings = loaded.settings;
-    let files = coordinatool_system::file_limit::raise_file_limit();
+    let peer_descriptors = coordinatool_system::file_limit::raise_file_limit();
 
     let mount = match &settings.lustre {
         Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
@@ -143,7 +143,7 @@ pub fn run(
         None => settings.fsname.clone().unwrap_or_default(),
     };
 
-    let old_roots = inherited.old_roots();
+    let stale_registrations = inherited.old_roots();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .on_thread_start(coordinatool_system::threads::use_process_name)
@@ -151,14 +151,14 @@ pub fn run(
     let tasks = tokio::task::LocalSet::new();
     let daemon = Daemon {
         options,
-        reconcile: watch::Sender::new(settings.reconcile.clone()),
+        reconcile_settings: watch::Sender::new(settings.reconcile.clone()),
         settings,
         logging,
         ha,
         mount,
         fsname,
-        files,
-        old_roots,
+        peer_descriptors,
+        stale_registrations,
         inherited,
         credentials: None,
         reconciler: None,
@@ -189,17 +189,17 @@ struct Daemon<'a> {
     mount: Option<Mount>,
     fsname: String,
     /// The number of file descriptors that peers may use.
-    files: usize,
+    peer_descriptors: usize,
     /// Descriptors from the previous run.
     inherited: Inherited,
     /// Mount roots with copytool registrations from previous runs, which must be ended.
-    old_roots: Vec<OwnedFd>,
+    stale_registrations: Vec<OwnedFd>,
     /// The credentials and access policy. Set once the listeners are bound.
     credentials: Option<Credentials>,
     /// The state of reconciliation. Set once the daemon may serve.
     reconciler: Option<Reconciler>,
     /// Publishes the reconciliation settings after a reload.
-    reconcile: watch::Sender<reconcile::Settings>,
+    reconcile_settings: watch::Sender<reconcile::Settings>,
 }
 
 /// The part of the startup that depends on `failover`.
@@ -216,9 +216,9 @@ impl Daemon<'_> {
         let clock = Clock::new();
 
         // Start reading an inherited pipe first, because the kernel blocks while the pipe is full.
-        let mut link = LustreLink::new();
-        let (mount, adopted) = self.adopt_registration(&link.inputs)?;
-        link.adopted = adopted;
+        let mut channel = InputChannel::new();
+        let (mount, adopted_copytool) = self.adopt_registration(&channel.sender)?;
+        channel.adopted_copytool = adopted_copytool;
 
         let mode = if self.settings.failover.enabled {
             Mode::Failover(Box::new(self.join_peers()?))
@@ -229,16 +229,19 @@ impl Daemon<'_> {
 
         // Bind the API first, so that it exists as soon as the mover port accepts connections.
         let mut api = self.bind_api()?;
-        let listeners = Listeners::bind(&self.settings, &self.fsname, self.files, &mut self.inherited)?;
+        let listeners =
+            Listeners::bind(&self.settings, &self.fsname, self.peer_descriptors, &mut self.inherited)?;
         self.credentials = Some(listeners.credentials.clone());
         api.listen(&self.settings.security, &listeners.credentials).map_err(DaemonError::Api)?;
 
-        let mut sole = None;
+        let mut guard = None;
         if let Some(mount) = &mount {
             let archive_ids = &self.settings.hsm.archive_ids;
             let group = if let Mode::Failover(lease) = &mode { Some(lease.group()) } else { None };
-            sole = SoleDaemon::acquire(mount, archive_ids, group, &mut link.adopted, &mut signals).await?;
-            if sole.is_none() {
+            guard =
+                SoleDaemon::acquire(mount, archive_ids, group, &mut channel.adopted_copytool, &mut signals)
+                    .await?;
+            if guard.is_none() {
                 // A stop signal has arrived while this daemon was waiting.
                 return Ok(());
             }
@@ -246,16 +249,18 @@ impl Daemon<'_> {
 
         // Read the store only after acquiring the port and the claim: a second daemon must not take over the
         // requests in a shared store.
-        let reconciler = Reconciler::new(&self.fsname, mount.clone(), self.reconcile.subscribe());
+        let reconciler = Reconciler::new(&self.fsname, mount.clone(), self.reconcile_settings.subscribe());
         reconciler.configure(&self.settings.security, &self.settings.hsm.archive_ids);
         self.reconciler = Some(reconciler.clone());
 
-        let (core, calls) = CoreHandle::new();
+        let (core, api_calls) = CoreHandle::new();
         let mut resources =
-            Resources { clock, signals, names, listeners, mount, sole, reconciler, core, calls };
+            Resources { clock, signals, names, listeners, mount, guard, reconciler, core, api_calls };
         match mode {
-            Mode::Single(outputs) => self.serve_alone(*outputs, &mut resources, &mut api, link).await,
-            Mode::Failover(lease) => self.serve_with_failover(*lease, &mut resources, &mut api, link).await,
+            Mode::Single(outputs) => self.serve_alone(*outputs, &mut resources, &mut api, channel).await,
+            Mode::Failover(lease) => {
+                self.serve_with_failover(*lease, &mut resources, &mut api, channel).await
+            }
         }
     }
 
@@ -269,19 +274,19 @@ impl Daemon<'_> {
         outputs: Outputs,
         resources: &mut Resources,
         api: &mut Api,
-        link: LustreLink,
+        channel: InputChannel,
     ) -> Result<(), DaemonError> {
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
-        let mut term = self.start_term(resources, listeners, outputs, link, None).await?;
-        self.serve_api(api, resources, term.store.clone(), None)?;
-        self.announce_serving(resources, &term.store);
+        let mut term = self.start_term(resources, listeners, outputs, channel, None).await?;
+        self.serve_api(api, resources, term.store_description.clone(), None)?;
+        self.announce_serving(resources, &term.store_description);
         supervisor::ready(&format!("serving {}", self.fsname));
 
-        let Resources { signals, sole, listeners, .. } = resources;
+        let Resources { signals, guard, listeners, .. } = resources;
         if !signals.stop.was_received() {
             tokio::select! {
-                () = self.until_stopped(Some(&term.shell), None, signals) => {}
-                other = sole_daemon::replaced(sole.as_mut()) => {
+                () = self.handle_signals_until_stop(Some(&term.shell), None, signals) => {}
+                other = sole_daemon::replaced(guard.as_mut()) => {
                     // Exit as in a crash: nothing more is dispatched, and the store may belong to the
                     // successor by now.
                     term.shell.stop();
@@ -298,10 +303,10 @@ impl Daemon<'_> {
         let stopped = term.stop(at_stop, signals).await;
 
         // The MDTs may still send requests to this mount. The claim makes the next daemon adopt them.
-        if let Some(sole) = sole
+        if let Some(guard) = guard
             && (stopped.is_err() || !term.has_unregistered)
         {
-            sole.leave_claim();
+            guard.leave_claim();
         }
         stopped?;
 
@@ -324,7 +329,7 @@ impl Daemon<'_> {
     ) -> Result<(), DaemonError> {
         let parts = DaemonParts { fsname: self.fsname.clone(), store, intake: resources.reconciler.clone() };
         let started = resources.clock.now().wall;
-        api.serve_through(resources.core.clone(), parts, started, failover).map_err(DaemonError::Api)
+        api.start_thread(resources.core.clone(), parts, started, failover).map_err(DaemonError::Api)
     }
 
     fn bind_api(&self) -> Result<Api, DaemonError> {
@@ -340,7 +345,7 @@ impl Daemon<'_> {
 
     /// Handles reloads and the watchdog until a stop signal arrives, or until the last running request
     /// completes after `lock` 2 (lock and quit). A standby has no `shell`.
-    async fn until_stopped(
+    async fn handle_signals_until_stop(
         &mut self,
         shell: Option<&Rc<Shell>>,
         elector: Option<&Elector>,
@@ -381,7 +386,7 @@ impl Daemon<'_> {
             elector.handle(coordinatool_hsm_core::failover::Event::MoverLease(self.settings.hsm.lease));
         }
         // A notification starts a reconciliation, so send one only for a real change.
-        self.reconcile.send_if_modified(|settings| {
+        self.reconcile_settings.send_if_modified(|settings| {
             let has_changed = *settings != self.settings.reconcile;
             settings.clone_from(&self.settings.reconcile);
             has_changed

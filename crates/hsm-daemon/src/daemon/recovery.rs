@@ -58,7 +58,7 @@ pub(super) async fn recover(
     signals: &mut Signals,
 ) -> Result<bool, DaemonError> {
     let mut is_stopping = false;
-    let mut suspect = false;
+    let mut may_have_lost_assignments = false;
 
     loop {
         let part = tokio::select! {
@@ -77,10 +77,10 @@ pub(super) async fn recover(
         match part {
             Some(Ok(Event::RecoveryEnded)) => {
                 shell.recovered();
-                return Ok(suspect);
+                return Ok(may_have_lost_assignments);
             }
             Some(Ok(part)) => {
-                suspect |= matches!(part, Event::Recovered { suspect: true, .. });
+                may_have_lost_assignments |= matches!(part, Event::Recovered { suspect: true, .. });
                 shell.handle(part);
             }
             Some(Err(error)) => return Err(OpenError::Store(error).into()),

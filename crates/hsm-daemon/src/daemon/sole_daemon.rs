@@ -1,10 +1,10 @@
-//! Starts the guard against a second daemon and acts on its verdicts.
+//! Starts the guard against a second daemon and acts on its outcomes.
 
 use std::path::Path;
 use std::time::Duration;
 
 use coordinatool_lustre::GUARD_DIRECTORY;
-use coordinatool_lustre::guard::{Claim, Guard, Verdict};
+use coordinatool_lustre::guard::{Claim, ClaimOutcome, Guard};
 use coordinatool_lustre::kuc::Copytool;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_system::supervisor;
@@ -13,13 +13,13 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::DaemonError;
 use super::signals::Signals;
 
-/// If there is no verdict after this time, a log message explains the delay.
-const SLOW_VERDICT: Duration = Duration::from_secs(10);
+/// If there is no outcome after this time, a log message explains the delay.
+const SLOW_OUTCOME_DELAY: Duration = Duration::from_secs(10);
 
 /// The exclusive right to serve a file system.
 pub(super) struct SoleDaemon {
     guard: Guard,
-    verdicts: UnboundedReceiver<Verdict>,
+    outcomes: UnboundedReceiver<ClaimOutcome>,
 }
 
 impl SoleDaemon {
@@ -27,8 +27,8 @@ impl SoleDaemon {
     ///
     /// Daemons of the same failover `group` do not exclude each other.
     ///
-    /// `adopted` is the registration inherited from the previous run. It is ended when the wait gets long, so
-    /// that the MDTs do not send requests to a daemon that is not serving.
+    /// `adopted_copytool` is the registration inherited from the previous run. It is ended when the wait gets
+    /// long, so that the MDTs do not send requests to a daemon that is not serving.
     ///
     /// Fails with `SecondDaemon` if another daemon is serving. The wait is for a daemon that holds the lock
     /// but does not respond, or for a slow Lustre, and has no time limit.
@@ -36,21 +36,21 @@ impl SoleDaemon {
         mount: &CurrentMount,
         archive_ids: &[u32],
         group: Option<&str>,
-        adopted: &mut Option<Copytool>,
+        adopted_copytool: &mut Option<Copytool>,
         signals: &mut Signals,
     ) -> Result<Option<Self>, DaemonError> {
-        let (report, mut verdicts) = unbounded_channel();
-        let guard = Guard::start_in_group(mount.clone(), archive_ids, group, move |verdict| {
-            drop(report.send(verdict))
+        let (report, mut outcomes) = unbounded_channel();
+        let guard = Guard::start_in_group(mount.clone(), archive_ids, group, move |outcome| {
+            drop(report.send(outcome))
         })?;
         let fsname = mount.get().fsname().to_owned();
         let directory = mount.get().path().join(GUARD_DIRECTORY);
 
         let mut logged_delay = None;
         loop {
-            let verdict = tokio::select! {
-                verdict = verdicts.recv() => verdict,
-                () = tokio::time::sleep(SLOW_VERDICT), if logged_delay.is_none() => {
+            let outcome = tokio::select! {
+                outcome = outcomes.recv() => outcome,
+                () = tokio::time::sleep(SLOW_OUTCOME_DELAY), if logged_delay.is_none() => {
                     log_delay(slow_lustre_message(&fsname, &directory), &mut logged_delay);
                     continue;
                 }
@@ -60,22 +60,22 @@ impl SoleDaemon {
                 }
             };
 
-            match verdict {
-                Some(Verdict::Granted) => {
-                    if adopted.is_some() {
+            match outcome {
+                Some(ClaimOutcome::MayServe) => {
+                    if adopted_copytool.is_some() {
                         forget_previous_run(mount);
                     }
-                    return Ok(Some(Self { guard, verdicts }));
+                    return Ok(Some(Self { guard, outcomes }));
                 }
-                Some(Verdict::Waiting(other)) => {
+                Some(ClaimOutcome::HolderNotResponding(other)) => {
                     // Dropping the registration ends it.
-                    *adopted = None;
+                    *adopted_copytool = None;
                     log_delay(silent_holder_message(&fsname, &other), &mut logged_delay);
                 }
-                Some(Verdict::Refused(other) | Verdict::Replaced(other)) => {
+                Some(ClaimOutcome::OtherIsServing(other) | ClaimOutcome::Replaced(other)) => {
                     return Err(DaemonError::SecondDaemon { fsname, other });
                 }
-                Some(Verdict::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
+                Some(ClaimOutcome::Failed(source)) => return Err(DaemonError::Claim { directory, source }),
                 None => return Err(std::io::Error::other("the second-daemon guard thread exited").into()),
             }
         }
@@ -119,9 +119,9 @@ fn forget_previous_run(mount: &CurrentMount) {
 }
 
 /// Completes when another daemon has taken over. Without Lustre there is no guard, so it never completes.
-pub(super) async fn replaced(sole: Option<&mut SoleDaemon>) -> Claim {
-    if let Some(sole) = sole
-        && let Some(Verdict::Replaced(successor)) = sole.verdicts.recv().await
+pub(super) async fn replaced(guard: Option<&mut SoleDaemon>) -> Claim {
+    if let Some(guard) = guard
+        && let Some(ClaimOutcome::Replaced(successor)) = guard.outcomes.recv().await
     {
         return successor;
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::DaemonError;
 use super::signals::Signals;
 use super::term::Term;
+use crate::committer::Committer;
 
 /// How long the shutdown waits for the kernel pipe to be drained.
 const LUSTRE_STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -76,8 +77,8 @@ impl Term {
     async fn close_outputs(&mut self) -> Result<(), DaemonError> {
         let shell = &self.shell;
 
-        // After its tenure, a term can only save its requests in a local snapshot, and sends nothing any
-        // more.
+        // A failover term that has lost its lease may not act any more. It sends nothing to its peers, and
+        // saves its requests in a snapshot on the local disk instead of in redis.
         wait_for(STORE_STOP_TIMEOUT, || {
             shell.all_stored() && (shell.may_act() || shell.snapshot_is_complete())
         })
@@ -91,10 +92,15 @@ impl Term {
             wait_for(OUTPUT_FLUSH_TIMEOUT, || thread.is_finished()).await;
         }
 
-        let Some(mut committer) = committer else { return Ok(()) };
+        match committer {
+            Some(committer) => self.close_store(committer).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn close_store(&mut self, mut committer: Committer) -> Result<(), DaemonError> {
         committer.close();
-        // `closed` is the task that delivers the store's reports. It ends with the result of closing.
-        match tokio::time::timeout(STORE_STOP_TIMEOUT, &mut self.closed).await {
+        match tokio::time::timeout(STORE_STOP_TIMEOUT, &mut self.input_task).await {
             Ok(Ok(Some(Err(error)))) => Err(DaemonError::NotClosed(error)),
             Ok(_) => {
                 committer.join();

@@ -22,7 +22,7 @@ use super::signals::Signals;
 use super::sole_daemon::SoleDaemon;
 use super::{Daemon, DaemonError};
 use crate::config::{Lustre, Settings};
-use crate::handle::{Calls, CoreHandle};
+use crate::handle::{CoreHandle, QueuedCalls};
 use crate::listener::Acceptor;
 use crate::names::Names;
 use crate::reconcile::Reconciler;
@@ -41,25 +41,25 @@ pub(super) struct Resources {
     pub names: Names,
     pub listeners: Listeners,
     pub mount: Option<CurrentMount>,
-    pub sole: Option<SoleDaemon>,
+    pub guard: Option<SoleDaemon>,
     pub reconciler: Reconciler,
     /// The API's handle to the coordinator of the current term, and the calls that it makes.
     pub core: CoreHandle,
-    pub calls: Calls,
+    pub api_calls: QueuedCalls,
 }
 
 /// The channel from a term's threads, and a copytool registration that already feeds it.
-pub(super) struct LustreLink {
-    pub inputs: UnboundedSender<Input>,
-    received: UnboundedReceiver<Input>,
+pub(super) struct InputChannel {
+    pub sender: UnboundedSender<Input>,
+    receiver: UnboundedReceiver<Input>,
     /// The registration of the previous run.
-    pub adopted: Option<Copytool>,
+    pub adopted_copytool: Option<Copytool>,
 }
 
-impl LustreLink {
+impl InputChannel {
     pub(super) fn new() -> Self {
-        let (inputs, received) = unbounded_channel();
-        Self { inputs, received, adopted: None }
+        let (sender, receiver) = unbounded_channel();
+        Self { sender, receiver, adopted_copytool: None }
     }
 }
 
@@ -79,12 +79,13 @@ pub(super) struct Term {
     pub copytool: Option<Copytool>,
     /// Whether [`Term::stop`] has ended the registration and read the pipe to its end.
     pub has_unregistered: bool,
-    /// Completes when the store has been closed.
-    pub closed: JoinHandle<Closed>,
+    /// Passes the messages of the Lustre, file and store threads to the shell. It ends with the result of
+    /// closing the store.
+    pub input_task: JoinHandle<Closed>,
     /// Description of the store, or empty if there is none.
-    pub store: String,
-    /// Whether the store may have lost assignments.
-    pub suspect: bool,
+    pub store_description: String,
+    /// If so, a mover may be running a request that was recovered as unassigned.
+    pub may_have_lost_assignments: bool,
 }
 
 impl Daemon<'_> {
@@ -124,18 +125,18 @@ impl Daemon<'_> {
         resources: &mut Resources,
         listeners: Listeners,
         outputs: Outputs,
-        link: LustreLink,
+        channel: InputChannel,
         tenure: Option<Tenure>,
     ) -> Result<Term, DaemonError> {
-        let LustreLink { inputs, received, adopted } = link;
-        let description = outputs.store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
+        let InputChannel { sender: inputs, receiver, adopted_copytool } = channel;
+        let store_description =
+            outputs.store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
         let (shell, recovered_parts) = self.start_shell(outputs, resources.clock, &inputs, tenure)?;
 
         // Accept movers immediately. They are dispatched requests once recovery has finished.
         let open = self.open_listeners(listeners, &shell, &resources.names)?;
-        // `suspect` means that the store may have lost assignments, so a mover may be running a request that
-        // was recovered as unassigned. Without a store, nothing is recovered.
-        let suspect = match recovered_parts {
+
+        let may_have_lost_assignments = match recovered_parts {
             None => false,
             Some(recovered_parts) => recover(&shell, recovered_parts, &mut resources.signals).await?,
         };
@@ -147,29 +148,27 @@ impl Daemon<'_> {
 
         // Connect to Lustre after recovery, so that recovered requests are queued before new ones.
         let mount = resources.mount.clone();
-        let copytool = self.connect_lustre(mount.clone(), adopted, &shell, &inputs).await?;
+        let copytool = self.connect_lustre(mount.clone(), adopted_copytool, &shell, &inputs).await?;
         let restore_ahead = RestoreAhead::start(&self.settings.restore_ahead, mount)?;
 
         let periodic = Periodic::new(Rc::clone(&shell), resources.reconciler.clone());
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
-        // This task passes the messages of the Lustre, file and store threads to the shell for the whole
-        // term. It ends when the store has been closed, so `Term::stop` awaits it for the result of closing.
-        let closed = tokio::task::spawn_local(deliver_inputs(
+        let input_task = tokio::task::spawn_local(deliver_inputs(
             Rc::clone(&shell),
             self.fsname.clone(),
             restore_ahead,
-            received,
+            receiver,
         ));
-        tokio::task::spawn_local(resources.calls.clone().run(Rc::clone(&shell)));
+        tokio::task::spawn_local(resources.api_calls.clone().run(Rc::clone(&shell)));
 
         Ok(Term {
             shell,
             listeners: Some(open),
             copytool,
             has_unregistered: false,
-            closed,
-            store: description,
-            suspect,
+            input_task,
+            store_description,
+            may_have_lost_assignments,
         })
     }
 
@@ -183,6 +182,7 @@ impl Daemon<'_> {
     ) -> io::Result<(Rc<Shell>, Option<RecoveredParts>)> {
         let (committer, recovered_parts) = match store {
             Some(opened) => {
+                // This makes the core expect the stored requests, and defer most messages until it has them.
                 core.read_store_first();
                 let (committer, parts) = read_store(opened, inputs.clone())?;
                 (Some(committer), Some(parts))
@@ -204,7 +204,7 @@ impl Daemon<'_> {
     fn open_listeners(&self, listeners: Listeners, shell: &Rc<Shell>, names: &Names) -> io::Result<Open> {
         // Each connection needs a file descriptor. A limit of 0 means that only those limit the connections.
         let limits = self.settings.limits;
-        let free_files = self.files - listeners.handshakes();
+        let free_files = self.peer_descriptors - listeners.handshakes();
         let max_connections =
             if limits.connections == 0 { free_files } else { limits.connections.min(free_files) };
 

@@ -14,7 +14,7 @@ use coordinatool_hsm_core::failover::{
 use coordinatool_hsm_protocol::failover::Exchange;
 use coordinatool_hsm_store::Tenure;
 use coordinatool_hsm_store::redis::LeaseClient;
-use coordinatool_lustre::witness::Witness;
+use coordinatool_lustre::epoch_locks::EpochLocks;
 use coordinatool_system::clock::Clock;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{Notify, watch};
@@ -53,11 +53,11 @@ pub(crate) struct Elector {
     /// The tenure of the current or last term.
     tenure: RefCell<Option<Tenure>>,
     exchanges: Sender<Exchange>,
-    witness_checks: Option<Sender<Option<Epoch>>>,
+    epoch_checks: Option<Sender<Option<Epoch>>>,
     decisions: UnboundedSender<Decision>,
     view: watch::Sender<View>,
     /// Notified after each event, which may have changed the next deadline.
-    stepped: Notify,
+    has_stepped: Notify,
 }
 
 impl Elector {
@@ -70,30 +70,32 @@ impl Elector {
         clock: Clock,
         mut lease: LeaseClient,
         redis_name: String,
-        witness: Option<Witness>,
+        epoch_locks: Option<EpochLocks>,
     ) -> io::Result<(Self, Receivers)> {
+        // One thread renews and reads the lease in redis, and one checks the epoch locks in Lustre. Both
+        // report their results as events.
         let (report, results) = unbounded_channel();
-        let exchanges = worker("lease", report.clone(), move |exchange| {
+        let exchanges = spawn_worker("lease", report.clone(), move |exchange| {
             Event::Exchanged(lease.exchange(&exchange).map_err(|error| format!("{redis_name}: {error}")))
         })?;
-        let witness_checks = match witness {
-            Some(mut witness) => Some(worker("witness", report, move |epoch| {
-                Event::Witnessed(witness.check(epoch).map_err(|error| error.to_string()))
+        let epoch_checks = match epoch_locks {
+            Some(mut epoch_locks) => Some(spawn_worker("witness", report, move |epoch| {
+                Event::Witnessed(epoch_locks.lock_and_find_highest(epoch).map_err(|error| error.to_string()))
             })?),
             None => None,
         };
 
-        let (decide, decisions) = unbounded_channel();
+        let (decision_sender, decisions) = unbounded_channel();
         let elector = Self {
             clock,
             election: RefCell::new(Election::new(config, clock.now().mono)),
             last_step: Cell::new(clock.now().mono),
             tenure: RefCell::new(None),
             exchanges,
-            witness_checks,
-            decisions: decide,
+            epoch_checks,
+            decisions: decision_sender,
             view: watch::Sender::default(),
-            stepped: Notify::new(),
+            has_stepped: Notify::new(),
         };
 
         elector.handle(Event::Tick);
@@ -107,7 +109,7 @@ impl Elector {
             tokio::select! {
                 Some(event) = results.recv() => self.handle(event),
                 () = self.clock.sleep_until(deadline.unwrap_or(Mono::MAX)) => self.handle(Event::Tick),
-                () = self.stepped.notified() => {}
+                () = self.has_stepped.notified() => {}
             }
         }
     }
@@ -132,7 +134,7 @@ impl Elector {
             *view = new;
             changed
         });
-        self.stepped.notify_waiters();
+        self.has_stepped.notify_waiters();
     }
 
     /// The sends cannot fail: each receiver lives as long as this elector is used.
@@ -140,7 +142,7 @@ impl Elector {
         match effect {
             Effect::Exchange(exchange) => drop(self.exchanges.send(exchange)),
             Effect::CheckWitness(epoch) => {
-                if let Some(checks) = &self.witness_checks {
+                if let Some(checks) = &self.epoch_checks {
                     let _ = checks.send(epoch);
                 }
             }
@@ -151,8 +153,8 @@ impl Elector {
             }
             Effect::Lead(term) => self.begin_term(term),
             Effect::Interrupt(reason) => self.interrupt_term(reason),
-            Effect::AllowRemoves(allowed) => self.decide(Decision::AllowRemoves(allowed)),
-            Effect::HandOver(standby) => self.decide(Decision::HandOver(standby)),
+            Effect::AllowRemoves(allowed) => self.send_decision(Decision::AllowRemoves(allowed)),
+            Effect::HandOver(standby) => self.send_decision(Decision::HandOver(standby)),
         }
     }
 
@@ -160,7 +162,7 @@ impl Elector {
         let tenure =
             Tenure::new(term.epoch, term.intact, term.redis_process.clone(), self.clock, term.valid_until);
         self.tenure.replace(Some(tenure.clone()));
-        self.decide(Decision::Lead(term, tenure));
+        self.send_decision(Decision::Lead(term, tenure));
     }
 
     fn interrupt_term(&self, reason: Interruption) {
@@ -168,10 +170,10 @@ impl Elector {
         if let Some(tenure) = &*self.tenure.borrow() {
             tenure.end();
         }
-        self.decide(Decision::Interrupt(reason));
+        self.send_decision(Decision::Interrupt(reason));
     }
 
-    fn decide(&self, decision: Decision) {
+    fn send_decision(&self, decision: Decision) {
         let _ = self.decisions.send(decision);
     }
 
@@ -190,7 +192,7 @@ impl Elector {
         self.handle(Event::Leave);
         let left = async {
             while !self.election.borrow().has_left() {
-                self.stepped.notified().await;
+                self.has_stepped.notified().await;
             }
         };
         if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
@@ -203,7 +205,7 @@ impl Elector {
 
 /// Starts a thread that reports the result of `work` for each job. It exits when the returned sender is
 /// dropped.
-fn worker<Job: Send + 'static>(
+fn spawn_worker<Job: Send + 'static>(
     name: &str,
     report: UnboundedSender<Event>,
     mut work: impl FnMut(Job) -> Event + Send + 'static,

@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::View;
-use crate::listener::{accept_each, is_abandoned};
+use crate::listener::{accept_each, has_peer_closed};
 
 /// The maximum number of connections that a standby forwards at a time.
 const MAX_CONNECTIONS: usize = 4096;
@@ -74,7 +74,8 @@ impl Peers {
     }
 }
 
-/// Serves the ports until it is dropped, which also closes the forwarded connections.
+/// Redirects or forwards the peers of a standby until this future is dropped, which also closes the forwarded
+/// connections.
 ///
 /// The forwarded connections are also closed when a daemon with another epoch becomes active.
 pub(crate) async fn serve(
@@ -86,6 +87,7 @@ pub(crate) async fn serve(
     let mut forwarded_epoch = None;
     loop {
         let other_active = view.borrow_and_update().other_active.clone();
+        // While no daemon is active, new connections wait in the listen queue.
         let Some(active) = other_active else {
             view.changed().await.map_err(io::Error::other)?;
             continue;
@@ -97,9 +99,9 @@ pub(crate) async fn serve(
         }
 
         tokio::select! {
-                result = accept_on(plain, |stream, peer| peers.admit(stream, peer, &active)) => result?,
-                // Dropping a TLS connection closes it.
-                result = accept_on(tls, |_, _| Ok(())) => result?,
+            result = accept_on(plain, |stream, peer| peers.admit(stream, peer, &active)) => result?,
+            // Close each TLS connection: the active daemon's certificate would not match this host's name.
+            result = accept_on(tls, |_, _| Ok(())) => result?,
             changed = view.wait_for(|view| view.other_active.as_ref() != Some(&active)) => {
                 changed.map_err(io::Error::other)?;
             }
@@ -121,7 +123,8 @@ async fn accept_on(
 /// A peer that has already disconnected, or sends no complete message within `SETUP_TIMEOUT`, is dropped
 /// silently.
 async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
-    if is_abandoned(&peer) {
+    // The connection may have waited in the listen queue for so long that its `ehlo` is outdated.
+    if has_peer_closed(&peer) {
         return Ok(());
     }
     let Ok(Ok((received, first))) = timeout(SETUP_TIMEOUT, read_first_message(&mut peer)).await else {
@@ -138,8 +141,8 @@ async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
     }
 
     let mut daemon = connect_to_active(active, &peer).await?;
-    tune(&peer)?;
-    tune(&daemon)?;
+    set_keepalive(&peer)?;
+    set_keepalive(&daemon)?;
 
     // Pass on the bytes that were read to identify the peer, and then everything else.
     daemon.write_all(&received).await?;
@@ -183,7 +186,7 @@ async fn read_first_message(peer: &mut TcpStream) -> io::Result<(Vec<u8>, Option
     }
 }
 
-fn tune(stream: &TcpStream) -> io::Result<()> {
+fn set_keepalive(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     socket.set_tcp_user_timeout(Some(DEAD_AFTER))?;

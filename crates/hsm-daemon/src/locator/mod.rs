@@ -52,7 +52,8 @@ impl Locator {
             threads: settings.threads,
             batch: settings.batch,
             timeout: BatchTimeout::SinceStarted(settings.timeout + TIMEOUT_MARGIN),
-            cache: (MAX_CACHED_LOCATIONS, settings.cache),
+            cache_capacity: MAX_CACHED_LOCATIONS,
+            cache_lifetime: settings.cache,
         };
         let or_failed = |(key, located): (_, Option<Located>)| (key, located.unwrap_or(Located::Failed));
         let on_result = move |found: Vec<_>| on_result(found.into_iter().map(or_failed).collect());

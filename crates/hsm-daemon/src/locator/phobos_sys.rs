@@ -11,21 +11,21 @@ use libloading::Library;
 
 type Init = unsafe extern "C" fn() -> c_int;
 type Locate = unsafe extern "C" fn(
-    *const c_char,
-    *const c_char,
-    c_int,
-    *const c_char,
-    *mut *mut c_char,
-    *mut c_int,
+    object_id: *const c_char,
+    uuid: *const c_char,
+    version: c_int,
+    focus_host: *const c_char,
+    host: *mut *mut c_char,
+    new_lock_count: *mut c_int,
 ) -> c_int;
-type LocateCopy = unsafe extern "C" fn(
-    *const c_char,
-    *const c_char,
-    c_int,
-    *const c_char,
-    *const c_char,
-    *mut *mut c_char,
-    *mut c_int,
+type LocateWithCopyName = unsafe extern "C" fn(
+    object_id: *const c_char,
+    uuid: *const c_char,
+    version: c_int,
+    focus_host: *const c_char,
+    copy_name: *const c_char,
+    host: *mut *mut c_char,
+    new_lock_count: *mut c_int,
 ) -> c_int;
 
 #[derive(Debug, thiserror::Error)]
@@ -40,12 +40,12 @@ pub(super) enum LoadError {
 /// The loaded and initialized library. It is never unloaded, because it may have started threads.
 pub(super) struct Phobos {
     library: std::mem::ManuallyDrop<Library>,
-    copies: bool,
+    has_copy_name: bool,
 }
 
 impl Phobos {
-    /// Loads and initializes the library. `copies` selects the Phobos 3 signature of `phobos_locate`.
-    pub(super) fn load(name: &str, copies: bool) -> Result<Self, LoadError> {
+    /// Loads and initializes the library. `has_copy_name` selects the Phobos 3 signature of `phobos_locate`.
+    pub(super) fn load(name: &str, has_copy_name: bool) -> Result<Self, LoadError> {
         // SAFETY: the administrator chooses the library, and its constructors are trusted like those of any
         // linked library.
         let library = unsafe { Library::new(name) }?;
@@ -63,7 +63,8 @@ impl Phobos {
                     return Err(LoadError::Init { library: name.to_owned(), source });
                 }
             }
-            Err(error) if copies => return Err(error.into()),
+            // Phobos 3 must have the function.
+            Err(error) if has_copy_name => return Err(error.into()),
             Err(_) => {}
         }
 
@@ -71,26 +72,41 @@ impl Phobos {
         //
         // SAFETY: the symbol is only looked up, not called.
         unsafe { library.get::<Locate>(b"phobos_locate\0") }?;
-        Ok(Self { library, copies })
+        Ok(Self { library, has_copy_name })
     }
 
-    /// Returns the host that is best placed to read this object. `focus` is preferred in a tie.
-    pub(super) fn locate(&self, oid: &str, focus: Option<&str>) -> io::Result<Option<String>> {
+    /// Returns the host that is best placed to read this object. `focus_host` is preferred in a tie.
+    pub(super) fn locate(&self, oid: &str, focus_host: Option<&str>) -> io::Result<Option<String>> {
         let oid = CString::new(oid)?;
-        let focus = focus.map(CString::new).transpose()?;
-        let focus = focus.as_ref().map_or(null(), |focus| focus.as_ptr());
+        let focus_host = focus_host.map(CString::new).transpose()?;
+        let focus_host = focus_host.as_ref().map_or(null(), |focus_host| focus_host.as_ptr());
+
+        // The object is selected by its id alone, so these arguments are left unset.
+        let uuid = null();
+        let version = 0;
+        let copy_name = null();
 
         let mut host: *mut c_char = null_mut();
-        let mut locks: c_int = 0;
-        // SAFETY: the symbol has the type in phobos_store.h that the administrator selected with `copies`.
-        // All pointers are NULL or valid for the duration of the call, and the library has been initialized.
+        let mut new_lock_count: c_int = 0;
+        // SAFETY: the symbol has the type in phobos_store.h that the administrator selected with
+        // `has_copy_name`. All pointers are NULL or valid for the duration of the call, and the library has
+        // been initialized.
         let result = unsafe {
-            if self.copies {
-                let locate = self.library.get::<LocateCopy>(b"phobos_locate\0").map_err(io::Error::other)?;
-                locate(oid.as_ptr(), null(), 0, focus, null(), &raw mut host, &raw mut locks)
+            if self.has_copy_name {
+                let locate =
+                    self.library.get::<LocateWithCopyName>(b"phobos_locate\0").map_err(io::Error::other)?;
+                locate(
+                    oid.as_ptr(),
+                    uuid,
+                    version,
+                    focus_host,
+                    copy_name,
+                    &raw mut host,
+                    &raw mut new_lock_count,
+                )
             } else {
                 let locate = self.library.get::<Locate>(b"phobos_locate\0").map_err(io::Error::other)?;
-                locate(oid.as_ptr(), null(), 0, focus, &raw mut host, &raw mut locks)
+                locate(oid.as_ptr(), uuid, version, focus_host, &raw mut host, &raw mut new_lock_count)
             }
         };
 

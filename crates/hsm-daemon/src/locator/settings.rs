@@ -47,17 +47,17 @@ pub struct LocatorSettings {
 /// The locator keys parsed so far.
 #[derive(Debug, Default)]
 pub(crate) struct LocatorKeys {
-    means: Option<LocatorKind>,
+    kind: Option<LocatorKind>,
     locating: Locating,
-    host: Option<HostRule>,
-    retry: Option<bool>,
+    host_rule: Option<HostRule>,
+    retries_after_failure: Option<bool>,
     timeout: Option<Duration>,
     threads: Option<usize>,
     batch: Option<usize>,
     cache: Option<Duration>,
     xattr: Option<String>,
     /// The last key seen that has no effect without `locator`.
-    needs_locator: Option<&'static str>,
+    last_key_needing_locator: Option<&'static str>,
 }
 
 impl LocatorKeys {
@@ -66,7 +66,7 @@ impl LocatorKeys {
     /// `finish` warns if any of the other keys is set without `locator`.
     pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
         if key == "locator" {
-            self.means = locator_kind(value)?;
+            self.kind = locator_kind(value)?;
             return Ok(());
         }
 
@@ -78,8 +78,8 @@ impl LocatorKeys {
             "locator_threads" => self.threads = Some(parse_number(value, 1, 64)? as usize),
             "locator_batch" => self.batch = Some(parse_number(value, 1, 1000)? as usize),
             "locator_xattr" => self.xattr = Some(xattr(value)?),
-            "locator_host" => self.host = Some(host_rule(value)?),
-            "locator_failure" => self.retry = Some(retries_after_failure(value)?),
+            "locator_host" => self.host_rule = Some(host_rule(value)?),
+            "locator_failure" => self.retries_after_failure = Some(retries_after_failure(value)?),
             "locate_removes" => self.locating.removes = parse_switch(value)?,
 
             "tape_wait_ms" => tapes.wait = millis(value, 0, DAY_MS)?,
@@ -88,7 +88,7 @@ impl LocatorKeys {
             "tapes_per_mover" => tapes.per_mover = parse_number(value, 0, 1 << 20)? as u32,
             _ => return Err(ValueError::UnknownKey(key.to_owned())),
         }
-        self.needs_locator = Some(key);
+        self.last_key_needing_locator = Some(key);
         Ok(())
     }
 
@@ -97,28 +97,29 @@ impl LocatorKeys {
     ///
     /// Without `locator`, leaves `hsm` unchanged, and warns only about the last such key.
     pub(crate) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
-        let Some(means) = self.means else {
-            let warning =
-                self.needs_locator.map(|key| format!("{key} is ignored: it has no effect without locator"));
+        let Some(kind) = self.kind else {
+            let warning = self
+                .last_key_needing_locator
+                .map(|key| format!("{key} is ignored: it has no effect without locator"));
             return (None, warning.into_iter().collect());
         };
 
-        // With Phobos, the defaults match the C coordinatool 0.4: the host is binding, and the locator is
-        // queried again after the grace period.
-        let phobos = matches!(means, LocatorKind::Phobos { .. });
+        // With Phobos, the defaults match the C coordinatool 0.4: only the host that Phobos names may restore
+        // a file, and the locator is queried again after the grace period.
+        let is_phobos = matches!(kind, LocatorKind::Phobos { .. });
         hsm.locating = Some(Locating {
-            host: self.host.unwrap_or(if phobos { HostRule::Strict } else { HostRule::Soft }),
-            retry: self.retry.unwrap_or(phobos),
+            host: self.host_rule.unwrap_or(if is_phobos { HostRule::Strict } else { HostRule::Soft }),
+            retry: self.retries_after_failure.unwrap_or(is_phobos),
             ..self.locating
         });
 
         let settings = LocatorSettings {
             timeout: self.timeout.unwrap_or(Duration::from_secs(30)),
-            threads: self.threads.unwrap_or(if phobos { 1 } else { 4 }),
+            threads: self.threads.unwrap_or(if is_phobos { 1 } else { 4 }),
             batch: self.batch.unwrap_or(100),
             cache: self.cache.unwrap_or(Duration::from_secs(60)),
-            xattr: self.xattr.or(if phobos { Some("trusted.hsm_fuid".to_owned()) } else { None }),
-            means,
+            xattr: self.xattr.or(if is_phobos { Some("trusted.hsm_fuid".to_owned()) } else { None }),
+            means: kind,
         };
         (Some(settings), Vec::new())
     }
@@ -214,13 +215,13 @@ mod tests {
                 true,
             ),
         ];
-        for (value, means, phobos) in cases {
+        for (value, means, is_phobos) in cases {
             let (hsm, settings, _, errors) = take(&[("locator", value)]);
             let settings = settings.unwrap();
             let locating = hsm.locating.unwrap();
             assert_eq!((settings.means, errors), (means, vec![]));
-            assert_eq!(locating.host, if phobos { HostRule::Strict } else { HostRule::Soft });
-            assert_eq!((locating.retry, settings.xattr.is_some()), (phobos, phobos));
+            assert_eq!(locating.host, if is_phobos { HostRule::Strict } else { HostRule::Soft });
+            assert_eq!((locating.retry, settings.xattr.is_some()), (is_phobos, is_phobos));
         }
     }
 

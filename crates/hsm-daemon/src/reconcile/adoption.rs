@@ -44,7 +44,7 @@ impl Departures {
     /// Applies a listing that has ended now. Returns the unregistered copytools whose requests it did not yet
     /// adopt.
     pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
-        let absent = rule.seen.others.iter().filter(|uuid| copytools.is_absent(uuid));
+        let absent = rule.seen.other_copytools.iter().filter(|uuid| copytools.is_absent(uuid));
         self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
         self.0.keys().filter(|uuid| !rule.departed.contains(*uuid)).cloned().collect()
     }
@@ -73,11 +73,11 @@ pub(super) struct Rule {
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// The number of requests of predecessors and departed copytools, for archives that this daemon serves.
-    pub orphans: u64,
+    pub orphaned_requests: u64,
     /// The number of requests of predecessors, for other archives.
-    pub unserved: u64,
+    pub requests_for_other_archives: u64,
     /// The copytools with requests for this daemon's archives, other than this mount and the predecessors.
-    others: BTreeSet<Box<str>>,
+    other_copytools: BTreeSet<Box<str>>,
     /// A record without a copytool was allowed, because no other copytool had been listed.
     assumed_no_other_copytool: bool,
 }
@@ -120,7 +120,7 @@ impl Rule {
         let has_foreign_copytool = self.has_foreign_copytool(copytools);
         for record in records {
             if is_active(record) && record.item.action != Action::Cancel {
-                self.observe(record, has_foreign_copytool);
+                self.count_active_record(record, has_foreign_copytool);
                 let is_allowed = self.allows(record, has_foreign_copytool);
                 record.agent = if is_allowed { Box::default() } else { WITHHELD.into() };
             }
@@ -129,7 +129,7 @@ impl Rule {
 
     /// Updates `seen` for an active record. Requests of this daemon's own mount are not counted. For an
     /// archive that this daemon does not serve, only the requests of predecessors are counted.
-    fn observe(&mut self, record: &Listed, has_foreign_copytool: bool) {
+    fn count_active_record(&mut self, record: &Listed, has_foreign_copytool: bool) {
         let agent = &record.agent;
         // `agent` is the client UUID of the copytool that has the request. `hsm.actions` does not name it.
         if agent.is_empty() {
@@ -142,25 +142,26 @@ impl Rule {
 
         let is_predecessor = self.predecessors.contains_key(agent);
         if !self.serves(record.item.archive_id) {
-            self.seen.unserved += u64::from(is_predecessor);
+            self.seen.requests_for_other_archives += u64::from(is_predecessor);
             return;
         }
 
         // The limits bound the memory that a listing can use.
-        let others = &mut self.seen.others;
+        let other_copytools = &mut self.seen.other_copytools;
         if !is_predecessor
-            && others.len() < MAX_OTHER_COPYTOOLS
+            && other_copytools.len() < MAX_OTHER_COPYTOOLS
             && agent.len() <= MAX_UUID_BYTES
-            && !others.contains(agent)
+            && !other_copytools.contains(agent)
         {
-            others.insert(agent.clone());
+            other_copytools.insert(agent.clone());
         }
         if self.is_gone(agent) {
-            self.seen.orphans += 1;
+            self.seen.orphaned_requests += 1;
         }
     }
 
-    /// Returns whether the core may adopt the request of a record that [`Self::observe`] has seen.
+    /// Returns whether the core may adopt the request of a record that [`Self::count_active_record`] has
+    /// seen.
     fn allows(&self, record: &Listed, has_foreign_copytool: bool) -> bool {
         // `hsm.actions` does not name the copytool, so the request could belong to any registered one.
         let agent = &record.agent;
@@ -182,10 +183,10 @@ impl Rule {
     }
 
     /// Returns whether a copytool is a predecessor or has departed. A departure counts only for a copytool in
-    /// [`Seen::others`], because [`Self::verify`] checks no others.
+    /// [`Seen::other_copytools`], because [`Self::verify`] checks no others.
     fn is_gone(&self, uuid: &str) -> bool {
         self.predecessors.contains_key(uuid)
-            || (self.departed.contains(uuid) && self.seen.others.contains(uuid))
+            || (self.departed.contains(uuid) && self.seen.other_copytools.contains(uuid))
     }
 
     fn serves(&self, archive_id: u32) -> bool {
@@ -195,7 +196,7 @@ impl Rule {
     fn has_foreign_copytool(&self, copytools: &Copytools) -> bool {
         let is_foreign =
             |uuid: &str| self.own_uuid.as_deref() != Some(uuid) && !self.predecessors.contains_key(uuid);
-        !self.seen.others.is_empty() || copytools.uuids().any(is_foreign)
+        !self.seen.other_copytools.is_empty() || copytools.uuids().any(is_foreign)
     }
 
     /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing
@@ -205,7 +206,7 @@ impl Rule {
             return Ok(());
         }
 
-        let mut assumed_departed = self.departed.intersection(&self.seen.others);
+        let mut assumed_departed = self.departed.intersection(&self.seen.other_copytools);
         if let Some(uuid) = assumed_departed.find(|uuid| !copytools.is_absent(uuid)) {
             return Err(Contradiction::CopytoolReturned(uuid.clone()));
         }

@@ -12,7 +12,7 @@ const UNSERVED_GRACE: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Condition {
     /// Whether `observers` or `reconcile_command` is set.
-    pub has_source: bool,
+    pub has_listing_source: bool,
     /// Whether the daemon runs on a Lustre mount.
     pub has_lustre: bool,
     /// The error of the latest reconciliation from the configured source.
@@ -33,11 +33,11 @@ pub(crate) enum Unadopted {
     AdoptionOff,
     OwnUuidUnknown,
     /// The MDT could not be queried about this many requests.
-    Undecided(u64),
+    MdtQueryFailed(u64),
     /// This many requests of a predecessor are for archives that this daemon does not serve.
     OtherArchives(u64),
     /// The copytool with this UUID is not registered, but a second listing must confirm that.
-    Departing(Box<str>),
+    DepartureUnconfirmed(Box<str>),
     /// `count` requests belong to other clients, and the UUID of the predecessor on `host` is unknown.
     UnknownClient {
         host: String,

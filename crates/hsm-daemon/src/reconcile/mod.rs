@@ -26,7 +26,7 @@ use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::health::Health;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::Mount;
-use coordinatool_lustre::tunables::{Remark, Tunables};
+use coordinatool_lustre::tunables::{MdtWarning, Tunables};
 use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -110,7 +110,7 @@ pub struct Reconciler {
     predecessors: Predecessors,
     state: Arc<Mutex<State>>,
     /// Makes the periodic task read a listing soon.
-    wake: Arc<Notify>,
+    listing_requested: Arc<Notify>,
 }
 
 /// The result of a reconciliation from the configured source.
@@ -165,7 +165,7 @@ impl Reconciler {
             sequences: Arc::default(),
             predecessors: Predecessors::default(),
             state: Arc::default(),
-            wake: Arc::default(),
+            listing_requested: Arc::default(),
         }
     }
 
@@ -187,7 +187,7 @@ impl Reconciler {
         state.observers = certificate
             .map(|paths| Arc::new(Observers::new(addresses.to_vec(), paths, Arc::clone(&self.fsname))));
         state.coverage = Coverage::default();
-        self.wake.notify_one();
+        self.listing_requested.notify_one();
     }
 
     /// Returns the handle through which earlier daemons are reported.
@@ -208,7 +208,7 @@ impl Reconciler {
     }
 
     /// Adds the predecessors whose claims the guard has deleted.
-    fn collect_claims(&self) {
+    fn add_predecessors_from_claim_files(&self) {
         let Some(mount) = &self.mount else { return };
         let claims = std::mem::take(&mut mount.health().predecessors);
         for claim in claims {
@@ -223,7 +223,7 @@ impl Reconciler {
         self.state.lock().observers.clone()
     }
 
-    fn has_source(&self) -> bool {
+    fn has_listing_source(&self) -> bool {
         self.observers().is_some() || !self.settings.borrow().command.is_empty()
     }
 
@@ -237,14 +237,14 @@ impl Reconciler {
     /// Requests a reconciliation from the configured source. Its listing begins after this call, and not
     /// before the movers have had `settle_ms` to reconnect. The receiver may be dropped.
     pub(crate) fn request_run(&self) -> Result<oneshot::Receiver<RunResult>, NoSource> {
-        if !self.has_source() {
+        if !self.has_listing_source() {
             return Err(NoSource);
         }
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         state.waiters.retain(|waiter| !waiter.is_closed());
         state.waiters.push(sender);
-        self.wake.notify_one();
+        self.listing_requested.notify_one();
         Ok(receiver)
     }
 
@@ -263,11 +263,11 @@ impl Reconciler {
 
     pub(crate) fn condition(&self) -> Condition {
         let mdts = self.health().mdts;
-        let has_source = self.has_source();
+        let has_listing_source = self.has_listing_source();
         let predecessors = self.predecessors.list();
         let state = self.state.lock();
         Condition {
-            has_source,
+            has_listing_source,
             has_lustre: self.mount.is_some(),
             failure: state.failure.clone(),
             lacks_request_list: state.lacks_request_list,
@@ -298,28 +298,28 @@ impl Reconciler {
 
     /// Records the MDTs' tunables and logs each suspicious setting once. Returns the shortest request
     /// timeout, which determines the keepalive interval.
-    pub fn learn(&self, found: &Tunables) -> Option<Duration> {
+    pub fn record_tunables(&self, found: &Tunables) -> Option<Duration> {
         if found.mdts().values().any(|mdt| mdt.agents == Some(0)) {
             *self.no_agent_at.lock() = Some(Instant::now());
-            self.mount.iter().for_each(CurrentMount::doubt);
+            self.mount.iter().for_each(CurrentMount::request_registration_renewal);
         }
         let mut known = self.mdts.lock();
         let before = known.clone();
         known.merge(found);
-        for remark in known.remarks(&before) {
-            tracing::warn!("{remark}");
+        for warning in known.remarks(&before) {
+            tracing::warn!("{warning}");
         }
         known.shortest_timeout()
     }
 
     /// Returns conditions that may stop MDTs from sending requests. They are only known for MDTs whose
-    /// requests or tunables were listed. `given` is the number of unfinished requests that each MDT has sent
-    /// to this daemon.
-    pub fn obstacles(&self, given: &BTreeMap<u32, u64>) -> Vec<Remark> {
-        let mut obstacles = self.mdts.lock().obstacles(given);
+    /// requests or tunables were listed. `sent_by_mdt` is the number of unfinished requests that each MDT has
+    /// sent to this daemon.
+    pub fn obstacles(&self, sent_by_mdt: &BTreeMap<u32, u64>) -> Vec<MdtWarning> {
+        let mut obstacles = self.mdts.lock().obstacles(sent_by_mdt);
         let listed_at = *self.no_agent_at.lock();
         if self.health().registered_at > listed_at {
-            obstacles.retain(|remark| !matches!(remark, Remark::NoAgent(_)));
+            obstacles.retain(|warning| !matches!(warning, MdtWarning::NoAgent(_)));
         }
         obstacles
     }

@@ -214,13 +214,13 @@ impl Observers {
         Ok((summary.tunables, feed.contents().copytools.clone()))
     }
 
-    /// Passes a listing to `take` in parts. After an error, the parts must not be trusted. The caller must
+    /// Passes a listing to `on_part` in parts. After an error, the parts must not be trusted. The caller must
     /// apply a timeout.
     pub(super) async fn read(
         &self,
         address: &Address,
         list: List,
-        mut take: impl AsyncFnMut(&[u8]),
+        mut on_part: impl AsyncFnMut(&[u8]),
     ) -> Result<(), ObserverError> {
         let (name, max_bytes) = match list {
             List::Settings => ("settings", MAX_SETTINGS_BYTES),
@@ -229,15 +229,16 @@ impl Observers {
         };
 
         let mut parts = self.get(address, name).await?.into_data_stream();
-        let mut length: u64 = 0;
+        let mut received_bytes: u64 = 0;
         // The observer omits the last HTTP chunk if it could not read the whole list, so the stream fails.
         while let Some(part) = parts.next().await {
-            let part = part.map_err(|source| ObserverError::CutOff { list: name, bytes: length, source })?;
-            length += part.len() as u64;
-            if length > max_bytes {
+            let part =
+                part.map_err(|source| ObserverError::CutOff { list: name, bytes: received_bytes, source })?;
+            received_bytes += part.len() as u64;
+            if received_bytes > max_bytes {
                 return Err(ObserverError::TooLong { list: name, max_bytes });
             }
-            take(&part).await;
+            on_part(&part).await;
         }
         Ok(())
     }

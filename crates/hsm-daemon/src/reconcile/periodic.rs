@@ -1,5 +1,6 @@
-//! Compares the daemon's requests with the MDTs' listings from the configured source: at startup, at intervals, on
-//! request, and quickly after a takeover. A predecessor is an earlier daemon that did not stop cleanly.
+//! Compares the daemon's requests with the MDTs' listings from the configured source: at startup, at
+//! intervals, on request, and quickly after a takeover. A predecessor is an earlier daemon that did not stop
+//! cleanly.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -62,12 +63,32 @@ struct Outcome {
 #[derive(Debug, Default)]
 struct History {
     /// The time that the latest run spent reading lists.
-    took: Duration,
-    /// See [`Previous::unfinished`].
-    unfinished: u32,
-    /// The predecessors' request counters before the latest listing that left nothing to do, and when they
-    /// were read.
-    counters: Option<(Vec<u64>, Instant)>,
+    reading_time: Duration,
+    /// See [`Previous::unfinished_rounds`].
+    unfinished_rounds: u32,
+    /// Set after a listing that left nothing to do.
+    counts_before_listing: Option<RequestCounts>,
+}
+
+/// How many requests the MDTs have sent to each predecessor, according to `hsm.agents`.
+#[derive(Debug)]
+struct RequestCounts {
+    counts: Vec<u64>,
+    recorded_at: Instant,
+}
+
+impl History {
+    /// Keeps the next round from skipping the lists.
+    fn require_listing(&mut self) {
+        self.counts_before_listing = None;
+    }
+
+    /// Returns whether the predecessors have got no request since a recent listing.
+    fn may_skip_listing(&self, counts: Option<&Vec<u64>>) -> bool {
+        self.counts_before_listing.as_ref().is_some_and(|before| {
+            counts == Some(&before.counts) && before.recorded_at.elapsed() < MAX_COUNTER_AGE
+        })
+    }
 }
 
 impl Periodic {
@@ -95,21 +116,18 @@ impl Periodic {
         let predecessors = &self.reconciler.predecessors;
         let mut settings = self.reconciler.settings.clone();
         let mut history = History::default();
-        let mut next = Some(settled_at);
+        let mut next_round_at = Some(settled_at);
 
         loop {
-            // These are the claim files of earlier daemons, not the claims of movers. They become
-            // predecessors.
-            self.reconciler.collect_claims();
+            self.reconciler.add_predecessors_from_claim_files();
             tokio::select! {
-                () = sleep_until(next) => {}
-                // Clearing `counters` keeps the next round from skipping the lists.
-                () = predecessors.added() => history.counters = None,
-                () = self.reconciler.wake.notified() => {
-                    history.counters = None;
+                () = sleep_until(next_round_at) => {}
+                () = predecessors.added() => history.require_listing(),
+                () = self.reconciler.listing_requested.notified() => {
+                    history.require_listing();
                     // A requested listing waits until the movers have claimed their requests.
                     if Instant::now() < settled_at {
-                        next = Some(next.map_or(settled_at, |at| at.min(settled_at)));
+                        next_round_at = Some(next_round_at.map_or(settled_at, |at| at.min(settled_at)));
                         continue;
                     }
                 }
@@ -118,14 +136,14 @@ impl Periodic {
                         // The daemon is stopping.
                         return;
                     }
-                    history.counters = None;
+                    history.require_listing();
                     settled_at = settled_at.min(Instant::now());
                 }
             }
 
             // A new listing would abort the upload.
             if self.reconciler.has_upload() {
-                next = Some(Instant::now() + UPLOAD_POLL_INTERVAL);
+                next_round_at = Some(Instant::now() + UPLOAD_POLL_INTERVAL);
                 continue;
             }
 
@@ -135,13 +153,13 @@ impl Periodic {
                 is_settled: now >= settled_at,
                 is_urgent: predecessors.watch(now) == Watch::Fast,
             };
-            if !self.reconciler.has_source() {
+            if !self.reconciler.has_listing_source() {
                 self.report_no_source();
-                next = None;
+                next_round_at = None;
                 continue;
             }
             self.run_round(&round, &mut history).await;
-            next = self.next_round_at(&round, &history, settled_at);
+            next_round_at = self.next_round_at(&round, &history, settled_at);
         }
     }
 
@@ -158,7 +176,8 @@ impl Periodic {
     fn next_round_at(&self, previous: &Round, history: &History, settled_at: Instant) -> Option<Instant> {
         let now = Instant::now();
         let watch = self.reconciler.predecessors.watch(now);
-        let result = Previous { took: history.took, unfinished: history.unfinished };
+        let result =
+            Previous { reading_time: history.reading_time, unfinished_rounds: history.unfinished_rounds };
         let scheduled = schedule::pause(result, watch, previous.settings.interval).map(|pause| now + pause);
 
         // An unsettled round holds back some requests, which the first settled one adopts.
@@ -182,13 +201,13 @@ impl Periodic {
         let waiters = if round.is_settled { self.reconciler.take_waiters() } else { Vec::new() };
         let is_requested = !waiters.is_empty();
         if is_requested {
-            history.counters = None;
+            history.require_listing();
         }
-        history.took = Duration::ZERO;
+        history.reading_time = Duration::ZERO;
 
         let Some(result) = self.reconcile_from_any_source(round, is_requested, history).await else { return };
         let is_finished = result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
-        history.unfinished = if is_finished { 0 } else { history.unfinished.saturating_add(1) };
+        history.unfinished_rounds = if is_finished { 0 } else { history.unfinished_rounds.saturating_add(1) };
 
         // Log only the first of several failures in a row. The alert shows the latest one.
         let failure = result.as_ref().err().map(ToString::to_string);
@@ -234,8 +253,8 @@ impl Periodic {
     /// Asks the observers where the MDTs are, and reconciles with their lists. Returns `None` if no list
     /// needs to be read, because the predecessors have got no new request.
     ///
-    /// An urgent round reads only `active_requests`, unless a caller waits for it (`is_requested`). Other
-    /// rounds also read the long list `actions`.
+    /// A round is urgent while new requests may be going to a predecessor. It reads only `active_requests`,
+    /// unless a caller waits for it (`is_requested`). Other rounds also read the long list `actions`.
     async fn reconcile_from_observers(
         &self,
         observers: &Arc<Observers>,
@@ -243,22 +262,11 @@ impl Periodic {
         is_requested: bool,
         history: &mut History,
     ) -> Option<Result<Outcome, ListingError>> {
-        let (survey, _) = self.survey(observers).await;
+        let (survey, _has_mdt_moved) = self.survey_and_record(observers).await;
         if survey.servers.is_empty() {
             let fsname = self.reconciler.fsname().to_owned();
             return Some(Err(ListingError::NoMdt { fsname, observer_errors: survey.errors }));
         }
-
-        // Urgent rounds come every few seconds. Skip the lists while the predecessors' counters stand still.
-        let counters =
-            if round.is_urgent { self.reconciler.predecessors.sent_counts(&survey.copytools) } else { None };
-        if let Some((before, at)) = &history.counters
-            && counters.as_ref() == Some(before)
-            && at.elapsed() < MAX_COUNTER_AGE
-        {
-            return None;
-        }
-        history.counters = None;
 
         let active = Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests] };
         let all =
@@ -267,17 +275,39 @@ impl Periodic {
             // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
             // can take days, so an administrator's request must not depend on it.
             let source = if is_requested { all } else { active };
-            let result = self.reconcile(source, round, history).await;
-            if round.is_settled && result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up) {
-                history.counters = counters.zip(Some(Instant::now()));
-            }
-            return Some(result);
+            return self.reconcile_unless_unchanged(source, &survey, round, history).await;
         }
 
+        history.require_listing();
         let result = self.reconcile(all, round, history).await;
         if result.is_err() {
             // A request log that is too long to read must not prevent adoption. The first error is reported.
             let _ = self.reconcile(active, round, history).await;
+        }
+        Some(result)
+    }
+
+    /// Runs an urgent round. These come every few seconds, so it returns `None` without reading a list while
+    /// the MDTs send the predecessors no new requests.
+    async fn reconcile_unless_unchanged(
+        &self,
+        source: Source<'_>,
+        survey: &Survey,
+        round: &Round,
+        history: &mut History,
+    ) -> Option<Result<Outcome, ListingError>> {
+        let counts = self.reconciler.predecessors.request_counts(&survey.copytools);
+        if history.may_skip_listing(counts.as_ref()) {
+            return None;
+        }
+        history.require_listing();
+
+        let result = self.reconcile(source, round, history).await;
+        let has_left_nothing =
+            round.is_settled && result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
+        if has_left_nothing {
+            history.counts_before_listing =
+                counts.map(|counts| RequestCounts { counts, recorded_at: Instant::now() });
         }
         Some(result)
     }
@@ -300,7 +330,7 @@ impl Periodic {
         let streamed =
             read(source, time_limit, async |bytes: &[u8]| self.send_steps(id, session.push(bytes)).await)
                 .await;
-        history.took += began.elapsed();
+        history.reading_time += began.elapsed();
 
         // A partial listing would make the requests that it lacks look completed or lost.
         if let Err(error) = streamed.and_then(|()| check_all_mdts_listed(source, &session)) {
@@ -310,11 +340,11 @@ impl Periodic {
 
         let (last_steps, tunables) = session.end();
         self.send_steps(id, last_steps).await;
-        self.learn(&tunables);
+        self.record_tunables(&tunables);
 
         match timeout(time_limit, reply).await {
             Ok(Ok(OperatorReply::Reconciled(report))) => {
-                Ok(Outcome { needs_follow_up: session.conclude(&report), report: *report })
+                Ok(Outcome { needs_follow_up: session.record_report(&report), report: *report })
             }
             Ok(Ok(OperatorReply::Refused(reason))) => Err(ListingError::Rejected(reason)),
             Ok(_) => Err(ListingError::Stopping),
@@ -349,10 +379,10 @@ impl Periodic {
         let mut previous = Tunables::default();
         loop {
             if let Some(observers) = self.reconciler.observers() {
-                let (survey, has_moved) = self.survey(&observers).await;
+                let (survey, has_moved) = self.survey_and_record(&observers).await;
 
                 if has_moved || coordinator_settings(&previous) != coordinator_settings(&survey.tunables) {
-                    self.reconciler.wake.notify_one();
+                    self.reconciler.listing_requested.notify_one();
                 }
                 previous = survey.tunables;
             }
@@ -360,12 +390,13 @@ impl Periodic {
         }
     }
 
-    /// Reads the settings from all observers. Also returns whether an MDT has appeared or moved.
-    async fn survey(&self, observers: &Arc<Observers>) -> (Survey, bool) {
+    /// Reads the settings from all observers, and records them with the location of each MDT. Also returns
+    /// whether an MDT has appeared or moved.
+    async fn survey_and_record(&self, observers: &Arc<Observers>) -> (Survey, bool) {
         let survey = observers.survey().await;
         let now = Instant::now();
-        self.learn(&survey.tunables);
-        self.reconciler.predecessors.update_retired(&survey.copytools, now);
+        self.record_tunables(&survey.tunables);
+        self.reconciler.predecessors.update_gone(&survey.copytools, now);
         let has_moved =
             self.reconciler.state.lock().coverage.update(survey.served(), survey.errors.clone(), now);
         (survey, has_moved)
@@ -376,7 +407,7 @@ impl Periodic {
             let fsname = self.reconciler.fsname().to_owned();
             // Reading sysfs takes kernel locks and may block.
             match tokio::task::spawn_blocking(move || Tunables::read_here(&fsname)).await {
-                Ok(Ok(found)) => self.learn(&found),
+                Ok(Ok(found)) => self.record_tunables(&found),
                 Ok(Err(error)) => tracing::debug!("cannot read the tunables of local MDTs: {error}"),
                 Err(_) => {}
             }
@@ -384,8 +415,8 @@ impl Periodic {
         }
     }
 
-    fn learn(&self, found: &Tunables) {
-        if let Some(timeout) = self.reconciler.learn(found) {
+    fn record_tunables(&self, found: &Tunables) {
+        if let Some(timeout) = self.reconciler.record_tunables(found) {
             self.shell.handle(Event::RequestTimeout(timeout));
         }
     }

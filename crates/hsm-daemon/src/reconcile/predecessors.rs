@@ -58,13 +58,13 @@ pub(crate) enum Registration {
     Unknown,
     Present,
     /// One listing of all MDTs lacked it. A request may have arrived while that listing was read.
-    Ending,
+    MissingOnce,
     /// Two listings in a row lacked it. From now on, a copytool on that mount is foreign.
     Gone,
     /// The mount has registered again. That can be the hung daemon after an eviction, or another copytool.
-    Returned,
+    RegisteredAgain,
     /// It was on this daemon's mount, so this daemon's registration has replaced it.
-    Replaced,
+    ReplacedByOwn,
 }
 
 /// How closely the listings must follow the predecessors.
@@ -106,14 +106,15 @@ impl Predecessors {
     /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with
     /// [`Self::add`].
     pub(super) fn add_claim(&self, claim: &Claim, own_uuid: Option<&str>) {
-        let is_known = self.0.list.lock().iter().any(|known| known.is(claim.client(), claim.host()));
+        let is_known =
+            self.0.list.lock().iter().any(|predecessor| predecessor.is(claim.client(), claim.host()));
         if is_known {
             return;
         }
 
         if own_uuid.is_some() && claim.client() == own_uuid {
             // New requests reach this daemon, so the regular reconciliation after the start is early enough.
-            self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::Replaced);
+            self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::ReplacedByOwn);
         } else {
             self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::Unknown);
             self.0.added.notify_one();
@@ -123,7 +124,7 @@ impl Predecessors {
     /// Reports a predecessor of an earlier daemon. Its store is unknown.
     pub(super) fn add_stored(&self, stored: &StoredPredecessor) {
         let uuid = Some(stored.uuid());
-        let is_known = self.0.list.lock().iter().any(|known| known.is(uuid, stored.host()));
+        let is_known = self.0.list.lock().iter().any(|predecessor| predecessor.is(uuid, stored.host()));
         if !is_known {
             self.insert(uuid, stored.host(), StoreOf::Unknown, Registration::Unknown);
             self.0.added.notify_one();
@@ -134,14 +135,18 @@ impl Predecessors {
     pub(super) fn possibly_registered(&self, archive_ids: &[u32]) -> Vec<StoredPredecessor> {
         let list = self.0.list.lock();
         list.iter()
-            .filter(|known| matches!(known.registration, Registration::Unknown | Registration::Present))
-            .filter_map(|known| StoredPredecessor::new(known.uuid.as_deref()?, &known.host, archive_ids))
+            .filter(|predecessor| {
+                matches!(predecessor.registration, Registration::Unknown | Registration::Present)
+            })
+            .filter_map(|predecessor| {
+                StoredPredecessor::new(predecessor.uuid.as_deref()?, &predecessor.host, archive_ids)
+            })
             .collect()
     }
 
     fn insert(&self, uuid: Option<&str>, host: &str, store: StoreOf, registration: Registration) {
         let mut list = self.0.list.lock();
-        list.retain(|known| !known.is(uuid, host));
+        list.retain(|predecessor| !predecessor.is(uuid, host));
         if list.len() >= MAX_PREDECESSORS {
             list.remove(0);
         }
@@ -168,27 +173,32 @@ impl Predecessors {
     pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, StoreOf> {
         let list = self.0.list.lock();
         // The requests of this daemon's own mount are adopted in any case.
-        let current =
-            list.iter().filter(|known| !known.is_retired() && known.registration != Registration::Replaced);
-        current.filter_map(|known| Some((known.uuid.clone()?, known.store))).collect()
+        let current = list.iter().filter(|predecessor| {
+            !predecessor.has_been_gone() && predecessor.registration != Registration::ReplacedByOwn
+        });
+        current.filter_map(|predecessor| Some((predecessor.uuid.clone()?, predecessor.store))).collect()
     }
 
     pub(super) fn watch(&self, now: Instant) -> Watch {
-        self.0.list.lock().iter().map(|known| known.watch(now)).max().unwrap_or(Watch::None)
+        self.0.list.lock().iter().map(|predecessor| predecessor.watch(now)).max().unwrap_or(Watch::None)
     }
 
     /// Returns how many requests each predecessor has got, or `None` unless all of them are still registered.
-    pub(super) fn sent_counts(&self, copytools: &Copytools) -> Option<Vec<u64>> {
-        self.adoptable().keys().map(|uuid| copytools.sent_to(uuid)).collect()
+    pub(super) fn request_counts(&self, copytools: &Copytools) -> Option<Vec<u64>> {
+        self.adoptable().keys().map(|uuid| copytools.request_count_of(uuid)).collect()
     }
 
     pub(super) fn update(&self, evidence: &Evidence<'_>, now: Instant) {
-        self.0.list.lock().retain_mut(|known| known.since > evidence.began || known.update(evidence, now));
+        self.0.list.lock().retain_mut(|predecessor| {
+            predecessor.since > evidence.began || predecessor.update(evidence, now)
+        });
     }
 
-    /// Follows the registrations of retired predecessors between reconciliations.
-    pub(super) fn update_retired(&self, copytools: &Copytools, now: Instant) {
-        self.0.list.lock().retain_mut(|known| !known.is_retired() || known.update_retired(copytools, now));
+    /// Follows the registrations between reconciliations, for the predecessors that have been gone.
+    pub(super) fn update_gone(&self, copytools: &Copytools, now: Instant) {
+        self.0.list.lock().retain_mut(|predecessor| {
+            !predecessor.has_been_gone() || predecessor.update_gone(copytools, now)
+        });
     }
 }
 
@@ -197,8 +207,8 @@ impl Predecessor {
         self.uuid.as_deref() == uuid && (uuid.is_some() || self.host == host)
     }
 
-    fn is_retired(&self) -> bool {
-        matches!(self.registration, Registration::Gone | Registration::Returned)
+    fn has_been_gone(&self) -> bool {
+        matches!(self.registration, Registration::Gone | Registration::RegisteredAgain)
     }
 
     fn has_expired(&self, now: Instant) -> bool {
@@ -211,59 +221,64 @@ impl Predecessor {
             return Watch::None;
         }
         match self.registration {
-            Registration::Present | Registration::Ending => Watch::Fast,
+            Registration::Present | Registration::MissingOnce => Watch::Fast,
             Registration::Unknown if now.saturating_duration_since(self.since) < ASSUMED_REGISTRATION => {
                 Watch::Fast
             }
             Registration::Unknown => Watch::Slow,
-            Registration::Gone | Registration::Returned | Registration::Replaced => Watch::None,
+            Registration::Gone | Registration::RegisteredAgain | Registration::ReplacedByOwn => Watch::None,
         }
     }
 
     /// Applies a reconciliation. Returns whether the predecessor must still be remembered.
     fn update(&mut self, evidence: &Evidence<'_>, now: Instant) -> bool {
         self.is_reconciled |= evidence.is_conclusive;
-        if self.is_retired() {
-            return self.update_retired(evidence.copytools, now);
+        if self.has_been_gone() {
+            return self.update_gone(evidence.copytools, now);
         }
 
+        // Without a UUID, no listing can show the end of its registration, so it is forgotten after a time.
         let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
-        if self.registration == Registration::Replaced || evidence.own_uuid == Some(uuid) {
-            // This daemon has replaced that registration.
+        // This daemon's registration has replaced one on the same mount, so only its requests still matter.
+        if self.registration == Registration::ReplacedByOwn || evidence.own_uuid == Some(uuid) {
             return !self.is_reconciled;
         }
 
-        // `sent_to` has a count only for a copytool that the listing shows as registered. The registration
-        // counts as gone after two conclusive listings of all MDTs in a row without it.
-        if evidence.copytools.sent_to(uuid).is_some() {
+        let is_listed = evidence.copytools.request_count_of(uuid).is_some();
+        if is_listed {
             self.registration = Registration::Present;
         } else if evidence.copytools.is_absent(uuid) {
-            self.registration = match self.registration {
-                _ if !evidence.covers_all_mdts || !evidence.is_conclusive => Registration::Unknown,
-                Registration::Ending => {
-                    self.since = now;
-                    Registration::Gone
-                }
-                _ => Registration::Ending,
-            };
+            self.record_absence(evidence, now);
         }
         true
     }
 
-    fn update_retired(&mut self, copytools: &Copytools, now: Instant) -> bool {
+    /// The registration counts as gone after two conclusive listings of all MDTs in a row without it.
+    fn record_absence(&mut self, evidence: &Evidence<'_>, now: Instant) {
+        if !evidence.covers_all_mdts || !evidence.is_conclusive {
+            self.registration = Registration::Unknown;
+        } else if self.registration == Registration::MissingOnce {
+            self.registration = Registration::Gone;
+            self.since = now;
+        } else {
+            self.registration = Registration::MissingOnce;
+        }
+    }
+
+    fn update_gone(&mut self, copytools: &Copytools, now: Instant) -> bool {
         let Some(uuid) = self.uuid.as_deref() else { return false };
-        if copytools.sent_to(uuid).is_some() {
-            self.registration = Registration::Returned;
+        if copytools.request_count_of(uuid).is_some() {
+            self.registration = Registration::RegisteredAgain;
         } else if copytools.is_absent(uuid) {
             self.registration = Registration::Gone;
         }
-        self.registration == Registration::Returned || !self.has_expired(now)
+        self.registration == Registration::RegisteredAgain || !self.has_expired(now)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use Registration::{Ending, Gone, Present, Returned, Unknown};
+    use Registration::{Gone, MissingOnce, Present, RegisteredAgain, Unknown};
 
     use super::*;
     use crate::reconcile::adoption::tests::copytools;
@@ -286,11 +301,11 @@ mod tests {
             (&["a"][..], true, true, Present, Watch::Fast),
             (&[], false, true, Unknown, Watch::Fast),
             (&[], true, false, Unknown, Watch::Fast),
-            (&[], true, true, Ending, Watch::Fast),
+            (&[], true, true, MissingOnce, Watch::Fast),
             (&["a"], true, true, Present, Watch::Fast),
-            (&[], true, true, Ending, Watch::Fast),
+            (&[], true, true, MissingOnce, Watch::Fast),
             (&[], true, true, Gone, Watch::None),
-            (&["a"], true, true, Returned, Watch::None),
+            (&["a"], true, true, RegisteredAgain, Watch::None),
         ] {
             update(&predecessors, registered, all_mdts, conclusive);
             assert_eq!(

@@ -18,19 +18,19 @@ const PAUSE_FACTOR: u32 = 3;
 /// The result of the previous listing.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Previous {
-    pub took: Duration,
+    pub reading_time: Duration,
     /// The number of listings in a row that failed or left work to the next one.
-    pub unfinished: u32,
+    pub unfinished_rounds: u32,
 }
 
 /// Returns the pause before the next listing, or `None` if there is no next one. `interval` is
 /// `reconcile_interval_sec`.
 pub(super) fn pause(previous: Previous, watch: Watch, interval: Duration) -> Option<Duration> {
-    let least = previous.took.saturating_mul(PAUSE_FACTOR);
-    let retry = match previous.unfinished {
+    let least = previous.reading_time.saturating_mul(PAUSE_FACTOR);
+    let retry = match previous.unfinished_rounds {
         0 => None,
-        unfinished => {
-            let doublings = (unfinished - 1).min(16);
+        unfinished_rounds => {
+            let doublings = (unfinished_rounds - 1).min(16);
             Some((DEPARTURE_DELAY * (1 << doublings)).min(MAX_RETRY_PAUSE).max(least))
         }
     };
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn listings_follow_a_predecessor_closely_and_back_off() {
         // Columns, in seconds: duration, unfinished listings, watch, interval, expected pause.
-        for (took, unfinished, watch, interval, expected) in [
+        for (reading_time, unfinished_rounds, watch, interval, expected) in [
             (0, 0, Watch::None, 3600, Some(3600)),
             (0, 0, Watch::None, 0, None),
             (0, 0, Watch::Fast, 0, Some(2)),
@@ -62,7 +62,7 @@ mod tests {
             (0, 1000, Watch::None, 3600, Some(300)),
             (300, 1, Watch::None, 3600, Some(900)),
         ] {
-            let previous = Previous { took: Duration::from_secs(took), unfinished };
+            let previous = Previous { reading_time: Duration::from_secs(reading_time), unfinished_rounds };
             let pause = pause(previous, watch, Duration::from_secs(interval));
             assert_eq!(pause, expected.map(Duration::from_secs), "{previous:?} {watch:?}");
         }

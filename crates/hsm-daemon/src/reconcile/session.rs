@@ -33,7 +33,7 @@ pub(crate) struct Session {
     rule: Rule,
     began: Instant,
     /// The unregistered copytools whose requests the next listing can adopt.
-    departing: Vec<Box<str>>,
+    unconfirmed_departures: Vec<Box<str>>,
 }
 
 impl Session {
@@ -62,7 +62,7 @@ impl Session {
             feed: Feed::new(&reconciler.fsname),
             rule,
             began,
-            departing: Vec::new(),
+            unconfirmed_departures: Vec::new(),
         };
         (Listing { source: plan.source, all_mdts: plan.all_mdts, adopt }, session)
     }
@@ -87,7 +87,8 @@ impl Session {
             }
             if contents.shows_requests() {
                 let departures = &mut self.reconciler.state.lock().departures;
-                self.departing = departures.update(&self.rule, &contents.copytools, Instant::now());
+                self.unconfirmed_departures =
+                    departures.update(&self.rule, &contents.copytools, Instant::now());
             }
         }
         (steps, summary.tunables)
@@ -107,7 +108,7 @@ impl Session {
     }
 
     /// Records the core's report. Returns whether another listing is needed soon.
-    pub(crate) fn conclude(self, report: &Reconciled) -> bool {
+    pub(crate) fn record_report(self, report: &Reconciled) -> bool {
         let contents = self.feed.contents();
         let has_request_list = contents.shows_requests();
         let can_adopt = self.rule.scope != AdoptionScope::None
@@ -126,38 +127,51 @@ impl Session {
 
         self.reconciler.state.lock().lacks_request_list = !has_request_list;
         if has_request_list && self.rule.is_settled {
-            let unadopted = self.unadopted(report, can_adopt);
+            let unadopted = self.reason_for_not_adopting(report, can_adopt);
             self.reconciler.state.lock().unadopted = unadopted;
         }
-        is_unfinished || (can_adopt && !self.departing.is_empty())
+        is_unfinished || (can_adopt && !self.unconfirmed_departures.is_empty())
     }
 
     /// Returns why requests without a live copytool were not adopted, if there are any.
     ///
     /// Only the first reason that applies is returned.
-    fn unadopted(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
-        let Seen { orphans, unserved, .. } = self.rule.seen;
-        if !can_adopt && report.left > 0 && (orphans > 0 || !self.departing.is_empty()) {
+    fn reason_for_not_adopting(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
+        let Seen { orphaned_requests, requests_for_other_archives, .. } = self.rule.seen;
+        let Reconciled {
+            left: deferred_requests,
+            undecided: failed_mdt_queries,
+            elsewhere: requests_of_other_copytools,
+            ..
+        } = *report;
+
+        // An orphaned request is one of a predecessor, or of a copytool that is no longer registered.
+        if !can_adopt
+            && deferred_requests > 0
+            && (orphaned_requests > 0 || !self.unconfirmed_departures.is_empty())
+        {
             return Some(if self.rule.scope == AdoptionScope::None {
                 Unadopted::AdoptionOff
             } else {
                 Unadopted::OwnUuidUnknown
             });
         }
-        if orphans > 0 && report.undecided > 0 {
-            return Some(Unadopted::Undecided(report.undecided));
+        if orphaned_requests > 0 && failed_mdt_queries > 0 {
+            return Some(Unadopted::MdtQueryFailed(failed_mdt_queries));
         }
 
-        if report.elsewhere == 0 {
+        // The other reasons explain why a request was left to another copytool.
+        if requests_of_other_copytools == 0 {
             return None;
         }
-        if unserved > 0 {
-            return Some(Unadopted::OtherArchives(unserved));
+        if requests_for_other_archives > 0 {
+            return Some(Unadopted::OtherArchives(requests_for_other_archives));
         }
-        if let Some(uuid) = self.departing.first() {
-            return Some(Unadopted::Departing(uuid.clone()));
+        if let Some(uuid) = self.unconfirmed_departures.first() {
+            return Some(Unadopted::DepartureUnconfirmed(uuid.clone()));
         }
-        let anonymous = self.reconciler.predecessors.list().into_iter().find(|known| known.uuid.is_none())?;
-        Some(Unadopted::UnknownClient { host: anonymous.host, count: report.elsewhere })
+        let predecessors = self.reconciler.predecessors.list();
+        let without_uuid = predecessors.into_iter().find(|predecessor| predecessor.uuid.is_none())?;
+        Some(Unadopted::UnknownClient { host: without_uuid.host, count: requests_of_other_copytools })
     }
 }

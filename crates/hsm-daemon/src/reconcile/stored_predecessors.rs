@@ -32,8 +32,9 @@ pub(super) async fn follow(reconciler: &Reconciler) {
 /// stored that may still be registered, except any on this daemon's own mount. Returns only with an error.
 async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::Result<()> {
     let archive_ids = reconciler.state.lock().archive_ids.clone();
-    let served = archive_ids.clone();
-    let mut stored = on_thread(mount, move |mount| StoredPredecessor::list(mount, &served)).await?;
+    let served_archive_ids = archive_ids.clone();
+    let mut stored =
+        on_thread(mount, move |mount| StoredPredecessor::list(mount, &served_archive_ids)).await?;
 
     // This daemon's registration has replaced any other on its own mount.
     let own_uuid = reconciler.client_uuid();

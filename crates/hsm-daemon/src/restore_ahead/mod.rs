@@ -121,20 +121,24 @@ impl Worker {
         }
         self.detect_finished_restores(mount);
 
-        let used = space::used(mount)?;
-        // At the limit, this drops all planned files. The restores that are already requested continue.
-        if self.plan.space_used(used) {
+        // At the limit, the plan drops all its files. The restores that are already requested continue.
+        let used_percent = space::used(mount)?;
+        let has_dropped_files = self.plan.space_used(used_percent);
+        if has_dropped_files {
             return Err(io::Error::other(format!(
-                "stopped restoring ahead because the file system is {used} % full (see \
+                "stopped restoring ahead because the file system is {used_percent} % full (see \
                      restore_ahead_full)"
             )));
         }
 
         while let Some(file) = self.plan.candidate() {
-            // A deleted file needs no restore.
-            if self.plan.looked(mount.released_size(file).unwrap_or_default())
-                && let Err(error) = mount.restore(file, HINT.as_bytes())
-            {
+            // `None` stands for a file that is not released or was deleted, and so needs no restore.
+            let released_size = mount.released_size(file).unwrap_or_default();
+            // This takes the file off the plan, and counts its restore as running if one is wanted.
+            let is_restore_wanted = self.plan.looked(released_size);
+
+            // The hint marks the request, so that it does not count as a user's read.
+            if is_restore_wanted && let Err(error) = mount.restore(file, HINT.as_bytes()) {
                 self.plan.ended(file);
                 return Err(io::Error::other(format!("cannot request a restore of {file}: {error}")));
             }

@@ -28,7 +28,8 @@ pub struct Sources {
 }
 
 impl Sources {
-    fn stamps(&self) -> Vec<Stamp> {
+    /// Returns the metadata by which a change of each file is detected.
+    fn file_versions(&self) -> Vec<Stamp> {
         let paths = self.certificate.iter().flat_map(|p| [&p.authority, &p.certificate, &p.key]);
         paths.chain(self.keys.iter().map(|(path, _)| path)).map(|path| files::stamp(path)).collect()
     }
@@ -76,7 +77,7 @@ pub struct Credentials(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     sources: Sources,
-    stamps: Vec<Stamp>,
+    file_versions: Vec<Stamp>,
     loaded: Loaded,
     policy: Arc<Policy>,
     /// The TLS configuration for each ALPN protocol name. Rebuilt after every change.
@@ -89,11 +90,12 @@ impl Credentials {
     /// # Errors
     /// Fails if a file cannot be used. The error names the file.
     pub fn open(sources: Sources, policy: Policy) -> Result<Self, FileError> {
-        // Take the stamps before reading, so that a concurrent change is detected by the next refresh.
-        let stamps = sources.stamps();
+        // Take the versions before reading, so that a concurrent change is detected by the next refresh.
+        let file_versions = sources.file_versions();
         let loaded = Loaded::read(&sources)?;
-        let mut state = State { sources, stamps, loaded, policy: Arc::new(policy), configs: BTreeMap::new() };
-        state.renew()?;
+        let mut state =
+            State { sources, file_versions, loaded, policy: Arc::new(policy), configs: BTreeMap::new() };
+        state.rebuild_configs()?;
         Ok(Self(Arc::new(Mutex::new(state))))
     }
 
@@ -112,14 +114,14 @@ impl Credentials {
     /// # Errors
     /// Fails, without changing anything, if a file cannot be used. The error names the file.
     pub fn reconfigure(&self, sources: Sources, policy: Policy) -> Result<(), FileError> {
-        let stamps = sources.stamps();
+        let file_versions = sources.file_versions();
         let loaded = Loaded::read(&sources)?;
         let mut state = self.state();
         state.sources = sources;
-        state.stamps = stamps;
+        state.file_versions = file_versions;
         state.loaded = loaded;
         state.policy = Arc::new(policy);
-        state.renew()
+        state.rebuild_configs()
     }
 
     /// Reloads the files if they have changed, and logs the result. If the new files are invalid, the
@@ -128,11 +130,10 @@ impl Credentials {
         // The lock is not held while files are read, because the main loop also takes it.
         let (sources, before) = {
             let state = self.state();
-            (state.sources.clone(), state.stamps.clone())
+            (state.sources.clone(), state.file_versions.clone())
         };
-        // A stamp is the metadata by which a change of a file is detected.
-        let stamps = sources.stamps();
-        if stamps == before {
+        let file_versions = sources.file_versions();
+        if file_versions == before {
             return false;
         }
 
@@ -144,12 +145,12 @@ impl Credentials {
             return false;
         }
 
-        // Invalid files are also stamped, so that they are reported only once.
-        state.stamps = stamps;
+        // The versions of invalid files are recorded too, so that they are reported only once.
+        state.file_versions = file_versions;
         match read {
             Ok(loaded) => {
                 state.loaded = loaded;
-                match state.renew() {
+                match state.rebuild_configs() {
                     Ok(()) => tracing::info!("TLS: reloaded the certificates and keys"),
                     Err(error) => tracing::warn!("TLS: {error}"),
                 }
@@ -198,7 +199,7 @@ impl Credentials {
 
 impl State {
     /// Rebuilds the policy's keys and the TLS configurations from the loaded credentials.
-    fn renew(&mut self) -> Result<(), FileError> {
+    fn rebuild_configs(&mut self) -> Result<(), FileError> {
         let mut policy = Policy::clone(&self.policy);
         policy.keys = self.loaded.ids();
         self.policy = Arc::new(policy);

@@ -69,8 +69,8 @@ pub struct Listeners {
     local: Option<(tokio::net::UnixListener, Local)>,
     /// The credentials and access policy for peers.
     pub credentials: Credentials,
-    handshake: Duration,
-    files: usize,
+    handshake_timeout: Duration,
+    peer_descriptors: usize,
 }
 
 /// The running listeners. Dropping this stops accepting connections.
@@ -88,15 +88,15 @@ impl Drop for Open {
 }
 
 impl Listeners {
-    /// Loads the certificates and keys, and binds all configured sockets. `files` is the number of file
-    /// descriptors available for peers.
+    /// Loads the certificates and keys, and binds all configured sockets. `peer_descriptors` is the number of
+    /// file descriptors available for peers.
     ///
     /// # Errors
     /// Names the file or socket that cannot be opened.
     pub fn bind(
         settings: &Settings,
         fsname: &str,
-        files: usize,
+        peer_descriptors: usize,
         inherited: &mut Inherited,
     ) -> Result<Self, ListenError> {
         let security = &settings.security;
@@ -119,12 +119,20 @@ impl Listeners {
         } else {
             None
         };
+        // The remaining sockets of the previous run are no longer configured.
         listener::close_others(inherited);
 
         // A standby has no local socket, so that commands on its host use the ports, which lead to the active
         // daemon.
         let local = if settings.failover.enabled { None } else { bind_local(settings, fsname)? };
-        Ok(Self { plain, tls, local, credentials, handshake: settings.limits.handshake, files })
+        Ok(Self {
+            plain,
+            tls,
+            local,
+            credentials,
+            handshake_timeout: settings.limits.handshake,
+            peer_descriptors,
+        })
     }
 
     /// Returns the listeners for one term. The ports stay bound after it.
@@ -139,8 +147,8 @@ impl Listeners {
             tls: self.tls.as_ref().map(std::net::TcpListener::try_clone).transpose()?,
             local,
             credentials: self.credentials.clone(),
-            handshake: self.handshake,
-            files: self.files,
+            handshake_timeout: self.handshake_timeout,
+            peer_descriptors: self.peer_descriptors,
         })
     }
 
@@ -190,7 +198,7 @@ impl Listeners {
     /// Returns the number of file descriptors reserved for TLS handshakes, which do not count as connections
     /// yet.
     pub fn handshakes(&self) -> usize {
-        if self.tls.is_some() { MAX_HANDSHAKES.min(self.files / 4) } else { 0 }
+        if self.tls.is_some() { MAX_HANDSHAKES.min(self.peer_descriptors / 4) } else { 0 }
     }
 
     /// Starts accepting connections.
@@ -198,8 +206,7 @@ impl Listeners {
     /// # Errors
     /// Fails if the TLS thread cannot be created or a socket cannot be registered with the runtime.
     pub fn open(self, acceptor: Acceptor) -> io::Result<Open> {
-        // The maximum number of concurrent TLS handshakes.
-        let handshakes = self.handshakes();
+        let max_handshakes = self.handshakes();
         let acceptor = Rc::new(acceptor);
         let mut tasks = Vec::new();
 
@@ -212,11 +219,12 @@ impl Listeners {
             tasks.push(tokio::task::spawn_local(accept).abort_handle());
         }
 
+        // The handshakes run on their own thread, which passes on the authenticated connections.
         let tls_listener = match self.tls {
             None => None,
             Some(listener) => {
                 let (tls_listener, arrivals) =
-                    TlsListener::start(listener, self.credentials, self.handshake, handshakes)?;
+                    TlsListener::start(listener, self.credentials, self.handshake_timeout, max_handshakes)?;
                 let acceptor = Rc::clone(&acceptor);
                 let accept = async move { acceptor.arrivals(arrivals).await };
                 tasks.push(tokio::task::spawn_local(accept).abort_handle());
@@ -227,9 +235,10 @@ impl Listeners {
         let local = match self.local {
             None => None,
             Some((listener, local)) => {
-                let gate = local.gate();
+                let permitted_users = local.gate();
                 let accept = async move {
-                    local::accept(listener, gate, |stream, name| acceptor.local(stream, name)).await;
+                    local::accept(listener, permitted_users, |stream, name| acceptor.local(stream, name))
+                        .await;
                 };
                 tasks.push(tokio::task::spawn_local(accept).abort_handle());
                 Some(local)

@@ -36,8 +36,8 @@ pub struct SecuritySettings {
     /// The observers to which the daemon connects with its certificate.
     observers: Vec<Address>,
     /// Where `tls` and `plain` were set, for errors that are only detected after all keys have been read.
-    tls_place: String,
-    plain_place: String,
+    tls_origin: String,
+    plain_origin: String,
 }
 
 /// Settings of the local admin socket.
@@ -75,12 +75,16 @@ impl Default for SecuritySettings {
             api_listen: None,
             policy: Policy::default(),
             observers: Vec::new(),
-            tls_place: String::new(),
-            plain_place: String::new(),
+            tls_origin: String::new(),
+            plain_origin: String::new(),
         }
     }
 }
 
+// The indexes of `SecuritySettings::psk`.
+const MOVER_PSK: usize = 0;
+const ADMIN_PSK: usize = 1;
+const READ_ONLY_PSK: usize = 2;
 /// The access that each entry of [`SecuritySettings::psk`] grants.
 const PSK_ACCESS: [Access; 3] = [Access::Mover, Access::Admin, Access::ReadOnly];
 
@@ -91,36 +95,36 @@ impl SecuritySettings {
         match key {
             "tls" => {
                 self.tls = parse_switch(value)?;
-                self.tls_place = place.to_owned();
+                self.tls_origin = place.to_owned();
             }
             "plain" => {
                 self.plain = parse_switch(value)?;
-                self.plain_place = place.to_owned();
+                self.plain_origin = place.to_owned();
             }
             "tls_port" => self.tls_port = parse_port(value)?,
             "api_listen" => self.api_listen = parse_listen_address(value)?,
             "observers" => self.observers = parse_addresses(value)?,
-            "local_socket" => self.local_socket(value)?,
+            "local_socket" => self.set_local_socket(value)?,
             "local_group" => self.local.group = if value.is_empty() { None } else { Some(value.to_owned()) },
 
-            "tls_ca" => self.ca = path(value)?,
-            "tls_cert" => self.certificate = path(value)?,
-            "tls_key" => self.key = path(value)?,
-            "psk_file" => self.psk[0] = path(value)?,
-            "psk_admin_file" => self.psk[1] = path(value)?,
-            "psk_read_only_file" => self.psk[2] = path(value)?,
+            "tls_ca" => self.ca = optional_path(value)?,
+            "tls_cert" => self.certificate = optional_path(value)?,
+            "tls_key" => self.key = optional_path(value)?,
+            "psk_file" => self.psk[MOVER_PSK] = optional_path(value)?,
+            "psk_admin_file" => self.psk[ADMIN_PSK] = optional_path(value)?,
+            "psk_read_only_file" => self.psk[READ_ONLY_PSK] = optional_path(value)?,
 
             "bind_ids" => self.policy.bind_ids = parse_switch(value)?,
             "plain_role" => self.policy.plain = value.parse()?,
             "web" => self.policy.web = value.parse()?,
-            "role" => self.role(value)?,
+            "role" => self.add_role(value)?,
             _ => return Err(ValueError::UnknownKey(key.to_owned())),
         }
         Ok(())
     }
 
     /// Parses `NAME ROLE`.
-    fn role(&mut self, value: &str) -> Result<(), ValueError> {
+    fn add_role(&mut self, value: &str) -> Result<(), ValueError> {
         let words: Vec<&str> = value.split_whitespace().collect();
         let [name, role] = words.as_slice() else {
             return Err(ValueError::malformed(value, "NAME ROLE, for example `mover0 mover`"));
@@ -141,7 +145,7 @@ impl SecuritySettings {
         Ok(())
     }
 
-    fn local_socket(&mut self, value: &str) -> Result<(), ValueError> {
+    fn set_local_socket(&mut self, value: &str) -> Result<(), ValueError> {
         self.local.off = value.eq_ignore_ascii_case("off");
         if self.local.off {
             return Ok(());
@@ -165,11 +169,11 @@ impl SecuritySettings {
         let mut problems = Vec::new();
         if self.tls && !has_certificate && !has_no_certificate_file {
             let text = format!("tls: a certificate needs tls_ca, tls_cert and tls_key; missing: {missing}");
-            problems.push(Problem::at(&self.tls_place, text));
+            problems.push(Problem::at(&self.tls_origin, text));
         }
         if self.tls && has_no_certificate_file && self.psk.iter().all(Option::is_none) {
             let text = "tls: `tls on` needs either tls_ca, tls_cert and tls_key, or psk_file";
-            problems.push(Problem::at(&self.tls_place, text));
+            problems.push(Problem::at(&self.tls_origin, text));
         }
 
         // Pre-shared keys only work for the mover protocol.
@@ -184,7 +188,7 @@ impl SecuritySettings {
 
         if !self.plain && !self.tls {
             let text = "plain: with `plain off`, movers cannot connect unless you set `tls on`";
-            problems.push(Problem::at(&self.plain_place, text));
+            problems.push(Problem::at(&self.plain_origin, text));
         }
         problems
     }
@@ -215,7 +219,7 @@ impl SecuritySettings {
 
 /// Parses an absolute path. An empty value means none, so that an environment variable can unset a path from
 /// the file.
-fn path(value: &str) -> Result<Option<PathBuf>, ValueError> {
+fn optional_path(value: &str) -> Result<Option<PathBuf>, ValueError> {
     if value.is_empty() { Ok(None) } else { values::absolute(value).map(Some) }
 }
 

@@ -55,21 +55,24 @@ pub struct TlsListener {
 impl TlsListener {
     /// Starts the thread and returns a channel of authenticated connections.
     ///
-    /// `handshake` can only shorten `HANDSHAKE_TIMEOUT`, and zero leaves it unchanged. A connection beyond
-    /// `max_handshakes` aborts the oldest handshake.
+    /// `configured_timeout` can only shorten `HANDSHAKE_TIMEOUT`, and zero leaves it unchanged. A connection
+    /// beyond `max_handshakes` aborts the oldest handshake.
     ///
     /// # Errors
     /// Fails if the thread or its runtime cannot be created.
     pub fn start(
         listener: std::net::TcpListener,
         credentials: Credentials,
-        handshake: Duration,
+        configured_timeout: Duration,
         max_handshakes: usize,
     ) -> io::Result<(Self, Receiver<Arrival>)> {
         let (stop, stopped) = oneshot::channel::<()>();
         let (arrived, arrivals) = channel(MAX_QUEUED_ARRIVALS);
-        let handshake_timeout =
-            if handshake.is_zero() { HANDSHAKE_TIMEOUT } else { HANDSHAKE_TIMEOUT.min(handshake) };
+        let handshake_timeout = if configured_timeout.is_zero() {
+            HANDSHAKE_TIMEOUT
+        } else {
+            HANDSHAKE_TIMEOUT.min(configured_timeout)
+        };
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("tls".into()).spawn(move || {
@@ -81,8 +84,8 @@ impl TlsListener {
                 in_progress: RefCell::default(),
                 checking_files: Rc::default(),
                 warnings: RateLimitedLog::default(),
-                flood: RateLimitedLog::default(),
-                last: Cell::new(0),
+                overload_warnings: RateLimitedLog::default(),
+                last_number: Cell::new(0),
             };
             tokio::task::LocalSet::new().block_on(&runtime, Rc::new(handshakes).serve(listener, stopped));
         })?;
@@ -111,8 +114,8 @@ struct Handshakes {
     /// A check of the credential files is in progress.
     checking_files: Rc<Cell<bool>>,
     warnings: RateLimitedLog,
-    flood: RateLimitedLog,
-    last: Cell<u64>,
+    overload_warnings: RateLimitedLog,
+    last_number: Cell<u64>,
 }
 
 impl Handshakes {
@@ -139,13 +142,13 @@ impl Handshakes {
         {
             oldest.abort();
             let max_handshakes = self.max_handshakes;
-            self.flood.log(format_args!(
+            self.overload_warnings.log(format_args!(
                 "TLS: more than {max_handshakes} concurrent handshakes; aborting the oldest"
             ));
         }
 
-        let number = self.last.get() + 1;
-        self.last.set(number);
+        let number = self.last_number.get() + 1;
+        self.last_number.set(number);
         let task = tokio::task::spawn_local(Rc::clone(self).run_handshake(number, stream, address));
         self.in_progress.borrow_mut().insert(number, task.abort_handle());
     }
@@ -200,7 +203,8 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Performs the handshake and authenticates the peer.
+/// Performs the handshake and authenticates the peer, after reloading the credential files if they have
+/// changed. A failure returns the stream if the peer still has to read a TLS alert.
 async fn handshake(
     stream: TcpStream,
     address: SocketAddr,
@@ -210,18 +214,20 @@ async fn handshake(
     refresh_credentials(credentials, checking_files).await;
 
     // The client's ALPN name selects the certificate or one of the pre-shared keys.
-    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-    let Some(config) = credentials.config(start.client_hello().alpn()) else {
-        let error = io::Error::other(unsupported_alpn_message(start.client_hello().alpn()));
+    let after_hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    let Some(config) = credentials.config(after_hello.client_hello().alpn()) else {
+        let error = io::Error::other(unsupported_alpn_message(after_hello.client_hello().alpn()));
         // Continue with any configuration, so that the handshake fails with the correct alert.
         let stream = match credentials.any_config() {
-            Some(config) => start.into_stream(config).into_fallible().await.err().map(|(_, stream)| stream),
+            Some(config) => {
+                after_hello.into_stream(config).into_fallible().await.err().map(|(_, stream)| stream)
+            }
             None => None,
         };
         return Err(Failure { error, stream });
     };
 
-    let (stream, session) = match start.into_stream(config).into_fallible().await {
+    let (stream, session) = match after_hello.into_stream(config).into_fallible().await {
         Ok(stream) => stream.into_inner(),
         Err((error, stream)) => return Err(Failure { error, stream: Some(stream) }),
     };

@@ -114,7 +114,7 @@ impl Shell {
             } else if let Effect::Operator { ask, .. } = effect {
                 // The change is only on the local disk, and the next term may not have it. Dropping the reply
                 // channel tells the operator that the daemon is stopping.
-                self.inner.borrow_mut().operators.remove(&ask);
+                self.inner.borrow_mut().operator_replies.remove(&ask);
             }
         }
     }
@@ -130,7 +130,7 @@ impl Shell {
         match effect {
             Effect::Operator { ask, reply } => {
                 // The operator may have disconnected in the meantime.
-                if let Some(waiting) = self.inner.borrow_mut().operators.remove(&ask) {
+                if let Some(waiting) = self.inner.borrow_mut().operator_replies.remove(&ask) {
                     let _ = waiting.send(reply);
                 }
             }
@@ -175,8 +175,8 @@ impl Inner {
 
     /// Sends the output that was waiting for the commits up to `upto`.
     fn send_waiting_output(&mut self, upto: u64, failed: &[(u64, i32)]) {
-        let later = self.waiting.split_off(&(upto + 1));
-        let ready = std::mem::replace(&mut self.waiting, later);
+        let later = self.waiting_for_commit.split_off(&(upto + 1));
+        let ready = std::mem::replace(&mut self.waiting_for_commit, later);
 
         let mut immediate_sends_left = MAX_IMMEDIATE_SENDS;
         for (commit, conns) in ready {

@@ -81,7 +81,7 @@ pub struct Shell {
     pub lustre_stopped: Notify,
     stopping: Cell<bool>,
     /// The store has been taken for closing. Events are ignored, because their changes could not be stored.
-    closed: Cell<bool>,
+    are_outputs_taken: Cell<bool>,
     max_client_buffer: usize,
     /// The time limit of a failover term. After it has ended, no effect reaches a peer or Lustre.
     tenure: Option<Tenure>,
@@ -99,11 +99,11 @@ struct Inner {
     unstored: VecDeque<(u64, usize)>,
     unstored_ops: usize,
     /// Connections that have something to send once a commit is durable, by commit.
-    waiting: BTreeMap<u64, Vec<ConnId>>,
+    waiting_for_commit: BTreeMap<u64, Vec<ConnId>>,
     /// `None` until the mount is ready.
     mount: Option<(Rc<dyn LustreCalls>, Rc<dyn FileCalls>)>,
     /// Reply channels of the operator commands in progress.
-    operators: BTreeMap<OperatorCommandId, oneshot::Sender<OperatorReply>>,
+    operator_replies: BTreeMap<OperatorCommandId, oneshot::Sender<OperatorReply>>,
     last_query_id: u64,
     reporting: Option<Reporting>,
     record: Option<Record>,
@@ -142,9 +142,9 @@ impl Shell {
             gate: Gate::default(),
             unstored: VecDeque::new(),
             unstored_ops: 0,
-            waiting: BTreeMap::new(),
+            waiting_for_commit: BTreeMap::new(),
             mount: None,
-            operators: BTreeMap::new(),
+            operator_replies: BTreeMap::new(),
             last_query_id: 0,
             reporting,
             record: None,
@@ -162,7 +162,7 @@ impl Shell {
             terminate: Notify::new(),
             lustre_stopped: Notify::new(),
             stopping: Cell::new(false),
-            closed: Cell::new(false),
+            are_outputs_taken: Cell::new(false),
             max_client_buffer,
             tenure: None,
         }
@@ -201,7 +201,7 @@ impl Shell {
 
     /// Passes an event to the core and carries out its effects. Does nothing after [`Shell::take_outputs`].
     pub fn handle(&self, event: Event) {
-        if !self.closed.get() {
+        if !self.are_outputs_taken.get() {
             self.step(None, |inner, now| inner.core.handle(now, event, &mut inner.effects));
         }
     }
@@ -231,7 +231,7 @@ impl Shell {
     /// handled in one step.
     pub fn receive(&self, conn: ConnId, mut next: impl FnMut() -> Option<PeerMessage>) -> Option<Message> {
         while let Some(peer_message) = next() {
-            if self.closed.get() {
+            if self.are_outputs_taken.get() {
                 continue;
             }
             let held =
@@ -361,7 +361,7 @@ impl Shell {
     /// Takes the committer and the writer of reporting files, so that they can be closed. Later events are
     /// ignored, because a mover could otherwise receive a request whose assignment is not stored.
     pub fn take_outputs(&self) -> (Option<Committer>, Option<Reporting>) {
-        self.closed.set(true);
+        self.are_outputs_taken.set(true);
         let mut inner = self.inner.borrow_mut();
         // Closing the channel notifies the subscribers of the shutdown.
         inner.subscribers = None;
@@ -374,7 +374,7 @@ impl Inner {
         let (send, reply) = oneshot::channel();
         self.last_query_id += 1;
         let ask = OperatorCommandId(self.last_query_id);
-        self.operators.insert(ask, send);
+        self.operator_replies.insert(ask, send);
         (ask, reply)
     }
 

@@ -17,7 +17,7 @@ pub(super) const MAX_IMMEDIATE_SENDS: usize = 16;
 /// Delivers effects to the outboxes of connections.
 struct Outboxes<'a> {
     connections: &'a BTreeMap<ConnId, Rc<Connection>>,
-    waiting: &'a mut BTreeMap<u64, Vec<ConnId>>,
+    waiting_for_commit: &'a mut BTreeMap<u64, Vec<ConnId>>,
     durable: u64,
     /// The connection whose message caused these effects.
     sender: Option<ConnId>,
@@ -46,7 +46,7 @@ impl Inner {
         let commit = self.begin_commit();
         let mut peers = Outboxes {
             connections: &self.connections,
-            waiting: &mut self.waiting,
+            waiting_for_commit: &mut self.waiting_for_commit,
             durable: self.gate.durable(),
             sender,
             max_client_buffer,
@@ -112,7 +112,7 @@ impl Outboxes<'_> {
             connection.overflow(bytes, self.max_client_buffer);
         }
         if last > self.durable {
-            self.waiting.entry(last).or_default().push(connection.id);
+            self.waiting_for_commit.entry(last).or_default().push(connection.id);
         }
         if some_ready && self.sender != Some(connection.id) {
             connection.send_soon(self.durable, &mut self.immediate_sends_left);

@@ -18,15 +18,15 @@ pub(super) const MAX_CLEAN_STEP_BYTES: usize = 4 << 20;
 pub(super) struct Cleaner {
     bytes: Vec<u8>,
     frames: Vec<FrameAt>,
-    next: usize,
+    next_frame: usize,
 }
 
 impl<S: Segments> Journal<S> {
     /// Runs one cleaning step. All appended frames must have been synced.
     pub(super) fn clean(&mut self) {
-        let budget =
-            (4 * std::mem::take(&mut self.appended)).clamp(MIN_CLEAN_STEP_BYTES, MAX_CLEAN_STEP_BYTES);
-        if let Err(error) = self.clean_step(budget) {
+        let budget_bytes = (4 * std::mem::take(&mut self.bytes_since_cleaning))
+            .clamp(MIN_CLEAN_STEP_BYTES, MAX_CLEAN_STEP_BYTES);
+        if let Err(error) = self.clean_step(budget_bytes) {
             warn!(
                 store = self.describe(),
                 %error,
@@ -35,16 +35,16 @@ impl<S: Segments> Journal<S> {
         }
     }
 
-    pub(super) fn clean_step(&mut self, budget: usize) -> Result<(), StoreError> {
+    pub(super) fn clean_step(&mut self, budget_bytes: usize) -> Result<(), StoreError> {
         if self.cleaner.is_none() && self.wants_cleaning() {
             self.cleaner = self.start_cleaning()?;
         }
         let Some(mut cleaner) = self.cleaner.take() else { return Ok(()) };
-        if cleaner.next == cleaner.frames.len() {
+        if cleaner.next_frame == cleaner.frames.len() {
             // The records copied by the previous step have been synced by now.
-            return self.drop_oldest();
+            return self.delete_oldest_segment();
         }
-        let moved = self.move_records(&mut cleaner, budget);
+        let moved = self.copy_live_records(&mut cleaner, budget_bytes);
         self.cleaner = Some(cleaner);
         moved
     }
@@ -58,51 +58,51 @@ impl<S: Segments> Journal<S> {
             return false;
         }
         let oldest = &self.segments[0];
-        if oldest.live == 0 {
+        if oldest.live_frames == 0 {
             return true;
         }
 
         let live_bytes: u64 = self.segments.iter().map(|segment| segment.live_bytes).sum();
-        let used_bytes: u64 =
+        let capacity_bytes: u64 =
             self.segments.iter().map(|segment| u64::from(segment.size) - FIRST_FRAME as u64).sum();
-        let segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
+        let usable_segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
         // With all spare segments in place, the disk is not full. Tolerate as much dead data as live data,
         // plus three segments.
         if self.spares.len() >= SPARE_SEGMENTS {
-            return used_bytes > 2 * live_bytes + 3 * segment_bytes;
+            return capacity_bytes > 2 * live_bytes + 3 * usable_segment_bytes;
         }
 
         // The disk is full. Clean only if there is space to copy to, and the live records are certain to
-        // fit into one segment fewer. A weaker condition would copy the same records forever. The
-        // estimate allows for the frames that end batches.
-        let can_copy = !self.spares.is_empty() || oldest.live_bytes <= self.free() as u64;
-        let overhead =
-            self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes) + used_bytes as usize / 64;
-        can_copy && used_bytes >= live_bytes + segment_bytes + overhead as u64
+        // fit into one segment fewer. A weaker condition would copy the same records forever.
+        let can_copy = !self.spares.is_empty() || oldest.live_bytes <= self.free_bytes() as u64;
+        let unusable_at_segment_ends = self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes);
+        let estimated_commit_frames = capacity_bytes as usize / 64;
+        let bytes_after_cleaning = live_bytes + (unusable_at_segment_ends + estimated_commit_frames) as u64;
+        can_copy && bytes_after_cleaning + usable_segment_bytes <= capacity_bytes
     }
 
     fn start_cleaning(&mut self) -> Result<Option<Cleaner>, StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(None) };
-        if oldest.live == 0 {
-            return self.drop_oldest().map(|()| None);
+        if oldest.live_frames == 0 {
+            return self.delete_oldest_segment().map(|()| None);
         }
-        let (bytes, _) = self.read_segment(oldest.head.id)?;
+        let bytes = self.read_segment(oldest.head.id)?.bytes;
         let frames = record::scan(&oldest.head, &bytes).frames;
-        Ok(Some(Cleaner { bytes, frames, next: 0 }))
+        Ok(Some(Cleaner { bytes, frames, next_frame: 0 }))
     }
 
-    /// Copies about `budget` bytes of live records to the end of the journal.
+    /// Copies about `budget_bytes` bytes of live records to the end of the journal.
     ///
     /// The copies are not synced yet on return. The index points to them at once, which makes the originals
     /// dead.
-    fn move_records(&mut self, cleaner: &mut Cleaner, budget: usize) -> Result<(), StoreError> {
+    fn copy_live_records(&mut self, cleaner: &mut Cleaner, budget_bytes: usize) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
-        let mut spent = 0;
-        while spent < budget
-            && let Some(frame) = cleaner.frames.get(cleaner.next)
+        let mut spent_bytes = 0;
+        while spent_bytes < budget_bytes
+            && let Some(frame) = cleaner.frames.get(cleaner.next_frame)
         {
             // Skipping a dead record also counts against the budget.
-            spent += FRAME_HEAD;
+            spent_bytes += FRAME_HEAD;
 
             let payload = frame.payload_in(&cleaner.bytes);
             if let Some(key) = record::key_of(payload)
@@ -110,15 +110,15 @@ impl<S: Segments> Journal<S> {
                 && entry.refers_to(frame.kind, Location::of(oldest.head.id, frame))
             {
                 self.make_room_for_copy(frame_len(payload.len()))?;
-                let copy = self.push(frame.kind, payload);
+                let copy = self.push_frame(frame.kind, payload);
                 match frame.kind {
                     Kind::Put => self.index_put(key, entry.sequence, copy),
                     // `refers_to` accepts only `Put` and `Assign` frames.
                     _ => self.index_assignment(&key, Some(copy)),
                 }
-                spent += payload.len();
+                spent_bytes += payload.len();
             }
-            cleaner.next += 1;
+            cleaner.next_frame += 1;
         }
         Ok(())
     }
@@ -126,31 +126,31 @@ impl<S: Segments> Journal<S> {
     /// Makes room for a frame in the last segment. Unlike a new request, a copy may use the last spare
     /// segment.
     fn make_room_for_copy(&mut self, frame_bytes: usize) -> Result<(), StoreError> {
-        if self.free() >= frame_bytes {
+        if self.free_bytes() >= frame_bytes {
             return Ok(());
         }
-        self.make_spares(1)?;
-        self.rotate()?;
+        self.allocate_spares(1)?;
+        self.switch_to_spare()?;
 
         // This does nothing unless the record is larger than a normal segment.
         self.reserve_space(frame_bytes)
     }
 
-    fn drop_oldest(&mut self) -> Result<(), StoreError> {
+    fn delete_oldest_segment(&mut self) -> Result<(), StoreError> {
         let Some(oldest) = self.segments.front().copied() else { return Ok(()) };
-        if oldest.live > 0 {
+        if oldest.live_frames > 0 {
             // These records were valid at startup and have been corrupted since.
             error!(
                 store = self.describe(),
                 segment = oldest.head.id,
-                records = oldest.live,
+                records = oldest.live_frames,
                 "journal records have become unreadable; their requests are still in memory, but \
                      will be lost at the next restart"
             );
         }
-        self.disk.remove(oldest.head.id).map_err(self.io("cannot remove a segment"))?;
+        self.disk.remove(oldest.head.id).map_err(self.io_error("cannot remove a segment"))?;
         self.segments.pop_front();
-        self.refill();
+        self.refill_spares();
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ const MAX_CLEAN_STEPS_WHEN_FULL: usize = 8;
 
 impl<S: Segments> Journal<S> {
     /// Returns the number of bytes available for records in the last segment.
-    pub(super) fn free(&self) -> usize {
+    pub(super) fn free_bytes(&self) -> usize {
         self.segments.back().map_or(0, |s| ((s.size - s.end) as usize).saturating_sub(END_RESERVE_BYTES))
     }
 
@@ -27,7 +27,7 @@ impl<S: Segments> Journal<S> {
     /// A switch seals and syncs the current segment. If `bytes` do not fit into a spare segment, a larger
     /// segment is created.
     pub(super) fn reserve_space(&mut self, bytes: usize) -> Result<(), StoreError> {
-        if self.free() >= bytes {
+        if self.free_bytes() >= bytes {
             return Ok(());
         }
 
@@ -44,30 +44,30 @@ impl<S: Segments> Journal<S> {
             && spare.size < size
         {
             let id = spare.head.id;
-            self.disk.remove(id).map_err(self.io("cannot remove an empty segment"))?;
+            self.disk.remove(id).map_err(self.io_error("cannot remove an empty segment"))?;
             self.spares.pop_front();
         }
 
         if self.spares.is_empty() {
-            let larger = self.create(size.max(self.options.segment_bytes))?;
+            let larger = self.create_segment(size.max(self.options.segment_bytes))?;
             self.spares.push_back(larger);
         }
-        self.rotate()
+        self.switch_to_spare()
     }
 
     /// Seals the last segment and switches to a spare segment, which must exist.
-    pub(super) fn rotate(&mut self) -> Result<(), StoreError> {
+    pub(super) fn switch_to_spare(&mut self) -> Result<(), StoreError> {
         self.end_segment(Kind::Seal)?;
-        debug_assert!(self.pending.is_empty() && !self.spares.is_empty());
+        debug_assert!(self.unsynced_frames.is_empty() && !self.spares.is_empty());
         self.segments.extend(self.spares.pop_front());
-        self.refill();
+        self.refill_spares();
         Ok(())
     }
 
     /// Tries to allocate the spare segments. Logs once when that starts to fail, and once when it succeeds
     /// again.
-    pub(super) fn refill(&mut self) {
-        let full = self.make_spares(SPARE_SEGMENTS).is_err();
+    pub(super) fn refill_spares(&mut self) {
+        let full = self.allocate_spares(SPARE_SEGMENTS).is_err();
         if full != std::mem::replace(&mut self.is_full, full) {
             let store = self.describe();
             if full {
@@ -84,34 +84,34 @@ impl<S: Segments> Journal<S> {
         }
     }
 
-    pub(super) fn make_spares(&mut self, count: usize) -> Result<(), StoreError> {
+    pub(super) fn allocate_spares(&mut self, count: usize) -> Result<(), StoreError> {
         while self.spares.len() < count {
-            let spare = self.create(self.options.segment_bytes)?;
+            let spare = self.create_segment(self.options.segment_bytes)?;
             self.spares.push_back(spare);
         }
         Ok(())
     }
 
-    pub(super) fn create(&mut self, size: u32) -> Result<Segment, StoreError> {
+    pub(super) fn create_segment(&mut self, size: u32) -> Result<Segment, StoreError> {
         let id = self.next_id;
         // Mix the bits, so that consecutive segment numbers get unrelated nonces.
         let nonce = (self.options.seed ^ u64::from(id)).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
         let head = SegmentHead { id, nonce };
-        self.disk.create(id, size, &head.encode()).map_err(self.io("cannot create a segment"))?;
+        self.disk.create(id, size, &head.encode()).map_err(self.io_error("cannot create a segment"))?;
         self.next_id = id.saturating_add(1);
-        Ok(Segment { head, size, end: FIRST_FRAME as u32, live: 0, live_bytes: 0 })
+        Ok(Segment { head, size, end: FIRST_FRAME as u32, live_frames: 0, live_bytes: 0 })
     }
 
     /// Returns whether new requests can be stored. If the disk is full, first tries to free space by
     /// cleaning.
     pub fn has_room(&mut self) -> bool {
         for _ in 0..MAX_CLEAN_STEPS_WHEN_FULL {
-            self.refill();
+            self.refill_spares();
             if !self.is_full {
                 return true;
             }
             let idle = self.cleaner.is_none() && !self.wants_cleaning();
-            if idle || self.flush_pending().is_err() || self.clean_step(MAX_CLEAN_STEP_BYTES).is_err() {
+            if idle || self.flush_unsynced().is_err() || self.clean_step(MAX_CLEAN_STEP_BYTES).is_err() {
                 return false;
             }
         }

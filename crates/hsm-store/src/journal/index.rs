@@ -107,7 +107,7 @@ impl Requests {
 
     /// Adds a placeholder for a request whose assignment was found before its record. Returns `false` if the
     /// request is already indexed.
-    pub(super) fn add_unknown(&mut self, key: RequestKey) -> bool {
+    pub(super) fn add_placeholder(&mut self, key: RequestKey) -> bool {
         let new = !self.contains(&key);
         if new {
             self.add(key);
@@ -227,7 +227,7 @@ mod tests {
         let mut requests = Requests::new();
         assert_eq!(requests.set_assign(&key(1), Some(location(8))), Err(NotIndexed));
         assert_eq!(requests.get(&key(1)), None);
-        assert!(requests.add_unknown(key(1)) && !requests.add_unknown(key(1)));
+        assert!(requests.add_placeholder(key(1)) && !requests.add_placeholder(key(1)));
         assert_eq!(requests.set_assign(&key(1), Some(location(16))), Ok(None));
         let assign = Some(location(16));
         assert_eq!(requests.get(&key(1)), Some(Entry { sequence: 0, put: None, assign }));

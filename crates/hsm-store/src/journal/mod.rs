@@ -58,7 +58,7 @@ struct Segment {
     /// Offset just after the last frame.
     end: u32,
     /// Number of live frames. `live_bytes` is their total size.
-    live: u32,
+    live_frames: u32,
     live_bytes: u64,
 }
 
@@ -74,17 +74,18 @@ pub struct Journal<S> {
     /// segments.
     spares: VecDeque<Segment>,
     /// The unsynced frames at the end of the last segment.
-    pending: Vec<u8>,
+    unsynced_frames: Vec<u8>,
     next_sequence: u64,
     next_id: u32,
     cleaner: Option<Cleaner>,
     /// Bytes appended since the last cleaning step.
-    appended: usize,
+    bytes_since_cleaning: usize,
     /// Size of the largest record frame seen. Up to this much space can be wasted at the end of a segment.
     max_frame_bytes: usize,
     /// The last attempt to allocate the spare segments failed, and this was logged.
     is_full: bool,
-    payload: Vec<u8>,
+    /// Reused for encoding each record.
+    payload_buffer: Vec<u8>,
 }
 
 impl<S: Segments> Journal<S> {
@@ -98,14 +99,14 @@ impl<S: Segments> Journal<S> {
             index: Requests::new(),
             segments: VecDeque::new(),
             spares: VecDeque::new(),
-            pending: Vec::new(),
+            unsynced_frames: Vec::new(),
             next_sequence: 1,
             next_id: 1,
             cleaner: None,
-            appended: 0,
+            bytes_since_cleaning: 0,
             max_frame_bytes: 0,
             is_full: false,
-            payload: Vec::new(),
+            payload_buffer: Vec::new(),
         }
     }
 
@@ -143,7 +144,7 @@ impl<S: Segments> Journal<S> {
         format!("embedded store {}", self.disk.describe())
     }
 
-    fn io(&self, context: &str) -> impl FnOnce(io::Error) -> StoreError + use<S> {
+    fn io_error(&self, context: &str) -> impl FnOnce(io::Error) -> StoreError + use<S> {
         let store = self.describe();
         let context = context.to_owned();
         move |source| StoreError::from_io(store, context, source)
@@ -159,14 +160,14 @@ impl<S: Segments> Journal<S> {
 
     fn count_as_live(&mut self, location: &Location) {
         let Some(segment) = self.segment_of(location) else { return };
-        segment.live += 1;
+        segment.live_frames += 1;
         segment.live_bytes += location.bytes();
         self.max_frame_bytes = self.max_frame_bytes.max(location.bytes() as usize);
     }
 
     fn count_as_dead(&mut self, location: &Location) {
         let Some(segment) = self.segment_of(location) else { return };
-        segment.live -= 1;
+        segment.live_frames -= 1;
         segment.live_bytes -= location.bytes();
     }
 
@@ -187,7 +188,7 @@ impl<S: Segments> Journal<S> {
         }
     }
 
-    fn forget(&mut self, key: &RequestKey) {
+    fn remove_from_index(&mut self, key: &RequestKey) {
         let Some(entry) = self.index.remove(key) else { return };
         for location in [entry.put, entry.assign].iter().flatten() {
             self.count_as_dead(location);
@@ -207,13 +208,14 @@ impl<S: Segments> Journal<S> {
         let mut needed_bytes = 0;
         for op in ops {
             let key = key_of(op);
-            let payload = record::payload_len(op);
-            if payload > record::MAX_PAYLOAD {
-                let reason = format!("its record of {payload} bytes exceeds the maximum record size");
+            let payload_bytes = record::payload_len(op);
+            if payload_bytes > record::MAX_PAYLOAD {
+                let reason = format!("its record of {payload_bytes} bytes exceeds the maximum record size");
                 return Err(StoreError::Unstorable { store: self.describe(), key, reason });
             }
+            // An operation on an unknown request needs no space, unless a `Put` of this batch may add it.
             if has_new_requests || self.index.contains(&key) {
-                needed_bytes += frame_len(payload);
+                needed_bytes += frame_len(payload_bytes);
             }
         }
         if needed_bytes == 0 {
@@ -222,16 +224,16 @@ impl<S: Segments> Journal<S> {
 
         // New requests must leave the last free space to cleaning and to the updates of stored requests.
         if has_new_requests {
-            self.make_spares(SPARE_SEGMENTS)?;
+            self.allocate_spares(SPARE_SEGMENTS)?;
         }
         self.reserve_space(needed_bytes)?;
 
         for op in ops {
             self.write_op(op);
         }
-        self.appended += needed_bytes;
+        self.bytes_since_cleaning += needed_bytes;
 
-        if self.pending.len() > MAX_PENDING_BYTES {
+        if self.unsynced_frames.len() > MAX_PENDING_BYTES {
             // The append has succeeded even if this flush fails. The next sync retries it.
             let _ = self.flush(Kind::Commit);
         }
@@ -243,40 +245,40 @@ impl<S: Segments> Journal<S> {
     /// mover.
     fn write_op(&mut self, op: &StoreOp) {
         let key = key_of(op);
-        let known = self.index.get(&key);
-        if known.is_none() && !matches!(op, StoreOp::Put(_)) {
+        let stored = self.index.get(&key);
+        if stored.is_none() && !matches!(op, StoreOp::Put(_)) {
             return;
         }
-        if matches!(op, StoreOp::Unassign { .. }) && known.is_some_and(|entry| entry.assign.is_none()) {
+        if matches!(op, StoreOp::Unassign { .. }) && stored.is_some_and(|entry| entry.assign.is_none()) {
             return;
         }
 
         // A request that is stored again keeps its position in the order of arrival.
-        let sequence = known.map_or(self.next_sequence, |entry| entry.sequence);
+        let sequence = stored.map_or(self.next_sequence, |entry| entry.sequence);
         self.next_sequence = self.next_sequence.max(sequence + 1);
 
-        let mut payload = std::mem::take(&mut self.payload);
+        let mut payload = std::mem::take(&mut self.payload_buffer);
         payload.clear();
         let kind = record::push_payload(op, sequence, &mut payload);
-        let location = self.push(kind, &payload);
-        self.payload = payload;
+        let location = self.push_frame(kind, &payload);
+        self.payload_buffer = payload;
 
         match kind {
             Kind::Put => self.index_put(key, sequence, location),
             Kind::Assign => self.index_assignment(&key, Some(location)),
             Kind::Unassign => self.index_assignment(&key, None),
             // Only `Remove` is left: `push_payload` encodes a note as a `Put` or a `Remove`.
-            _ => self.forget(&key),
+            _ => self.remove_from_index(&key),
         }
     }
 
     /// Appends a frame to the last segment. The caller must have reserved the space.
-    fn push(&mut self, kind: Kind, payload: &[u8]) -> Location {
+    fn push_frame(&mut self, kind: Kind, payload: &[u8]) -> Location {
         let Some(segment) = self.segments.back_mut() else {
             unreachable!("the caller must have reserved a segment")
         };
         let offset = segment.end;
-        record::push_frame(&segment.head, offset, kind, payload, &mut self.pending);
+        record::push_frame(&segment.head, offset, kind, payload, &mut self.unsynced_frames);
         segment.end += frame_len(payload.len()) as u32;
         assert!(segment.end <= segment.size, "the caller must have reserved space for the frame");
         Location { segment: segment.head.id, offset, payload: payload.len() as u32 }
@@ -285,35 +287,35 @@ impl<S: Segments> Journal<S> {
     /// Makes all appended operations durable. After a failure they stay buffered and the next call writes
     /// them again, because a failed sync leaves the disk contents unknown.
     pub fn sync(&mut self) -> Result<(), StoreError> {
-        self.flush_pending()?;
+        self.flush_unsynced()?;
         self.clean();
         Ok(())
     }
 
     fn flush(&mut self, end: Kind) -> Result<(), StoreError> {
         let Some(before) = self.segments.back().copied() else { return Ok(()) };
-        let kept = self.pending.len();
-        self.push(end, &[]);
+        let kept = self.unsynced_frames.len();
+        self.push_frame(end, &[]);
 
         let start = before.end - kept as u32;
         let id = before.head.id;
-        let written = self.disk.write(id, start, &self.pending).and_then(|()| self.disk.sync(id));
+        let written = self.disk.write(id, start, &self.unsynced_frames).and_then(|()| self.disk.sync(id));
         if let Err(error) = written {
             // Take back only the end frame. The next flush writes the other frames to the same offsets again.
-            self.pending.truncate(kept);
+            self.unsynced_frames.truncate(kept);
             if let Some(segment) = self.segments.back_mut() {
                 segment.end = before.end;
             }
-            return Err(self.io(&format!("cannot write segment {id}"))(error));
+            return Err(self.io_error(&format!("cannot write segment {id}"))(error));
         }
 
-        self.pending.clear();
-        self.pending.shrink_to(1 << 20);
+        self.unsynced_frames.clear();
+        self.unsynced_frames.shrink_to(1 << 20);
         Ok(())
     }
 
-    fn flush_pending(&mut self) -> Result<(), StoreError> {
-        if self.pending.is_empty() { Ok(()) } else { self.flush(Kind::Commit) }
+    fn flush_unsynced(&mut self) -> Result<(), StoreError> {
+        if self.unsynced_frames.is_empty() { Ok(()) } else { self.flush(Kind::Commit) }
     }
 
     /// Syncs all operations and records a clean shutdown.

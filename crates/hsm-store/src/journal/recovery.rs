@@ -21,22 +21,28 @@ struct Replay {
     /// Sequence number and location of every `Put` record, including those of completed requests.
     puts: Vec<(u64, Location)>,
     /// Requests whose assignment was found before their record.
-    orphans: Vec<RequestKey>,
+    assigned_before_put: Vec<RequestKey>,
     /// The state of each segment after its last valid frame.
     tails: Vec<Tail>,
     /// Kind of the last frame in the journal.
-    last: Option<Kind>,
+    last_kind: Option<Kind>,
 }
 
 /// The content of a segment after its last valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Tail {
     /// Zeros only.
-    Empty,
+    Zeros,
     /// A write that was torn by a crash.
-    Unfinished,
+    TornWrite,
     /// Unknown, because part of the segment cannot be read.
     Unreadable,
+}
+
+/// The content of a segment. Unreadable pages are filled with zeros.
+pub(super) struct SegmentContent {
+    pub bytes: Vec<u8>,
+    is_fully_readable: bool,
 }
 
 /// A read-ahead buffer.
@@ -58,27 +64,27 @@ impl ReadAhead {
 }
 
 impl<S: Segments> Journal<S> {
-    /// Reads all segments and passes the unfinished requests to `found`, in order of arrival.
+    /// Reads all segments and passes the unfinished requests to `on_request`, in order of arrival.
     ///
     /// This also writes to the disk: it saves damaged data to quarantine files, and prepares the segments for
     /// new records.
     pub fn recover(
         &mut self,
-        found: &mut dyn FnMut(ActionItem, Option<String>),
+        on_request: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<Recovery, StoreError> {
         let mut recovery = Recovery::default();
         let mut replay = Replay::default();
 
-        let ids = self.disk.list().map_err(self.io("cannot list segments"))?;
+        let ids = self.disk.list().map_err(self.io_error("cannot list segments"))?;
         for id in ids {
             self.next_id = id.saturating_add(1);
-            self.replay(id, &mut replay, &mut recovery)?;
+            self.replay_segment(id, &mut replay, &mut recovery)?;
         }
 
-        for key in &replay.orphans {
+        for key in &replay.assigned_before_put {
             // Drop an assignment whose request record was lost to corruption.
             if self.index.get(key).is_some_and(|entry| entry.put.is_none()) {
-                self.forget(key);
+                self.remove_from_index(key);
             }
         }
 
@@ -86,12 +92,12 @@ impl<S: Segments> Journal<S> {
 
         // Sorting by sequence number restores the order of arrival, which cleaning does not keep.
         replay.puts.sort_unstable();
-        self.deliver_requests(&replay.puts, &mut recovery, found)?;
+        self.deliver_requests(&replay.puts, &mut recovery, on_request)?;
 
         let store = self.describe();
-        let clean_stop = replay.last.is_none_or(|kind| kind == Kind::CleanStop);
+        let clean_stop = replay.last_kind.is_none_or(|kind| kind == Kind::CleanStop);
         info!(store, requests = recovery.requests, clean_stop, "journal recovered");
-        self.refill();
+        self.refill_spares();
         Ok(recovery)
     }
 
@@ -99,8 +105,13 @@ impl<S: Segments> Journal<S> {
     ///
     /// Damaged records are saved to quarantine files and skipped. A segment with a damaged header is skipped
     /// as a whole, and deleted once a copy is saved. A segment of a newer format version is an error.
-    fn replay(&mut self, id: u32, replay: &mut Replay, recovery: &mut Recovery) -> Result<(), StoreError> {
-        let (bytes, readable) = self.read_segment(id)?;
+    fn replay_segment(
+        &mut self,
+        id: u32,
+        replay: &mut Replay,
+        recovery: &mut Recovery,
+    ) -> Result<(), StoreError> {
+        let SegmentContent { bytes, is_fully_readable } = self.read_segment(id)?;
         let head = match SegmentHead::decode(id, &bytes) {
             HeadFound::Good(head) => head,
             HeadFound::Newer(version) => {
@@ -115,8 +126,9 @@ impl<S: Segments> Journal<S> {
             }
             HeadFound::Bad => {
                 // Delete the segment only if a copy of its bytes exists.
-                if self.set_aside(id, 0, &bytes, recovery) {
-                    self.disk.remove(id).map_err(self.io("cannot remove a damaged segment"))?;
+                let is_saved = self.set_aside(id, 0, &bytes, recovery);
+                if is_saved {
+                    self.disk.remove(id).map_err(self.io_error("cannot remove a damaged segment"))?;
                 }
                 return Ok(());
             }
@@ -128,18 +140,21 @@ impl<S: Segments> Journal<S> {
         }
 
         let size = bytes.len() as u32;
-        self.segments.push_back(Segment { head, size, end: scan.end as u32, live: 0, live_bytes: 0 });
-        replay.tails.push(match (readable, scan.clean_rest) {
-            (false, _) => Tail::Unreadable,
-            (true, false) => Tail::Unfinished,
-            (true, true) => Tail::Empty,
+        self.segments.push_back(Segment { head, size, end: scan.end as u32, live_frames: 0, live_bytes: 0 });
+        let has_only_zeros_after_frames = scan.clean_rest;
+        replay.tails.push(if !is_fully_readable {
+            Tail::Unreadable
+        } else if has_only_zeros_after_frames {
+            Tail::Zeros
+        } else {
+            Tail::TornWrite
         });
 
         for frame in &scan.frames {
-            self.apply(id, frame, frame.payload_in(&bytes), replay);
-            replay.last = Some(frame.kind);
+            self.replay_frame(id, frame, frame.payload_in(&bytes), replay);
+            replay.last_kind = Some(frame.kind);
         }
-        if !scan.clean_rest {
+        if !has_only_zeros_after_frames {
             info!(
                 store = self.describe(),
                 id,
@@ -151,7 +166,7 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Applies one replayed frame to the index.
-    fn apply(&mut self, id: u32, frame: &FrameAt, payload: &[u8], replay: &mut Replay) {
+    fn replay_frame(&mut self, id: u32, frame: &FrameAt, payload: &[u8], replay: &mut Replay) {
         let Some(key) = record::key_of(payload) else { return };
         let location = Location::of(id, frame);
         match frame.kind {
@@ -161,7 +176,7 @@ impl<S: Segments> Journal<S> {
                 // only moved or updated.
                 if self.index.get(&key).is_some_and(|entry| entry.put.is_some() && entry.sequence != sequence)
                 {
-                    self.forget(&key);
+                    self.remove_from_index(&key);
                 }
 
                 self.next_sequence = self.next_sequence.max(sequence.saturating_add(1));
@@ -170,13 +185,14 @@ impl<S: Segments> Journal<S> {
             }
             Kind::Assign => {
                 // Cleaning may have moved the request's record behind its assignment.
-                if self.index.add_unknown(key) {
-                    replay.orphans.push(key);
+                if self.index.add_placeholder(key) {
+                    replay.assigned_before_put.push(key);
                 }
                 self.index_assignment(&key, Some(location));
             }
             Kind::Unassign => self.index_assignment(&key, None),
-            Kind::Remove => self.forget(&key),
+            Kind::Remove => self.remove_from_index(&key),
+            // The other frames change no request.
             _ => {}
         }
     }
@@ -210,26 +226,26 @@ impl<S: Segments> Journal<S> {
     fn select_active_segment(&mut self, tails: &[Tail]) -> Result<(), StoreError> {
         // The unused segments at the end are the spares of the previous run.
         while self.segments.back().is_some_and(|s| s.end as usize == FIRST_FRAME)
-            && tails.get(self.segments.len() - 1) == Some(&Tail::Empty)
+            && tails.get(self.segments.len() - 1) == Some(&Tail::Zeros)
         {
             self.spares.extend(self.segments.pop_back());
         }
+        // They were taken from the back, but are used in ascending order.
         self.spares.make_contiguous().reverse();
 
         let tail = self.segments.len().checked_sub(1).and_then(|last| tails.get(last));
-        if tail == Some(&Tail::Empty) {
+        if tail == Some(&Tail::Zeros) {
             return Ok(());
         }
 
-        // A new segment is needed, in addition to the spares.
-        match self.make_spares(SPARE_SEGMENTS + 1) {
+        // A new segment is needed, in addition to the spares. A full disk must not prevent the start.
+        match self.allocate_spares(SPARE_SEGMENTS + 1) {
             Ok(()) | Err(StoreError::Full { .. }) => {}
             Err(error) => return Err(error),
         }
 
         // If there is no space for another segment, erase the torn write instead of using up a spare.
-        if self.spares.len() <= SPARE_SEGMENTS && tail == Some(&Tail::Unfinished) && self.zero_tail().is_ok()
-        {
+        if self.spares.len() <= SPARE_SEGMENTS && tail == Some(&Tail::TornWrite) && self.zero_tail().is_ok() {
             return Ok(());
         }
 
@@ -253,10 +269,10 @@ impl<S: Segments> Journal<S> {
         let zeros = vec![0; (last.size - last.end) as usize];
         let id = last.head.id;
         let wiped = self.disk.write(id, last.end, &zeros).and_then(|()| self.disk.sync(id));
-        wiped.map_err(self.io(&format!("cannot write segment {id}")))
+        wiped.map_err(self.io_error(&format!("cannot write segment {id}")))
     }
 
-    /// Passes the unfinished requests among `puts` to `found`, each with its mover.
+    /// Passes the unfinished requests among `puts` to `on_request`, each with its mover.
     ///
     /// A record that cannot be decoded is saved to a quarantine file, and its request is dropped from the
     /// index.
@@ -264,13 +280,13 @@ impl<S: Segments> Journal<S> {
         &mut self,
         puts: &[(u64, Location)],
         recovery: &mut Recovery,
-        found: &mut dyn FnMut(ActionItem, Option<String>),
+        on_request: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
         let mut put_buffer = ReadAhead::default();
         let mut assign_buffer = ReadAhead::default();
         for (_, location) in puts {
             // Skip the records of completed requests, and those that a later record has replaced.
-            let payload = self.fetch(location, &mut put_buffer)?;
+            let payload = self.read_payload(location, &mut put_buffer)?;
             let Some(key) = record::key_of(payload) else { continue };
             let Some(entry) = self.index.get(&key) else { continue };
             if !entry.refers_to(Kind::Put, *location) {
@@ -279,7 +295,7 @@ impl<S: Segments> Journal<S> {
 
             let Ok(Record { op: StoreOp::Put(item), .. }) = record::decode(Kind::Put, payload) else {
                 self.set_aside(location.segment, location.offset as usize, payload, recovery);
-                self.forget(&key);
+                self.remove_from_index(&key);
                 continue;
             };
             let mover = match entry.assign {
@@ -288,7 +304,7 @@ impl<S: Segments> Journal<S> {
             };
 
             recovery.requests += 1;
-            found(item, mover);
+            on_request(item, mover);
         }
         Ok(())
     }
@@ -302,7 +318,7 @@ impl<S: Segments> Journal<S> {
         buffer: &mut ReadAhead,
         recovery: &mut Recovery,
     ) -> Result<Option<String>, StoreError> {
-        let payload = self.fetch(assignment, buffer)?;
+        let payload = self.read_payload(assignment, buffer)?;
         if let Ok(Record { op: StoreOp::Assign { mover, .. }, .. }) = record::decode(Kind::Assign, payload) {
             return Ok(Some(mover));
         }
@@ -313,7 +329,11 @@ impl<S: Segments> Journal<S> {
     }
 
     /// Returns the payload at `location`, or an empty slice if the segment is too short.
-    fn fetch<'w>(&mut self, location: &Location, buffer: &'w mut ReadAhead) -> Result<&'w [u8], StoreError> {
+    fn read_payload<'w>(
+        &mut self,
+        location: &Location,
+        buffer: &'w mut ReadAhead,
+    ) -> Result<&'w [u8], StoreError> {
         let len = FRAME_HEAD + location.payload as usize;
         if buffer.get(location, len).is_none() {
             let context = format!("cannot read segment {}", location.segment);
@@ -326,7 +346,7 @@ impl<S: Segments> Journal<S> {
                 buffer.bytes.truncate(len);
                 read = self.disk.read(location.segment, location.offset, &mut buffer.bytes);
             }
-            let count = read.map_err(self.io(&context))?;
+            let count = read.map_err(self.io_error(&context))?;
             buffer.bytes.truncate(count);
             buffer.segment = location.segment;
             buffer.start = location.offset;
@@ -334,16 +354,17 @@ impl<S: Segments> Journal<S> {
         Ok(buffer.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
     }
 
-    /// Reads a whole segment, and returns whether all of it was readable. Unreadable pages are returned as
+    /// Reads a whole segment. Unreadable pages are returned as
     /// zeros, so that their records count as damaged and the other records survive.
-    pub(super) fn read_segment(&mut self, id: u32) -> Result<(Vec<u8>, bool), StoreError> {
+    pub(super) fn read_segment(&mut self, id: u32) -> Result<SegmentContent, StoreError> {
         const PAGE: usize = 4096;
-        let size = self.disk.size(id).map_err(self.io(&format!("cannot get the size of segment {id}")))?;
+        let size =
+            self.disk.size(id).map_err(self.io_error(&format!("cannot get the size of segment {id}")))?;
         let mut bytes = vec![0; size as usize];
         match self.disk.read(id, 0, &mut bytes) {
             Ok(count) => {
                 bytes.truncate(count);
-                return Ok((bytes, true));
+                return Ok(SegmentContent { bytes, is_fully_readable: true });
             }
             Err(error) => {
                 error!(
@@ -360,6 +381,6 @@ impl<S: Segments> Journal<S> {
                 page.fill(0);
             }
         }
-        Ok((bytes, false))
+        Ok(SegmentContent { bytes, is_fully_readable: false })
     }
 }

@@ -71,14 +71,14 @@ impl Places {
 
     /// Records that a request's assignment is in the separate hash, because the C coordinatool cannot read
     /// its mover id.
-    pub fn set_odd_mover(&mut self, key: RequestKey) {
+    pub fn set_mover_unreadable_for_c(&mut self, key: RequestKey) {
         if self.odd_movers.insert(key) {
             self.before.push_back(UndoEntry::OddMover(key, false));
         }
     }
 
-    /// Reverts [`Places::set_odd_mover`]. Returns whether the mark was set.
-    fn forget_odd_mover(&mut self, key: &RequestKey) -> bool {
+    /// Reverts [`Places::set_mover_unreadable_for_c`]. Returns whether the mark was set.
+    fn clear_mover_unreadable_for_c(&mut self, key: &RequestKey) -> bool {
         let was = !self.odd_movers.is_empty() && self.odd_movers.remove(key);
         if was {
             self.before.push_back(UndoEntry::OddMover(*key, true));
@@ -87,7 +87,7 @@ impl Places {
     }
 
     /// Returns the current position in the undo log, for [`Places::confirm`].
-    pub fn now(&self) -> u64 {
+    pub fn undo_position(&self) -> u64 {
         self.confirmed + self.before.len() as u64
     }
 
@@ -99,7 +99,7 @@ impl Places {
     }
 
     /// Rolls back all unconfirmed changes.
-    pub fn take_back(&mut self) {
+    pub fn roll_back(&mut self) {
         while let Some(before) = self.before.pop_back() {
             match before {
                 UndoEntry::Place(key, place) => drop(self.replace(key, place)),
@@ -110,7 +110,7 @@ impl Places {
     }
 
     /// Returns the number of requests that the C coordinatool would not recover.
-    pub fn own(&self) -> u64 {
+    pub fn count_unreadable_for_c(&self) -> u64 {
         self.own
     }
 
@@ -145,11 +145,11 @@ impl Batch {
             StoreOp::Unassign { key } => {
                 let place = places.of(key);
                 self.remove(place.hashes().1, name_of(place, key));
-                self.forget_odd_mover(key, places);
+                self.clear_mover_unreadable_for_c(key, places);
             }
             StoreOp::Remove { key } => {
                 self.remove_request(places.of(key), key);
-                self.forget_odd_mover(key, places);
+                self.clear_mover_unreadable_for_c(key, places);
                 places.change(*key, None);
             }
             StoreOp::Note { name, value } => {
@@ -179,15 +179,15 @@ impl Batch {
         if assigned == Table::Assigned && !values::mover_is_readable(mover) {
             self.remove(assigned, name);
             self.set_text(Table::OwnAssigned, name_of(Place::Own, key), mover);
-            places.set_odd_mover(*key);
+            places.set_mover_unreadable_for_c(*key);
             return;
         }
-        self.forget_odd_mover(key, places);
+        self.clear_mover_unreadable_for_c(key, places);
         self.set_text(assigned, name, mover);
     }
 
-    fn forget_odd_mover(&mut self, key: &RequestKey, places: &mut Places) {
-        if places.forget_odd_mover(key) {
+    fn clear_mover_unreadable_for_c(&mut self, key: &RequestKey, places: &mut Places) {
+        if places.clear_mover_unreadable_for_c(key) {
             self.remove(Table::OwnAssigned, name_of(Place::Own, key));
         }
     }
@@ -277,12 +277,12 @@ mod tests {
             "HDEL n_requests 5",
             "an earlier copy in the shared hash must be deleted"
         );
-        assert_eq!(places.own(), 1);
+        assert_eq!(places.count_unreadable_for_c(), 1);
         assert_eq!(commands(&[assign(5, "m")], &mut places), ["HSET n_rs_assigned 5 m"]);
         assert_eq!(commands(&[unassign(5)], &mut places), ["HDEL n_rs_assigned 5"]);
         let gone = ["HDEL n_rs_requests 5", "HDEL n_rs_assigned 5"];
         assert_eq!(commands(&[remove(5)], &mut places), gone);
-        assert_eq!((places.own(), places.unusual.len()), (0, 0));
+        assert_eq!((places.count_unreadable_for_c(), places.unusual.len()), (0, 0));
     }
 
     #[test]
@@ -313,19 +313,19 @@ mod tests {
         let mut places = Places::default();
         let moved = || StoreOp::Put(ActionItem { dfid: Fid::new(9, 9, 9), ..item(1) });
         commands(&[moved(), put(2), put_odd(3), assign(2, "m\x001")], &mut places);
-        places.confirm(places.now());
+        places.confirm(places.undo_position());
         let ops = [remove(1), put_odd(2), remove(3), put(3), moved(), unassign(2)];
         let first = commands(&ops, &mut places);
-        places.take_back();
-        assert_eq!(places.own(), 1);
+        places.roll_back();
+        assert_eq!(places.count_unreadable_for_c(), 1);
         assert_eq!(commands(&ops, &mut places), first);
-        places.take_back();
+        places.roll_back();
         // Confirmed changes are not rolled back.
         let gone = ["HDEL n_requests 1moved", "HDEL n_assigned 1moved"];
         assert_eq!(commands(&ops[..1], &mut places), gone);
-        places.confirm(places.now());
+        places.confirm(places.undo_position());
         commands(&ops[1..], &mut places);
-        places.take_back();
+        places.roll_back();
         assert_eq!(commands(&[remove(1)], &mut places), ["HDEL n_requests 1", "HDEL n_assigned 1"]);
         let gone = ["HDEL n_requests 2", "HDEL n_assigned 2", "HDEL n_rs_assigned 2"];
         assert_eq!(commands(&[remove(2)], &mut places), gone);

@@ -15,9 +15,9 @@ use super::error::RedisError;
 use super::eviction::{EVICTED, hash_lengths};
 use super::link::{Connecting, Link};
 use super::link_threads::SENTINEL_POLL_INTERVAL;
-use super::meta::{self, Meta, Stamp};
+use super::meta::{self, CommitStamp, Meta};
 use super::names::Hash;
-use super::replay::Plan;
+use super::replay::ReplayPlan;
 use super::spill::SpillFile;
 use super::store::{KeySet, RedisStore};
 use crate::{Snapshot, StoreError};
@@ -66,22 +66,22 @@ enum ForeignKeys {
          daemon's is {ours}), so this daemon no longer writes to redis; stop one of the two daemons, and \
          restart this one if it should keep running"
     )]
-    TakenOver { namespace: String, theirs: Stamp, ours: Stamp },
+    TakenOver { namespace: String, theirs: CommitStamp, ours: CommitStamp },
 }
 
 /// Progress of rebuilding redis, or compacting the spill, from a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rebuild {
+enum SnapshotState {
     /// No snapshot is needed, because redis is not known to have lost data.
-    No,
+    NotNeeded,
     /// A snapshot will be requested at this time.
-    Due(Instant),
+    ScheduledAt(Instant),
     /// The snapshot with this number has been requested.
-    Wanted(u64),
-    /// The snapshot with this number is being written to the spill, starting in the file with this number.
-    Running(u64, u32),
+    Requested(u64),
+    /// The snapshot with this number is being written to the spill, starting in `first_file`.
+    Writing { number: u64, first_file: u32 },
     /// The spill starts with a complete snapshot.
-    Done,
+    Complete,
 }
 
 /// The state of catching up while redis is out of date.
@@ -90,20 +90,20 @@ pub(super) struct CatchUp {
     reason: String,
     last_logged: Instant,
     connecting: Option<Connecting>,
-    next_try: Instant,
-    rebuild: Rebuild,
+    next_attempt_at: Instant,
+    snapshot: SnapshotState,
     /// Whether the server's metadata has been checked on the current connection and allows writing.
     is_server_checked: bool,
     replay: Option<Replay>,
-    replayed: u64,
+    replayed_changes: u64,
     /// Size of the spill after its last snapshot, in bytes.
     snapshot_bytes: u64,
 }
 
 impl CatchUp {
     pub(super) fn wants_snapshot(&self) -> Option<u64> {
-        match self.rebuild {
-            Rebuild::Wanted(number) => Some(number),
+        match self.snapshot {
+            SnapshotState::Requested(number) => Some(number),
             _ => None,
         }
     }
@@ -111,7 +111,7 @@ impl CatchUp {
     /// Schedules a new snapshot because the spill is unusable. The coordinator still has all requests in
     /// memory.
     fn schedule_snapshot(&mut self, UnusableSpill { snapshot_delay }: UnusableSpill) -> Progress {
-        self.rebuild = Rebuild::Due(Instant::now() + snapshot_delay);
+        self.snapshot = SnapshotState::ScheduledAt(Instant::now() + snapshot_delay);
         self.replay = None;
         Progress::ContinueAfter(snapshot_delay.max(CONNECT_POLL_INTERVAL))
     }
@@ -125,9 +125,9 @@ impl CatchUp {
 #[derive(Debug)]
 struct Replay {
     /// Number of the spill file being replayed. `file` is its content when it was read.
-    number: u32,
+    file_number: u32,
     file: SpillFile,
-    next: usize,
+    next_frame: usize,
 }
 
 impl RedisStore {
@@ -135,7 +135,7 @@ impl RedisStore {
     ///
     /// With failover, this also ends the term, because a successor cannot read this host's spill. The store
     /// then only saves a snapshot in the spill, and does not catch up.
-    pub(super) fn fall_behind(&mut self, reason: &str, fault: Fault) {
+    pub(super) fn start_spilling(&mut self, reason: &str, fault: Fault) {
         let spill = self.spill.path().display();
         if let Some(tenure) = &self.tenure {
             // This must precede the report that the changes in the spill are durable.
@@ -148,37 +148,38 @@ impl RedisStore {
             );
         }
 
+        // After an error, catching up needs a new connection.
         if fault == Fault::Unavailable {
             self.link = None;
         }
 
-        // A failover term always saves a snapshot: see the module `term`.
+        // A failover term always saves a snapshot, which this daemon replays if it serves the next term.
         let needs_snapshot = fault == Fault::WrongData || self.tenure.is_some();
         let now = Instant::now();
         self.behind = Some(CatchUp {
             reason: reason.to_owned(),
             last_logged: now,
             connecting: None,
-            next_try: now,
-            rebuild: if needs_snapshot { Rebuild::Due(now) } else { Rebuild::No },
+            next_attempt_at: now,
+            snapshot: if needs_snapshot { SnapshotState::ScheduledAt(now) } else { SnapshotState::NotNeeded },
             // `WrongData` was found by reading the server's stamp, so `check_server` need not read it again.
             // If the stamp was another daemon's, the check must run: it is what stops this daemon from
             // overwriting the keys. A new connection is checked in any case.
-            is_server_checked: fault == Fault::WrongData && self.other_daemon.is_none(),
+            is_server_checked: fault == Fault::WrongData && self.other_daemon_stamp.is_none(),
             replay: None,
-            replayed: 0,
+            replayed_changes: 0,
             snapshot_bytes: 0,
         });
     }
 
-    /// Like [`RedisStore::fall_behind`], but at startup, when redis rejects the spill of a previous run.
-    pub(super) fn fall_behind_at_startup(&mut self, reason: &str, plan: Plan) {
-        self.fall_behind(reason, Fault::Unavailable);
+    /// Like [`RedisStore::start_spilling`], but at startup, when redis rejects the spill of a previous run.
+    pub(super) fn start_spilling_at_startup(&mut self, reason: &str, plan: ReplayPlan) {
+        self.start_spilling(reason, Fault::Unavailable);
         if let Some(behind) = &mut self.behind {
-            behind.rebuild = match plan {
-                Plan::Rebuild(_) => Rebuild::Done,
-                Plan::Changes => Rebuild::No,
-                _ => Rebuild::Due(Instant::now()),
+            behind.snapshot = match plan {
+                ReplayPlan::Rebuild(_) => SnapshotState::Complete,
+                ReplayPlan::Changes => SnapshotState::NotNeeded,
+                _ => SnapshotState::ScheduledAt(Instant::now()),
             };
         }
     }
@@ -198,12 +199,12 @@ impl RedisStore {
             );
         }
 
-        let wait = match self.step(&mut behind, now) {
+        let wait = match self.catch_up_step(&mut behind, now) {
             Ok(Progress::UpToDate) => {
                 tracing::warn!(
                     "{} has all requests again ({} changes replayed)",
                     self.server,
-                    behind.replayed
+                    behind.replayed_changes
                 );
                 return Duration::ZERO;
             }
@@ -227,39 +228,39 @@ impl RedisStore {
         let wait = if awaits_new_master { SENTINEL_POLL_INTERVAL } else { RECONNECT_INTERVAL };
 
         self.link = None;
-        self.places.take_back();
+        self.request_places.roll_back();
         behind.is_server_checked = false;
         behind.replay = None;
-        behind.next_try = now + wait;
+        behind.next_attempt_at = now + wait;
         wait
     }
 
     /// Advances the first unfinished stage: taking a snapshot, connecting, checking the server, replaying.
     ///
     /// After the end of a failover term, only the snapshot is taken.
-    fn step(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Progress, RedisError> {
+    fn catch_up_step(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Progress, RedisError> {
         const IDLE: Progress = Progress::ContinueAfter(RECONNECT_INTERVAL);
 
         // Compact the spill, which would otherwise grow for as long as the outage lasts.
         let max_spill_bytes = COMPACT_BYTES.max(3 * behind.snapshot_bytes);
         if behind.replay.is_none()
-            && matches!(behind.rebuild, Rebuild::No | Rebuild::Done)
+            && matches!(behind.snapshot, SnapshotState::NotNeeded | SnapshotState::Complete)
             && self.spill.bytes() > max_spill_bytes
         {
-            behind.rebuild = Rebuild::Due(now);
+            behind.snapshot = SnapshotState::ScheduledAt(now);
         }
 
-        match behind.rebuild {
-            Rebuild::Due(at) if now >= at => {
-                self.snapshots += 1;
+        match behind.snapshot {
+            SnapshotState::ScheduledAt(at) if now >= at => {
+                self.last_snapshot_number += 1;
                 // The committer learns of this through `wants_snapshot`, and asks the coordinator for the
                 // parts.
-                behind.rebuild = Rebuild::Wanted(self.snapshots);
+                behind.snapshot = SnapshotState::Requested(self.last_snapshot_number);
                 return Ok(IDLE);
             }
             // Wait for the coordinator to send the snapshot parts.
-            Rebuild::Wanted(_) | Rebuild::Running(..) => return Ok(IDLE),
-            Rebuild::Due(_) | Rebuild::No | Rebuild::Done => {}
+            SnapshotState::Requested(_) | SnapshotState::Writing { .. } => return Ok(IDLE),
+            SnapshotState::ScheduledAt(_) | SnapshotState::NotNeeded | SnapshotState::Complete => {}
         }
 
         // The keys may belong to the next term by now.
@@ -274,16 +275,16 @@ impl RedisStore {
             return self.check_server(behind, now).map(Progress::ContinueAfter);
         }
         // A snapshot is scheduled for later and will replace the spill, so do not replay yet.
-        if matches!(behind.rebuild, Rebuild::Due(_)) {
+        if matches!(behind.snapshot, SnapshotState::ScheduledAt(_)) {
             return Ok(IDLE);
         }
-        self.replay(behind)
+        self.replay_next_part(behind)
     }
 
     fn connect_again(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Duration, RedisError> {
         let Some(connecting) = &behind.connecting else {
-            if now < behind.next_try {
-                return Ok(behind.next_try - now);
+            if now < behind.next_attempt_at {
+                return Ok(behind.next_attempt_at - now);
             }
             let endpoint = self.server.clone();
             behind.connecting = Some(Connecting::start(move || Ok(Link::open(&endpoint)?))?);
@@ -304,8 +305,9 @@ impl RedisStore {
         let Some(link) = &mut self.link else { return Ok(RECONNECT_INTERVAL) };
         let found = Meta::read(link, &self.names)?;
         // Once another daemon's stamp has been seen, this store never writes to redis again.
-        if self.other_daemon.is_none() {
-            self.other_daemon = found.stamp.filter(|stamp| stamp.is_strange_to(self.confirmed));
+        if self.other_daemon_stamp.is_none() {
+            self.other_daemon_stamp =
+                found.stamp.filter(|stamp| stamp.is_from_later_daemon_than(self.confirmed_stamp));
         }
 
         if let Err(refusal) = self.check_ownership(&found) {
@@ -315,16 +317,16 @@ impl RedisStore {
                 behind.reason = reason;
             }
             self.link = None;
-            behind.next_try = now + SLOW_RETRY_INTERVAL;
+            behind.next_attempt_at = now + SLOW_RETRY_INTERVAL;
             return Ok(SLOW_RETRY_INTERVAL);
         }
 
-        if behind.rebuild == Rebuild::No
-            && let Some(reason) = self.loss_during_outage(&found)?
+        if behind.snapshot == SnapshotState::NotNeeded
+            && let Some(reason) = self.check_for_loss_during_outage(&found)?
         {
             reason.clone_into(&mut behind.reason);
             tracing::error!("{}: {reason}", self.server);
-            behind.rebuild = Rebuild::Due(now);
+            behind.snapshot = SnapshotState::ScheduledAt(now);
         }
         behind.is_server_checked = true;
         Ok(Duration::ZERO)
@@ -333,30 +335,30 @@ impl RedisStore {
     /// Checks that catching up would not overwrite the requests of another daemon.
     fn check_ownership(&self, found: &Meta) -> Result<(), ForeignKeys> {
         found.check(&self.server, &self.names, &self.fsname)?;
-        match self.other_daemon {
+        match self.other_daemon_stamp {
             Some(theirs) => Err(ForeignKeys::TakenOver {
                 namespace: self.names.namespace().to_owned(),
                 theirs,
-                ours: self.confirmed,
+                ours: self.confirmed_stamp,
             }),
             None => Ok(()),
         }
     }
 
     /// Returns the reason why replaying the spill would not restore all data, if any.
-    fn loss_during_outage(&mut self, found: &Meta) -> Result<Option<&'static str>, RedisError> {
-        if !self.spill_head().follows(found.stamp_of_all()) {
+    fn check_for_loss_during_outage(&mut self, found: &Meta) -> Result<Option<&'static str>, RedisError> {
+        if !self.spill_head().follows(found.stamp_if_complete()) {
             return Ok(Some("redis came back without data that it had confirmed; rewriting all requests"));
         }
         let fields = self.count_fields()?;
-        if found.stamp == Some(self.confirmed) && fields < self.fields.expected {
+        if found.stamp == Some(self.confirmed_stamp) && fields < self.field_count.expected {
             return Ok(Some(EVICTED));
         }
         // Changes whose replies were lost make the expected number inexact, so it could hide an eviction.
         if may_evict(self.usable_link()?)? {
             return Ok(Some("redis may have evicted keys during the outage; rewriting all requests"));
         }
-        self.fields.expected = fields;
+        self.field_count.expected = fields;
         Ok(None)
     }
 
@@ -364,17 +366,17 @@ impl RedisStore {
     ///
     /// Completing deletes the spill. If a spill file is damaged or unreadable, a new snapshot is scheduled
     /// instead.
-    fn replay(&mut self, behind: &mut CatchUp) -> Result<Progress, RedisError> {
+    fn replay_next_part(&mut self, behind: &mut CatchUp) -> Result<Progress, RedisError> {
         // A snapshot goes to temporary keys, so that redis never shows a part of it as the whole queue.
-        let keys = if behind.rebuild == Rebuild::Done { KeySet::Temporary } else { KeySet::Live };
+        let keys = if behind.snapshot == SnapshotState::Complete { KeySet::Temporary } else { KeySet::Live };
         let Some(first_file) = self.spill.files().first().copied() else {
-            self.finish(keys)?;
+            self.finish_catch_up(keys)?;
             return Ok(Progress::UpToDate);
         };
 
         // An abandoned attempt may have left data in the temporary keys.
         if keys == KeySet::Temporary && behind.replay.is_none() {
-            self.places.clear();
+            self.request_places.clear();
             self.unlink_all(KeySet::Temporary)?;
         }
         let mut replay = match behind.replay.take() {
@@ -385,14 +387,15 @@ impl RedisStore {
             },
         };
 
+        // Collect operations from the spill, and write them in one transaction.
         let mut batch = self.batch(keys);
         while batch.bytes() < STEP_BYTES {
-            if replay.next < replay.file.len() {
-                if let Some(op) = replay.file.op(replay.next) {
-                    batch.add(&op, &mut self.places);
-                    behind.replayed += 1;
+            if replay.next_frame < replay.file.len() {
+                if let Some(op) = replay.file.op(replay.next_frame) {
+                    batch.add(&op, &mut self.request_places);
+                    behind.replayed_changes += 1;
                 }
-                replay.next += 1;
+                replay.next_frame += 1;
                 continue;
             }
 
@@ -400,7 +403,7 @@ impl RedisStore {
                 Ok(Some(more)) => replay = more,
                 Ok(None) => {
                     self.write(&mut batch)?;
-                    self.finish(keys)?;
+                    self.finish_catch_up(keys)?;
                     return Ok(Progress::UpToDate);
                 }
                 Err(unusable) => return Ok(behind.schedule_snapshot(unusable)),
@@ -415,19 +418,19 @@ impl RedisStore {
     /// Continues a replay that has reached the end of its file. Returns `None` at the end of the spill.
     fn read_more_frames(&self, replay: &Replay) -> Result<Option<Replay>, UnusableSpill> {
         // Read the file again to get frames that were appended in the meantime.
-        let same_file = self.read_spill(replay.number, replay.next)?;
-        if same_file.next < same_file.file.len() {
+        let same_file = self.read_spill(replay.file_number, replay.next_frame)?;
+        if same_file.next_frame < same_file.file.len() {
             return Ok(Some(same_file));
         }
 
-        let next_file = self.spill.files().into_iter().find(|number| *number > replay.number);
+        let next_file = self.spill.files().into_iter().find(|number| *number > replay.file_number);
         next_file.map(|number| self.read_spill(number, 0)).transpose()
     }
 
-    /// Reads a spill file for replay from frame `next`.
-    fn read_spill(&self, number: u32, next: usize) -> Result<Replay, UnusableSpill> {
+    /// Reads a spill file for replay from `next_frame`.
+    fn read_spill(&self, number: u32, next_frame: usize) -> Result<Replay, UnusableSpill> {
         match self.spill.read(number) {
-            Ok(file) if file.damaged.is_empty() => Ok(Replay { number, file, next }),
+            Ok(file) if file.damaged.is_empty() => Ok(Replay { file_number: number, file, next_frame }),
             Ok(_) => {
                 self.spill.set_aside(number);
                 Err(UnusableSpill { snapshot_delay: Duration::ZERO })
@@ -450,26 +453,26 @@ impl RedisStore {
     }
 
     /// Completes the catch-up, after the whole spill has been written to `keys`.
-    fn finish(&mut self, keys: KeySet) -> Result<(), RedisError> {
-        let stamp = self.confirmed.at(self.attempted + 1);
+    fn finish_catch_up(&mut self, keys: KeySet) -> Result<(), RedisError> {
+        let stamp = self.confirmed_stamp.at(self.last_sent_sequence + 1);
         match keys {
             KeySet::Temporary => self.activate_rebuilt_hashes(stamp)?,
             KeySet::Live => self.confirm_replayed_changes(stamp)?,
         }
 
         // Only now does redis have everything that the spill has.
-        self.attempted += 1;
-        self.confirmed = stamp;
-        self.places.confirm(self.places.now());
+        self.last_sent_sequence += 1;
+        self.confirmed_stamp = stamp;
+        self.request_places.confirm(self.request_places.undo_position());
         self.clear_spill();
         Ok(())
     }
 
     /// Replaces the live hashes with the temporary ones and writes the metadata, in one transaction.
-    fn activate_rebuilt_hashes(&mut self, stamp: Stamp) -> Result<(), RedisError> {
+    fn activate_rebuilt_hashes(&mut self, stamp: CommitStamp) -> Result<(), RedisError> {
         let names = self.names.clone();
-        let lengths = hash_lengths(self.usable_link()?, |hash| names.hash_in_the_making(hash))?;
-        if lengths.iter().sum::<i64>() < self.fields.expected {
+        let lengths = hash_lengths(self.usable_link()?, |hash| names.temporary_hash(hash))?;
+        if lengths.iter().sum::<i64>() < self.field_count.expected {
             let reason = "redis evicted keys while they were being rewritten; raise `maxmemory` and set \
                           `maxmemory-policy noeviction` in redis";
             return Err(std::io::Error::other(reason).into());
@@ -480,23 +483,23 @@ impl RedisStore {
         for (hash, length) in Hash::ALL.into_iter().zip(lengths) {
             // An empty hash has no key in redis, so there is nothing to rename.
             if length > 0 {
-                transaction.cmd("RENAME").arg(names.hash_in_the_making(hash)).arg(names.hash(hash));
+                transaction.cmd("RENAME").arg(names.temporary_hash(hash)).arg(names.hash(hash));
             } else {
                 transaction.cmd("UNLINK").arg(names.hash(hash));
             }
         }
-        meta::write_all(&names, &self.fsname, stamp, &mut transaction);
+        meta::write_takeover(&names, &self.fsname, stamp, &mut transaction);
         self.execute(&transaction).map(drop)
     }
 
     /// Writes the stamp after a replay into the live hashes, and checks that redis has kept its data
     /// meanwhile.
-    fn confirm_replayed_changes(&mut self, stamp: Stamp) -> Result<(), RedisError> {
+    fn confirm_replayed_changes(&mut self, stamp: CommitStamp) -> Result<(), RedisError> {
         let mut transaction = redis::pipe();
         transaction.atomic();
-        meta::read_stamp_of_all(&self.names, &mut transaction);
+        meta::read_stamp_if_complete(&self.names, &mut transaction);
         meta::write_stamp(&self.names, stamp, &mut transaction);
-        let replaced_stamp = meta::stamp_of_all_read(self.execute(&transaction)?);
+        let replaced_stamp = meta::parse_stamp_if_complete_reply(self.execute(&transaction)?);
         if self.spill_head().follows(replaced_stamp) {
             return Ok(());
         }
@@ -513,7 +516,7 @@ impl RedisStore {
         let Some(mut behind) = self.behind.take() else { return Ok(()) };
         let taken = self.write_snapshot(&mut behind, part);
         if taken.is_err() {
-            behind.rebuild = Rebuild::Due(Instant::now() + SLOW_RETRY_INTERVAL);
+            behind.snapshot = SnapshotState::ScheduledAt(Instant::now() + SLOW_RETRY_INTERVAL);
         }
         self.behind = Some(behind);
         taken.map_err(|error| self.spill_error(error))
@@ -522,15 +525,14 @@ impl RedisStore {
     /// Appends one part of a snapshot to the spill. The first part starts a new file. The last part adds the
     /// notes, and deletes the files from before the snapshot.
     fn write_snapshot(&mut self, behind: &mut CatchUp, part: &Snapshot) -> std::io::Result<()> {
-        let first_file = match behind.rebuild {
-            Rebuild::Wanted(number) if number == part.number => {
-                // `true` marks the new file as the start of a snapshot.
-                self.spill.begin(&self.spill_head(), true)?;
+        let first_file = match behind.snapshot {
+            SnapshotState::Requested(number) if number == part.number => {
+                self.spill.begin_snapshot(&self.spill_head())?;
                 let first_file = self.spill.current().unwrap_or_default();
-                behind.rebuild = Rebuild::Running(number, first_file);
+                behind.snapshot = SnapshotState::Writing { number, first_file };
                 first_file
             }
-            Rebuild::Running(number, first_file) if number == part.number => first_file,
+            SnapshotState::Writing { number, first_file } if number == part.number => first_file,
             // The part belongs to an abandoned snapshot.
             _ => return Ok(()),
         };
@@ -552,7 +554,7 @@ impl RedisStore {
         // The earlier files are deleted only now, when the snapshot can replace them.
         if part.last {
             self.spill.end_snapshot(first_file)?;
-            behind.rebuild = Rebuild::Done;
+            behind.snapshot = SnapshotState::Complete;
             behind.replay = None;
             behind.snapshot_bytes = self.spill.bytes();
         }

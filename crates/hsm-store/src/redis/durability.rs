@@ -25,8 +25,8 @@ const IS_REPLICA: &str = "the server is a replica, so data stored on it is lost 
 #[derive(Debug, Default)]
 pub struct Durability {
     warnings: Vec<String>,
-    checked: Option<Instant>,
-    warned: Option<Instant>,
+    checked_at: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
 impl Durability {
@@ -46,18 +46,18 @@ impl Durability {
         server: &dyn fmt::Display,
         link: &mut Link,
     ) -> Result<(), RedisError> {
-        if self.checked.is_some_and(|at| now < at + CHECK_INTERVAL) {
+        if self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
             return Ok(());
         }
-        self.checked = Some(now);
+        self.checked_at = Some(now);
 
         let warnings = query_warnings(link)?;
-        let is_reminder_due = self.warned.is_none_or(|at| now >= at + WARNING_INTERVAL);
+        let is_reminder_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
         if !warnings.is_empty() && (is_reminder_due || warnings != self.warnings) {
             for warning in &warnings {
                 tracing::warn!("{server}: {warning}");
             }
-            self.warned = Some(now);
+            self.warned_at = Some(now);
         }
         if warnings.is_empty() && !self.warnings.is_empty() {
             tracing::info!("{server}: the earlier warnings about its settings no longer apply");

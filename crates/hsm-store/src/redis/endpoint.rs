@@ -109,7 +109,7 @@ impl Endpoint {
         address: &Address,
         timeout: Duration,
     ) -> Result<Connection, ConnectError> {
-        self.open(address, timeout).map_err(|cause| match self.route {
+        self.open_master_connection(address, timeout).map_err(|cause| match self.route {
             Route::Direct(_) => cause,
             Route::Sentinel(_) => ConnectError::Master { address: address.clone(), cause: Box::new(cause) },
         })
@@ -117,8 +117,13 @@ impl Endpoint {
 
     /// Connects, logs in and selects the database. Rejects a Sentinel, a cluster node, and a replica that the
     /// Sentinels have reported as the master.
-    fn open(&self, address: &Address, timeout: Duration) -> Result<Connection, ConnectError> {
+    fn open_master_connection(
+        &self,
+        address: &Address,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectError> {
         let Access { login, database, tls } = &self.access;
+        // Error messages name the configuration keys that start with `key_prefix`.
         let dial = Dial { address, login, key_prefix: "redis", tls: tls.as_ref(), timeout };
         let (mut connection, kind) = dial.open()?;
 

@@ -122,7 +122,7 @@ pub(super) fn if_allowed<T>(answer: Result<T, RedisError>) -> Result<Option<T>, 
 /// Returns whether an error means that the server is running but rejects writes, because its memory or disk
 /// is full or because of replication. See `maxmemory`, `stop-writes-on-bgsave-error`, `replica-read-only` and
 /// `min-replicas-to-write` in `redis.conf`.
-pub fn takes_nothing(error: &RedisError) -> bool {
+pub fn rejects_writes(error: &RedisError) -> bool {
     matches!(error.code(), Some("OOM" | "MISCONF" | "READONLY" | "NOREPLICAS"))
 }
 
@@ -169,7 +169,7 @@ mod tests {
         for reply in ["OOM command not allowed", "READONLY You can't write", "NOREPLICAS"] {
             let value = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes()).unwrap();
             let error = RedisError::from(value.extract_error().unwrap_err());
-            assert_eq!((error.to_string().as_str(), takes_nothing(&error)), (reply, true));
+            assert_eq!((error.to_string().as_str(), rejects_writes(&error)), (reply, true));
         }
         let converted = |kind| RedisError::from(redis::RedisError::from(io::Error::from(kind)));
         assert!(nobody_listens(&converted(io::ErrorKind::ConnectionRefused)));

@@ -16,7 +16,7 @@ pub(super) const EVICTED: &str = "redis has evicted stored keys, or another clie
 
 /// The effect of each command of a pipeline on the number of fields: 1, -1 or 0 per unit of its reply.
 #[derive(Debug, Default)]
-pub(super) struct Signs(Vec<i64>);
+pub(super) struct FieldCountSigns(Vec<i64>);
 
 /// The expected total number of fields in the hashes of [`Hash::ALL`], or in their temporary keys during a
 /// rebuild.
@@ -32,8 +32,8 @@ impl FieldCount {
         Self { expected: 0, uncounted_keys: [names.meta(), names.quarantine()] }
     }
 
-    pub(super) fn signs(&self, pipeline: &Pipeline) -> Signs {
-        Signs(pipeline.cmd_iter().map(|command| self.sign(command)).collect())
+    pub(super) fn signs(&self, pipeline: &Pipeline) -> FieldCountSigns {
+        FieldCountSigns(pipeline.cmd_iter().map(|command| self.sign(command)).collect())
     }
 
     fn sign(&self, command: &Cmd) -> i64 {
@@ -50,7 +50,7 @@ impl FieldCount {
     }
 
     /// Adds the changes that redis has confirmed with `results`.
-    pub(super) fn apply(&mut self, signs: &Signs, results: &[Value]) {
+    pub(super) fn apply(&mut self, signs: &FieldCountSigns, results: &[Value]) {
         for (sign, result) in signs.0.iter().zip(results) {
             if let Value::Int(fields) = result {
                 self.expected = self.expected.saturating_add(fields.saturating_mul(*sign));
@@ -85,7 +85,7 @@ mod tests {
             ("HLEN", names.hash(Hash::Requests), 1000),
             ("HSET", names.hash(Hash::Requests), 7),
             ("HDEL", names.hash(Hash::Assigned), 2),
-            ("HSET", names.hash_in_the_making(Hash::Notes), 20),
+            ("HSET", names.temporary_hash(Hash::Notes), 20),
             ("HSET", names.meta(), 300),
             ("HSET", names.quarantine(), 400),
         ];

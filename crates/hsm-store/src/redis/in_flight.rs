@@ -9,11 +9,11 @@ use coordinatool_hsm_protocol::store_op::StoreOp;
 
 use super::catch_up::Fault;
 use super::error::{RedisError, not_connected, timed_out};
-use super::eviction::Signs;
+use super::eviction::FieldCountSigns;
 use super::link::REPLY_TIMEOUT;
-use super::meta::{self, Stamp};
+use super::meta::{self, CommitStamp};
 use super::store::{RedisStore, StampCheck};
-use crate::{StoreError, UnderWay};
+use crate::{StoreError, SyncWait};
 
 /// Target number of operations per transaction. It is large enough to amortize the overhead, and small enough
 /// to keep latency low.
@@ -38,10 +38,10 @@ struct Sync {
 #[derive(Debug)]
 struct Sent {
     /// The stamp that the transaction writes.
-    stamp: Stamp,
-    /// The undo log position after the transaction, from [`super::batch::Places::now`].
-    places: u64,
-    signs: Signs,
+    stamp: CommitStamp,
+    /// The undo log position after the transaction, from [`super::batch::Places::undo_position`].
+    undo_position: u64,
+    field_count_signs: FieldCountSigns,
 }
 
 /// All syncs and transactions in flight.
@@ -55,7 +55,7 @@ pub(super) struct InFlight {
     /// Number of operations in the most recent sync.
     last: usize,
     /// A reply showed that redis has lost data.
-    lost: bool,
+    has_seen_data_loss: bool,
 }
 
 impl InFlight {
@@ -65,7 +65,7 @@ impl InFlight {
 
     /// Returns whether no further transaction should be sent for now.
     pub(super) fn is_full(&self) -> bool {
-        self.sent.len() >= MAX_IN_FLIGHT || self.lost
+        self.sent.len() >= MAX_IN_FLIGHT || self.has_seen_data_loss
     }
 
     /// Returns the number of syncs in flight.
@@ -83,8 +83,8 @@ impl InFlight {
     }
 
     /// Registers a transaction of the most recent sync.
-    pub(super) fn add(&mut self, stamp: Stamp, places: u64, signs: Signs) {
-        self.sent.push_back(Sent { stamp, places, signs });
+    pub(super) fn add(&mut self, stamp: CommitStamp, undo_position: u64, field_count_signs: FieldCountSigns) {
+        self.sent.push_back(Sent { stamp, undo_position, field_count_signs });
         if let Some(sync) = self.syncs.back_mut() {
             sync.left += 1;
         }
@@ -129,10 +129,10 @@ impl RedisStore {
     }
 
     /// Returns the descriptor and deadline that the committer should wait for.
-    pub(super) fn waits_for(&self) -> Option<UnderWay<'_>> {
+    pub(super) fn waits_for(&self) -> Option<SyncWait<'_>> {
         let link = self.link.as_ref()?;
         if let Some((enough, until)) = self.batching_delay() {
-            return Some(UnderWay { descriptor: link.descriptor(), until, enough });
+            return Some(SyncWait { descriptor: link.descriptor(), until, enough });
         }
         if self.in_flight.is_empty() {
             return None;
@@ -140,7 +140,7 @@ impl RedisStore {
         let until = self.in_flight.last_activity.unwrap_or_else(Instant::now) + REPLY_TIMEOUT;
         let enough =
             if self.may_send() { OPS_PER_TRANSACTION.saturating_sub(self.pending_ops) } else { usize::MAX };
-        Some(UnderWay { descriptor: link.descriptor(), until, enough })
+        Some(SyncWait { descriptor: link.descriptor(), until, enough })
     }
 
     /// Processes the available replies, after waiting up to `timeout` for the first one. Returns the number
@@ -154,10 +154,10 @@ impl RedisStore {
             return Ok(0);
         }
 
-        match self.try_process_replies(timeout) {
+        match self.confirm_replied_transactions(timeout) {
             Ok(StampCheck::Intact) => {}
             Ok(found @ (StampCheck::DataLost | StampCheck::Evicted)) => {
-                self.fall_behind(found.as_reason(), Fault::WrongData)
+                self.start_spilling(found.as_reason(), Fault::WrongData)
             }
             Ok(found @ StampCheck::OtherDaemon) => self.spill_in_flight(found.as_reason())?,
             Err(error) => self.spill_in_flight(&error.to_string())?,
@@ -168,11 +168,11 @@ impl RedisStore {
     /// Drops the connection and writes the in-flight operations to the spill, because redis may not have
     /// them. Later operations also go to the spill.
     pub(super) fn spill_in_flight(&mut self, reason: &str) -> Result<(), StoreError> {
-        let fault = if self.in_flight.lost { Fault::WrongData } else { Fault::Unavailable };
+        let fault = if self.in_flight.has_seen_data_loss { Fault::WrongData } else { Fault::Unavailable };
         let ops = self.in_flight.take();
-        self.places.take_back();
+        self.request_places.roll_back();
         self.link = None;
-        self.fall_behind(reason, fault);
+        self.start_spilling(reason, fault);
 
         // Some of these operations may have reached redis. Replaying them is idempotent.
         let spilled = self.sync_to_spill(&ops);
@@ -189,7 +189,7 @@ impl RedisStore {
     ///
     /// While replies are outstanding, the result is `Intact` even after a data loss, which a later call
     /// reports.
-    fn try_process_replies(&mut self, mut timeout: Duration) -> Result<StampCheck, RedisError> {
+    fn confirm_replied_transactions(&mut self, mut timeout: Duration) -> Result<StampCheck, RedisError> {
         let Some(link) = &mut self.link else { return Err(not_connected()) };
         let in_flight = &mut self.in_flight;
         while let Some(sent) = in_flight.sent.front() {
@@ -199,28 +199,33 @@ impl RedisStore {
             };
             timeout = Duration::ZERO;
             in_flight.last_activity = Some(Instant::now());
-            self.fields.apply(&sent.signs, &results);
+            self.field_count.apply(&sent.field_count_signs, &results);
 
             // Each transaction returns the stamp that it has replaced, which must be that of the previous
             // one.
-            let replaced_stamp = meta::stamp_read(results);
-            if replaced_stamp.is_some_and(|stamp| stamp.is_strange_to(self.confirmed)) {
+            let replaced_stamp = meta::parse_stamp_reply(results);
+            if replaced_stamp.is_some_and(|stamp| stamp.is_from_later_daemon_than(self.confirmed_stamp)) {
                 // The other daemon will find this daemon's stamp and rewrite all of its own requests.
-                self.other_daemon = replaced_stamp;
+                self.other_daemon_stamp = replaced_stamp;
                 return Ok(StampCheck::OtherDaemon);
             }
-            if replaced_stamp != Some(self.confirmed) {
-                in_flight.lost = true;
+            // An older or missing stamp means that redis has lost a transaction that it had confirmed.
+            if replaced_stamp != Some(self.confirmed_stamp) {
+                in_flight.has_seen_data_loss = true;
             }
 
-            self.confirmed = sent.stamp;
-            self.places.confirm(sent.places);
+            self.confirmed_stamp = sent.stamp;
+            self.request_places.confirm(sent.undo_position);
             in_flight.remove_oldest();
         }
 
         // Report a data loss only after all replies have arrived, when redis has executed every in-flight
         // transaction.
-        Ok(if std::mem::take(&mut in_flight.lost) { StampCheck::DataLost } else { StampCheck::Intact })
+        Ok(if std::mem::take(&mut in_flight.has_seen_data_loss) {
+            StampCheck::DataLost
+        } else {
+            StampCheck::Intact
+        })
     }
 }
 
@@ -341,7 +346,7 @@ mod tests {
             store.in_flight = InFlight::default();
             for _ in 0..sent {
                 store.in_flight.begin(Vec::new());
-                store.in_flight.add(store.confirmed, 0, Signs::default());
+                store.in_flight.add(store.confirmed_stamp, 0, FieldCountSigns::default());
             }
             (store.in_flight.last_activity, store.in_flight.last, store.pending_ops) =
                 (last_activity, last, pending);
@@ -381,10 +386,10 @@ mod tests {
                 assert!(store.under_way().is_some());
                 done += store.process_replies(REPLY_TIMEOUT).unwrap();
                 // Unless the store is spilling, a sync only finishes when redis has confirmed it.
-                assert!(store.behind.is_some() || done as u64 == store.confirmed.sequence);
+                assert!(store.behind.is_some() || done as u64 == store.confirmed_stamp.sequence);
             }
             assert_eq!(done, 5, "{script:?}");
-            let last = store.confirmed.sequence;
+            let last = store.confirmed_stamp.sequence;
             store.link = None;
             let (was_run, stamp) = server.join().unwrap();
             // Every confirmed transaction was executed. The server may not have received all later ones.
@@ -395,7 +400,7 @@ mod tests {
             let ops = files.iter().flat_map(|file| file.ops());
             assert_eq!(ops.collect::<Vec<_>>(), (last + 1..6).map(put).collect::<Vec<_>>(), "{script:?}");
             assert_eq!(store.behind.is_some(), last < 5 || rebuild, "{script:?}");
-            assert!(store.spill_head().follows(Stamp::parse(&stamp)), "{script:?} {stamp}");
+            assert!(store.spill_head().follows(CommitStamp::parse(&stamp)), "{script:?} {stamp}");
             store.tend();
             assert_eq!(store.wants_snapshot().is_some(), rebuild && last > 0, "{script:?}");
         }

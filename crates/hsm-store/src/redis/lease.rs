@@ -12,7 +12,7 @@ use super::connect_error::ConnectError;
 use super::endpoint::Endpoint;
 use super::error::{RedisError, unexpected_reply};
 use super::exchange::{run_command, run_pipeline};
-use super::meta::{self, Meta, Stamp};
+use super::meta::{self, CommitStamp, Meta};
 use super::names::Names;
 use crate::StoreError;
 
@@ -156,19 +156,22 @@ impl LeaseClient {
             // Restores the id after redis has lost it, so that a peer that starts later gets the same one.
             pipe.cmd("HSETNX").arg(names.lease()).arg(FIELD_GROUP).arg(&self.group);
         }
-        if !exchange.forget.is_empty() {
-            pipe.cmd("HDEL").arg(names.daemons()).arg(&exchange.forget);
+        let departed_members = &exchange.forget;
+        if !departed_members.is_empty() {
+            pipe.cmd("HDEL").arg(names.daemons()).arg(departed_members);
         }
         if exchange.swap.is_some() {
+            // This makes the later write of the lease fail if another daemon changes it after this read.
             pipe.cmd("WATCH").arg(names.lease());
         }
 
-        let first_read = pipe.len();
+        // Only the results of the reads are needed.
+        let write_command_count = pipe.len();
         pipe.cmd("INFO").arg("replication");
         pipe.cmd("HGET").arg(names.lease()).arg(FIELD_LEASE);
         pipe.cmd("HGETALL").arg(names.daemons());
         meta::read_stamp(names, &mut pipe);
-        let results = run_pipeline(&mut session.connection, &pipe)?.split_off(first_read);
+        let results = run_pipeline(&mut session.connection, &pipe)?.split_off(write_command_count);
         let (replication, lease, members, stamp): ReadResults = parse(results)?;
 
         // A replica may return an outdated lease.
@@ -185,7 +188,7 @@ impl LeaseClient {
             swapped: false,
             lease: lease.as_deref().map(text),
             members: members.into_iter().map(|(name, record)| (name, text(&record))).collect(),
-            generation: stamp.as_deref().and_then(Stamp::parse).map_or(0, |stamp| stamp.generation),
+            generation: stamp.as_deref().and_then(CommitStamp::parse).map_or(0, |stamp| stamp.generation),
         })
     }
 

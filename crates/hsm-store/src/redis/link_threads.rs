@@ -143,23 +143,23 @@ impl Context {
     /// Returns `Ok` when the link is closed or dropped, without reading the outstanding replies. An error
     /// that is returned ends the connection; other error replies are reported like any reply.
     fn serve(&self, mut connection: Connection, jobs: &Receiver<Job>) -> Result<(), RedisError> {
-        let mut sent = VecDeque::new();
+        let mut awaiting_reply = VecDeque::new();
         loop {
             // Block for the next job only if no reply is outstanding.
-            let next = if sent.is_empty() { jobs.recv().ok() } else { jobs.try_recv().ok() };
+            let next = if awaiting_reply.is_empty() { jobs.recv().ok() } else { jobs.try_recv().ok() };
             if self.shared.is_closed() {
                 return Ok(());
             }
             if let Some(job) = next {
                 job.request.send(&mut connection)?;
-                sent.push_back(job);
+                awaiting_reply.push_back(job);
                 continue;
             }
 
-            let Some(Job { request, close_on_error }) = sent.pop_front() else { return Ok(()) };
+            let Some(Job { request, close_on_error }) = awaiting_reply.pop_front() else { return Ok(()) };
             // `receive_alone` may send the request again after an interrupted read, so it is only for the
             // last request in flight.
-            let reply = if sent.is_empty() {
+            let reply = if awaiting_reply.is_empty() {
                 request.receive_alone(&mut connection)
             } else {
                 request.receive(&mut connection)

@@ -20,11 +20,11 @@ const FIELD_STAMP: &str = "stamp";
 const FIELD_CLEAN: &str = "clean";
 const FIELD_CLEAN_ON: &str = "clean_on";
 
-/// Identifies the last commit and the run that wrote it.
+/// The "stamp" in redis, which identifies the last commit and the run that wrote it.
 ///
 /// Every transaction reads and replaces the stamp, so that data loss on the server is detected immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp {
+pub struct CommitStamp {
     /// Incremented by each run that takes over the namespace.
     pub generation: u64,
     /// A random id of the run.
@@ -33,13 +33,13 @@ pub struct Stamp {
     pub sequence: u64,
 }
 
-impl fmt::Display for Stamp {
+impl fmt::Display for CommitStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:016x} {}", self.generation, self.run, self.sequence)
     }
 }
 
-impl Stamp {
+impl CommitStamp {
     /// Parses the format that [`fmt::Display`] writes.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
@@ -51,7 +51,7 @@ impl Stamp {
 
     /// Returns whether this stamp belongs to another daemon that started at the same time as `ours` or later.
     /// That daemon's data must not be overwritten.
-    pub fn is_strange_to(self, ours: Self) -> bool {
+    pub fn is_from_later_daemon_than(self, ours: Self) -> bool {
         self.generation > ours.generation || self.generation == ours.generation && self.run != ours.run
     }
 
@@ -69,9 +69,9 @@ pub struct Meta {
     pub version: Option<String>,
     pub fsname: Option<String>,
     /// Stamp of the last commit.
-    pub stamp: Option<Stamp>,
+    pub stamp: Option<CommitStamp>,
     /// Stamp of the last commit before a clean shutdown.
-    pub clean: Option<Stamp>,
+    pub clean: Option<CommitStamp>,
     /// The `run_id` of the redis process at that shutdown.
     pub clean_on: Option<String>,
     /// Whether the shared assignments hash contains [`CANARY`].
@@ -92,7 +92,7 @@ impl Meta {
             return Err(unexpected_reply("the metadata is not a hash"));
         };
         let fields: HashMap<String, String> = redis::from_redis_value(fields)?;
-        let stamp = |field| fields.get(field).and_then(|text: &String| Stamp::parse(text));
+        let stamp = |field| fields.get(field).and_then(|text: &String| CommitStamp::parse(text));
         Ok(Self {
             version: fields.get(FIELD_VERSION).cloned(),
             fsname: fields.get(FIELD_FSNAME).cloned(),
@@ -114,7 +114,7 @@ impl Meta {
     /// Returns the last stamp, but only if the server also has all earlier commits. A flushed server is
     /// recognized by the missing version and file system name, which are only written at the start of a run.
     /// Later commits restore only the stamp.
-    pub fn stamp_of_all(&self) -> Option<Stamp> {
+    pub fn stamp_if_complete(&self) -> Option<CommitStamp> {
         if self.version.is_some() && self.fsname.is_some() { self.stamp } else { None }
     }
 
@@ -150,8 +150,8 @@ impl Meta {
     /// Returns whether the last run stopped cleanly, and neither the C coordinatool has run nor redis has
     /// restarted since.
     ///
-    /// `process` is the server's current id from [`process`]. A restarted server may have lost later writes,
-    /// including the record that another run started.
+    /// `process` is the server's current id from [`server_run_id`]. A restarted server may have lost later
+    /// writes, including the record that another run started.
     pub fn is_clean(&self, process: Option<&str>) -> bool {
         let is_same_process = process.is_some() && self.clean_on.as_deref() == process;
         self.canary && self.clean.is_some() && self.clean == self.stamp && is_same_process
@@ -162,7 +162,7 @@ impl Meta {
 ///
 /// # Errors
 /// Fails on a connection error.
-pub fn process(link: &mut Link) -> Result<Option<String>, RedisError> {
+pub fn server_run_id(link: &mut Link) -> Result<Option<String>, RedisError> {
     let info: Option<String> = if_allowed(link.query(redis::cmd("INFO").arg("server")))?;
     Ok(info.as_deref().and_then(run_id))
 }
@@ -178,32 +178,32 @@ pub fn read_stamp(names: &Names, pipe: &mut Pipeline) {
 }
 
 /// Returns the stamp from the result of a transaction's first command.
-pub fn stamp_read(results: Vec<Value>) -> Option<Stamp> {
+pub fn parse_stamp_reply(results: Vec<Value>) -> Option<CommitStamp> {
     let text: String = redis::from_redis_value(results.into_iter().next()?).ok()?;
-    Stamp::parse(&text)
+    CommitStamp::parse(&text)
 }
 
-/// Adds the commands that read [`Meta::stamp_of_all`].
-pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipeline) {
+/// Adds the commands that read [`Meta::stamp_if_complete`].
+pub fn read_stamp_if_complete(names: &Names, pipe: &mut Pipeline) {
     read_stamp(names, pipe);
     for field in [FIELD_VERSION, FIELD_FSNAME] {
         pipe.cmd("HEXISTS").arg(names.meta()).arg(field);
     }
 }
 
-/// Parses the results of the commands from [`read_stamp_of_all`].
-pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
+/// Parses the results of the commands from [`read_stamp_if_complete`].
+pub fn parse_stamp_if_complete_reply(results: Vec<Value>) -> Option<CommitStamp> {
     let has_version_and_fsname = matches!(results.get(1..3), Some([Value::Int(1), Value::Int(1)]));
-    if has_version_and_fsname { stamp_read(results) } else { None }
+    if has_version_and_fsname { parse_stamp_reply(results) } else { None }
 }
 
 /// Adds the command that writes the stamp.
-pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipeline) {
+pub fn write_stamp(names: &Names, stamp: CommitStamp, pipe: &mut Pipeline) {
     pipe.cmd("HSET").arg(names.meta()).arg(FIELD_STAMP).arg(stamp.to_string());
 }
 
 /// Adds the commands that take over the namespace and clear the clean shutdown markers.
-pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipeline) {
+pub fn write_takeover(names: &Names, fsname: &str, stamp: CommitStamp, pipe: &mut Pipeline) {
     let set = pipe.cmd("HSET").arg(names.meta());
     set.arg(FIELD_VERSION).arg(VERSION.to_string()).arg(FIELD_FSNAME).arg(fsname);
     set.arg(FIELD_STAMP).arg(stamp.to_string());
@@ -212,7 +212,7 @@ pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipeline)
 }
 
 /// Adds the commands that record a clean shutdown, along with the server's `run_id`.
-pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipeline) {
+pub fn write_clean(names: &Names, stamp: CommitStamp, process: Option<&str>, pipe: &mut Pipeline) {
     let set = pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
     if let Some(process) = process {
         set.arg(FIELD_CLEAN_ON).arg(process);
@@ -221,7 +221,7 @@ pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mu
 }
 
 /// Adds the command that writes [`CANARY`].
-pub(super) fn write_canary(names: &Names, stamp: Stamp, pipe: &mut Pipeline) {
+pub(super) fn write_canary(names: &Names, stamp: CommitStamp, pipe: &mut Pipeline) {
     let value = format!("coordinatool-{:016x}", stamp.run);
     pipe.cmd("HSET").arg(names.hash(Hash::Assigned)).arg(CANARY).arg(value);
 }
@@ -232,10 +232,10 @@ mod tests {
 
     #[test]
     fn stamps_round_trip() {
-        let stamp = Stamp { generation: 3, run: u64::MAX - 1, sequence: 77 };
-        assert_eq!(Stamp::parse(&stamp.to_string()), Some(stamp));
+        let stamp = CommitStamp { generation: 3, run: u64::MAX - 1, sequence: 77 };
+        assert_eq!(CommitStamp::parse(&stamp.to_string()), Some(stamp));
         for bad in ["", "1", "1 2", "1 g 3", "1 2 3 4", "-1 2 3", "1  2 3"] {
-            assert_eq!(Stamp::parse(bad), None, "{bad}");
+            assert_eq!(CommitStamp::parse(bad), None, "{bad}");
         }
     }
 
@@ -264,23 +264,23 @@ mod tests {
 
     #[test]
     fn stamp_on_a_flushed_server_is_ignored() {
-        let stamp = Stamp { generation: 1, run: 2, sequence: 3 };
+        let stamp = CommitStamp { generation: 1, run: 2, sequence: 3 };
         let version = Some("1".to_owned());
         let fsname = Some("lus".to_owned());
         let meta = Meta { version, fsname, stamp: Some(stamp), ..Meta::default() };
-        assert_eq!(meta.stamp_of_all(), Some(stamp));
-        assert_eq!(Meta { version: None, ..meta.clone() }.stamp_of_all(), None);
-        assert_eq!(Meta { fsname: None, ..meta }.stamp_of_all(), None);
+        assert_eq!(meta.stamp_if_complete(), Some(stamp));
+        assert_eq!(Meta { version: None, ..meta.clone() }.stamp_if_complete(), None);
+        assert_eq!(Meta { fsname: None, ..meta }.stamp_if_complete(), None);
         let read = |version, fsname| {
             let text = Value::BulkString(stamp.to_string().into_bytes());
-            stamp_of_all_read(vec![text, Value::Int(version), Value::Int(fsname)])
+            parse_stamp_if_complete_reply(vec![text, Value::Int(version), Value::Int(fsname)])
         };
         assert_eq!((read(1, 1), read(1, 0), read(0, 1)), (Some(stamp), None, None));
     }
 
     #[test]
     fn later_write_invalidates_a_clean_stop() {
-        let stamp = Stamp { generation: 1, run: 2, sequence: 3 };
+        let stamp = CommitStamp { generation: 1, run: 2, sequence: 3 };
         let process = Some("a1");
         let clean = Meta {
             stamp: Some(stamp),

@@ -66,7 +66,7 @@ impl Names {
     }
 
     /// Returns the temporary key in which a hash is rebuilt before it replaces the real one.
-    pub fn hash_in_the_making(&self, hash: Hash) -> String {
+    pub fn temporary_hash(&self, hash: Hash) -> String {
         let rest = match hash {
             Hash::Requests => "requests",
             Hash::Assigned => "assigned",
@@ -208,7 +208,7 @@ mod tests {
     fn namespaces_do_not_overlap() {
         let all = |names: &Names| {
             let mut keys: Vec<_> = Hash::ALL.iter().map(|hash| names.hash(*hash)).collect();
-            keys.extend(Hash::ALL.iter().map(|hash| names.hash_in_the_making(*hash)));
+            keys.extend(Hash::ALL.iter().map(|hash| names.temporary_hash(*hash)));
             keys.extend([names.meta(), names.quarantine()]);
             keys
         };

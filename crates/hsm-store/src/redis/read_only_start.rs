@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::replay::{Plan, RejectedSpill};
+use super::replay::{RejectedSpill, ReplayPlan};
 use super::requests::Requests;
 use super::store::RedisStore;
 use crate::{Recovery, StoreError};
@@ -39,8 +39,8 @@ impl MergedRequests {
         }
     }
 
-    /// Passes the requests to `found` in order of arrival.
-    fn deliver(self, found: &mut dyn FnMut(ActionItem, Option<String>)) {
+    /// Passes the requests to `on_request` in order of arrival.
+    fn deliver(self, on_request: &mut dyn FnMut(ActionItem, Option<String>)) {
         let mut movers = BTreeMap::new();
         let mut requests = Requests::default();
         for (key, (item, mover)) in self.requests {
@@ -50,7 +50,7 @@ impl MergedRequests {
 
         for item in requests.in_order() {
             let mover = movers.remove(&item.key());
-            found(item, mover);
+            on_request(item, mover);
         }
     }
 }
@@ -61,20 +61,21 @@ impl RedisStore {
         &mut self,
         rejected: &RejectedSpill,
         recovery: &mut Recovery,
-        found: &mut dyn FnMut(ActionItem, Option<String>),
+        on_request: &mut dyn FnMut(ActionItem, Option<String>),
     ) -> Result<(), StoreError> {
-        let RejectedSpill { head, numbers, plan, reason } = rejected;
+        let RejectedSpill { head, file_numbers, plan, reason } = rejected;
         let mut merged = MergedRequests::default();
 
         // A snapshot supersedes the data in redis.
-        if !matches!(plan, Plan::Rebuild(_)) {
-            self.deliver_requests(recovery, &mut |item, mover, _| {
+        if !matches!(plan, ReplayPlan::Rebuild(_)) {
+            self.deliver_requests(recovery, &mut |item, mover, _may_have_lost_assignments| {
                 merged.requests.insert(item.key(), (item, mover));
             })
             .map_err(|error| self.error("cannot read the stored requests", error))?;
         }
 
-        for number in &numbers[plan.skip()..] {
+        // Apply the spilled changes in memory, because redis does not accept them.
+        for number in &file_numbers[plan.obsolete_file_count()..] {
             let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
             for op in file.ops() {
                 if let StoreOp::Note { name, value } = &op {
@@ -83,17 +84,18 @@ impl RedisStore {
                 merged.apply(op);
             }
         }
-        if plan.skip() > 0 {
-            self.spill.drop_before(numbers[plan.skip()]);
+        // Delete the files from before the snapshot.
+        if plan.obsolete_file_count() > 0 {
+            self.spill.drop_before(file_numbers[plan.obsolete_file_count()]);
         }
 
         recovery.requests = merged.requests.len() as u64;
-        merged.deliver(found);
+        merged.deliver(on_request);
 
         // Continue with the previous run's stamp, so that the spill still matches the stamp in redis.
-        self.confirmed = head.confirmed;
-        self.attempted = head.attempted;
-        self.fall_behind_at_startup(reason, *plan);
+        self.confirmed_stamp = head.confirmed;
+        self.last_sent_sequence = head.attempted;
+        self.start_spilling_at_startup(reason, *plan);
         Ok(())
     }
 }

@@ -6,8 +6,8 @@ use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::SETTLING;
 
 use super::catch_up::Fault;
-use super::error::{RedisError, not_connected, once_loaded, takes_nothing};
-use super::meta::{self, Meta, Stamp};
+use super::error::{RedisError, not_connected, once_loaded, rejects_writes};
+use super::meta::{self, CommitStamp, Meta};
 use super::names::{CANARY, Hash, parse_field};
 use super::replay::SpillReplay;
 use super::requests::Requests;
@@ -25,7 +25,7 @@ const MAX_LOGGED_VALUES: u64 = 100;
 /// The fields that a recovery has found in redis and that belong to no request.
 pub(super) struct Leftovers {
     /// Second copies of requests.
-    stale: Vec<(RequestKey, Place)>,
+    duplicates: Vec<(RequestKey, Place)>,
     assignments: Assignments,
 }
 
@@ -35,39 +35,50 @@ struct Assignments {
     own: HashMap<String, String>,
 }
 
+/// A field of a hash that cannot be parsed.
+struct InvalidField {
+    field: Vec<u8>,
+    value: Vec<u8>,
+    reason: ValueError,
+}
+
 fn take_mover(movers: &mut HashMap<String, String>, place: Place, key: &RequestKey) -> Option<String> {
     // There are usually few assignments, so avoid formatting the field name when none is left.
     if movers.is_empty() { None } else { movers.remove(&place.field(key)) }
 }
 
 impl RedisStore {
-    /// Replays a previous run's spill, passes all requests to `found`, deletes leftover fields, and takes
-    /// over the namespace. If redis rejects the spill, the store starts in the spilling state, without taking
-    /// over.
+    /// Replays a previous run's spill, passes all requests to `on_request`, deletes leftover fields, and
+    /// takes over the namespace. If redis rejects the spill, the store starts in the spilling state, without
+    /// taking over.
     ///
-    /// The third argument of `found` is `Recovery::suspect`: a mover may be running a request that is
+    /// The third argument of `on_request` is `Recovery::suspect`: a mover may be running a request that is
     /// recovered without an assignment.
     pub(super) fn recover_all(
         &mut self,
-        found: &mut dyn FnMut(ActionItem, Option<String>, bool),
+        on_request: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Recovery, StoreError> {
-        let (meta, process) = self.read_checked_metadata()?;
+        let (meta, run_id) = self.read_checked_metadata()?;
 
         let mut recovery = Recovery::default();
         let spill_generation = match self.replay_previous_spill(&meta, &mut recovery)? {
             SpillReplay::Nothing => None,
             SpillReplay::Written(generation) => Some(generation),
             SpillReplay::Rejected(spill) => {
-                self.start_read_only(&spill, &mut recovery, &mut |item, mover| found(item, mover, true))?;
+                // A spill shows that redis had fallen behind, so treat the assignments as incomplete.
+                let may_have_lost_assignments = true;
+                self.start_read_only(&spill, &mut recovery, &mut |item, mover| {
+                    on_request(item, mover, may_have_lost_assignments)
+                })?;
                 return Ok(recovery);
             }
         };
 
         // Unless redis is known to have every assignment, a request without one may still run on a mover.
-        let is_intact = meta.is_clean(process.as_deref()) || self.previous_term_is_intact(&meta);
-        recovery.suspect = !is_intact || spill_generation.is_some();
+        let has_all_assignments = meta.is_clean(run_id.as_deref()) || self.previous_term_is_intact(&meta);
+        recovery.suspect = !has_all_assignments || spill_generation.is_some();
 
-        self.deliver_requests(&mut recovery, found)
+        self.deliver_requests(&mut recovery, on_request)
             .and_then(|leftovers| self.delete_leftovers(leftovers))
             .map_err(|error| self.error("cannot read the stored requests", error))?;
         self.take_over(&meta, spill_generation)?;
@@ -83,9 +94,9 @@ impl RedisStore {
         let meta = once_loaded(|| Meta::read(link, &self.names)).map_err(cannot_read)?;
         meta.check(&self.server, &self.names, &self.fsname)?;
 
-        let process = meta::process(link).map_err(cannot_read)?;
-        self.check_master_of_lease(process.as_deref()).map_err(cannot_read)?;
-        Ok((meta, process))
+        let run_id = meta::server_run_id(link).map_err(cannot_read)?;
+        self.check_master_of_lease(run_id.as_deref()).map_err(cannot_read)?;
+        Ok((meta, run_id))
     }
 
     fn log_recovery(&self, recovery: &Recovery) {
@@ -96,11 +107,11 @@ impl RedisStore {
             suspect = recovery.suspect,
             "requests recovered from redis"
         );
-        if self.places.own() > 0 {
+        if self.request_places.count_unreadable_for_c() > 0 {
             tracing::warn!(
                 "{store}: {} requests are stored in a form that the C version cannot read; it \
                  would not recover them after a downgrade",
-                self.places.own()
+                self.request_places.count_unreadable_for_c()
             );
         }
     }
@@ -115,50 +126,51 @@ impl RedisStore {
         let stored_generation = meta.stamp.map_or(0, |stamp| stamp.generation);
         let last_generation = stored_generation.max(spill_generation.unwrap_or(0));
         let generation = (last_generation + 1).max(self.first_generation());
-        let stamp = Stamp { generation, sequence: 0, ..self.confirmed };
+        let stamp = CommitStamp { generation, sequence: 0, ..self.confirmed_stamp };
 
         let mut transaction = redis::pipe();
         transaction.atomic();
         meta::read_stamp(&self.names, &mut transaction);
-        meta::write_all(&self.names, &self.fsname, stamp, &mut transaction);
+        meta::write_takeover(&self.names, &self.fsname, stamp, &mut transaction);
+        // The next term checks this field to learn whether the C coordinatool has run in between.
         if self.tenure.is_some() {
             meta::write_canary(&self.names, stamp, &mut transaction);
         }
 
         match self.execute(&transaction) {
             Ok(results) => {
-                self.confirmed = stamp;
-                self.attempted = 0;
+                self.confirmed_stamp = stamp;
+                self.last_sent_sequence = 0;
                 // A transaction from a killed daemon may have been executed during the recovery.
-                if meta::stamp_read(results) != meta.stamp {
+                if meta::parse_stamp_reply(results) != meta.stamp {
                     let reason = "the data in redis changed during recovery; rewriting all requests";
-                    self.fall_behind(reason, Fault::WrongData);
+                    self.start_spilling(reason, Fault::WrongData);
                 }
             }
-            // Redis is running, but rejects writes.
-            Err(error) if takes_nothing(&error) => {
+            Err(error) if rejects_writes(&error) => {
                 // Continue with the previous run's stamp, because that is the one in redis.
-                self.confirmed = meta.stamp.unwrap_or(self.confirmed);
-                self.attempted = self.confirmed.sequence;
+                self.confirmed_stamp = meta.stamp.unwrap_or(self.confirmed_stamp);
+                self.last_sent_sequence = self.confirmed_stamp.sequence;
+                // Without a stamp, no spill can continue from the data in redis, so a snapshot is needed.
                 let fault = if meta.stamp.is_some() { Fault::Unavailable } else { Fault::WrongData };
-                self.fall_behind(&error.to_string(), fault);
+                self.start_spilling(&error.to_string(), fault);
             }
             Err(error) => return Err(self.error("cannot write the metadata", error)),
         }
         Ok(())
     }
 
-    /// Passes all requests in redis to `found` in order of arrival, each with its mover and the `suspect`
-    /// flag.
+    /// Passes all requests in redis to `on_request` in order of arrival, each with its mover and with
+    /// `recovery.suspect`, which means that redis may have lost assignments.
     ///
     /// Can set `recovery.suspect`, and moves invalid fields to the quarantine hash. Returns the second copies
     /// of requests and the assignments without a request, which it does not delete.
     pub(super) fn deliver_requests(
         &mut self,
         recovery: &mut Recovery,
-        found: &mut dyn FnMut(ActionItem, Option<String>, bool),
+        on_request: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Leftovers, RedisError> {
-        self.fields.expected = self.count_fields()?;
+        self.field_count.expected = self.count_fields()?;
         let mut assignments = Assignments {
             shared: self.read_assigned(recovery, Hash::Assigned)?,
             own: self.read_assigned(recovery, Hash::OwnAssigned)?,
@@ -168,10 +180,12 @@ impl RedisStore {
 
         // The previous run stopped before the movers had claimed the requests that they were running.
         recovery.suspect |= self.notes.contains_key(SETTLING);
+        let may_have_lost_changes = recovery.suspect;
 
-        // A request can be stored twice, if redis rejected the transaction that removed it from its old place
-        // but executed the one that stored it in the new place.
-        let mut stale = Vec::new();
+        // A place is a hash and a field in it. A request can be stored twice, if redis rejected the
+        // transaction that removed it from its old place but executed the one that stored it in the new
+        // place.
+        let mut duplicates = Vec::new();
         let mut previous_key = None;
         for item in requests.in_order() {
             let key = item.key();
@@ -179,23 +193,25 @@ impl RedisStore {
 
             // `HSCAN` may return a field more than once.
             if previous_key.replace(key) == Some(key) {
-                if place != self.places.of(&key) {
-                    stale.push((key, place));
+                if place != self.request_places.of(&key) {
+                    duplicates.push((key, place));
                 }
                 continue;
             }
-            let previous_place = self.places.set(key, place);
-            if place != previous_place && recovery.suspect {
-                stale.push((key, previous_place));
+            // For a key that has not been seen yet, the previous place is its default one.
+            let previous_place = self.request_places.set(key, place);
+            if place != previous_place && may_have_lost_changes {
+                duplicates.push((key, previous_place));
             }
 
             let mover = self.take_assignment(&mut assignments, key, place);
             recovery.requests += 1;
-            found(item, mover, recovery.suspect);
+            on_request(item, mover, may_have_lost_changes);
         }
 
-        self.places.confirm(self.places.now());
-        Ok(Leftovers { stale, assignments })
+        // These places come from redis, so a later error must not roll them back.
+        self.request_places.confirm(self.request_places.undo_position());
+        Ok(Leftovers { duplicates, assignments })
     }
 
     /// Removes the assignment of a request from `assignments`, and returns its mover.
@@ -212,22 +228,25 @@ impl RedisStore {
 
         // The assignment of a shared request is stored apart if the C coordinatool cannot read the mover id.
         if own_mover.is_some() {
-            self.places.set_odd_mover(key);
+            self.request_places.set_mover_unreadable_for_c(key);
         }
         take_mover(&mut assignments.shared, place, &key).or(own_mover)
     }
 
     /// Call this only if redis has the complete state. Otherwise the spill may have the request of an
     /// assignment that looks orphaned.
-    fn delete_leftovers(&mut self, Leftovers { stale, assignments }: Leftovers) -> Result<(), RedisError> {
-        self.drop_stale(&stale)?;
-        self.drop_orphans(Hash::Assigned, assignments.shared)?;
-        self.drop_orphans(Hash::OwnAssigned, assignments.own)
+    fn delete_leftovers(
+        &mut self,
+        Leftovers { duplicates, assignments }: Leftovers,
+    ) -> Result<(), RedisError> {
+        self.delete_duplicates(&duplicates)?;
+        self.delete_orphaned_assignments(Hash::Assigned, assignments.shared)?;
+        self.delete_orphaned_assignments(Hash::OwnAssigned, assignments.own)
     }
 
     /// Deletes stale copies of requests from places where they no longer belong.
-    fn drop_stale(&mut self, stale: &[(RequestKey, Place)]) -> Result<(), RedisError> {
-        for part in stale.chunks(DELETE_BATCH_SIZE) {
+    fn delete_duplicates(&mut self, duplicates: &[(RequestKey, Place)]) -> Result<(), RedisError> {
+        for part in duplicates.chunks(DELETE_BATCH_SIZE) {
             let mut pipe = redis::pipe();
             for (key, place) in part {
                 let (requests, assigned) = place.hashes();
@@ -240,7 +259,7 @@ impl RedisStore {
             }
             match self.execute(&pipe) {
                 // The next start deletes them.
-                Err(error) if takes_nothing(&error) => return Ok(()),
+                Err(error) if rejects_writes(&error) => return Ok(()),
                 result => drop(result?),
             }
         }
@@ -248,7 +267,11 @@ impl RedisStore {
     }
 
     /// Deletes assignments whose request does not exist, as the C coordinatool 0.4 does.
-    fn drop_orphans(&mut self, hash: Hash, orphans: HashMap<String, String>) -> Result<(), RedisError> {
+    fn delete_orphaned_assignments(
+        &mut self,
+        hash: Hash,
+        orphans: HashMap<String, String>,
+    ) -> Result<(), RedisError> {
         let orphans: Vec<_> = orphans.into_iter().collect();
         for part in orphans.chunks(DELETE_BATCH_SIZE) {
             let mut command = redis::pipe();
@@ -259,7 +282,7 @@ impl RedisStore {
             }
             match self.execute(&command) {
                 // The next start deletes them.
-                Err(error) if takes_nothing(&error) => return Ok(()),
+                Err(error) if rejects_writes(&error) => return Ok(()),
                 result => drop(result?),
             }
         }
@@ -323,12 +346,12 @@ impl RedisStore {
         for item in requests.in_order() {
             let key = item.key();
             let place = values::place_of(&item);
-            self.places.set(key, place);
+            self.request_places.set(key, place);
             if !own_assignments.is_empty()
                 && place != Place::Own
                 && own_assignments.contains_key(&Place::Own.field(&key))
             {
-                self.places.set_odd_mover(key);
+                self.request_places.set_mover_unreadable_for_c(key);
             }
         }
         Ok(())
@@ -358,7 +381,7 @@ impl RedisStore {
             let mut invalid = Vec::new();
             next = page.read(self.usable_link()?, &key, |field, value| {
                 if let Err(reason) = take(field, value) {
-                    invalid.push((field.to_vec(), value.to_vec(), reason));
+                    invalid.push(InvalidField { field: field.to_vec(), value: value.to_vec(), reason });
                 }
             })?;
             for part in invalid.chunks(DELETE_BATCH_SIZE) {
@@ -376,20 +399,20 @@ impl RedisStore {
     fn set_aside(
         &mut self,
         key: &str,
-        invalid: &[(Vec<u8>, Vec<u8>, ValueError)],
+        invalid: &[InvalidField],
         recovery: &mut Recovery,
     ) -> Result<(), RedisError> {
         let quarantine = self.names.quarantine();
         let mut pipe = redis::pipe();
         pipe.atomic();
-        for (field, value, reason) in invalid {
+        for InvalidField { field, value, reason } in invalid {
             let mut name = format!("{key}:").into_bytes();
             name.extend_from_slice(field);
             pipe.cmd("HSET").arg(&quarantine).arg(&name).arg(value);
             pipe.cmd("HDEL").arg(key).arg(field);
 
-            self.quarantined += 1;
-            if self.quarantined <= MAX_LOGGED_VALUES {
+            self.quarantined_count += 1;
+            if self.quarantined_count <= MAX_LOGGED_VALUES {
                 let field: String = String::from_utf8_lossy(field).chars().take(64).collect();
                 recovery.quarantined.push(format!(
                     "`{key}`, field `{}`: {reason}; moved to `{quarantine}`",
@@ -397,13 +420,17 @@ impl RedisStore {
                 ));
             }
         }
-        if self.quarantined > MAX_LOGGED_VALUES {
-            tracing::error!("{}: moved {} invalid values to `{quarantine}`", self.server, self.quarantined);
+        if self.quarantined_count > MAX_LOGGED_VALUES {
+            tracing::error!(
+                "{}: moved {} invalid values to `{quarantine}`",
+                self.server,
+                self.quarantined_count
+            );
         }
 
         match self.execute(&pipe) {
             // The values stay in place, and the next start finds them again.
-            Err(error) if takes_nothing(&error) => tracing::error!("{}: {error}", self.server),
+            Err(error) if rejects_writes(&error) => tracing::error!("{}: {error}", self.server),
             result => drop(result?),
         }
         Ok(())

@@ -5,16 +5,16 @@
 use std::collections::HashMap;
 use std::io::{self, Read};
 
-use coordinatool_hsm_protocol::action::ActionItem;
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use redis::{Cmd, Pipeline};
 
-use super::batch::Batch;
+use super::batch::{Batch, Places};
 use super::connect_error::ConnectError;
 use super::endpoint::{Endpoint, Server};
 use super::error::{RedisError, reply_text};
 use super::exchange::Request;
 use super::link::{Connecting, Link};
-use super::meta::{self, Stamp};
+use super::meta::{self, CommitStamp, Meta};
 use super::names::{Hash, Names, validate_namespace};
 use super::spill::SpillFile;
 use super::values::{parse_mover_id, parse_request};
@@ -302,37 +302,37 @@ pub fn read_stamp(names: &Names, pipe: &mut Pipe) {
 
 /// Returns the stamp from the result of a transaction's first command.
 #[deprecated(note = "use `Meta::read`")]
-pub fn stamp_read(results: Vec<Value>) -> Option<Stamp> {
-    meta::stamp_read(results.into_iter().map(Value::into_crate).collect())
+pub fn stamp_read(results: Vec<Value>) -> Option<CommitStamp> {
+    meta::parse_stamp_reply(results.into_iter().map(Value::into_crate).collect())
 }
 
-/// Adds the commands that read [`meta::Meta::stamp_of_all`].
+/// Adds the commands that read [`meta::Meta::stamp_if_complete`].
 #[deprecated(note = "use `Meta::read`")]
 pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipe) {
-    pipe.extend(|pipeline| meta::read_stamp_of_all(names, pipeline));
+    pipe.extend(|pipeline| meta::read_stamp_if_complete(names, pipeline));
 }
 
 /// Parses the results of the commands from [`read_stamp_of_all`].
 #[deprecated(note = "use `Meta::read`")]
-pub fn stamp_of_all_read(results: Vec<Value>) -> Option<Stamp> {
-    meta::stamp_of_all_read(results.into_iter().map(Value::into_crate).collect())
+pub fn stamp_of_all_read(results: Vec<Value>) -> Option<CommitStamp> {
+    meta::parse_stamp_if_complete_reply(results.into_iter().map(Value::into_crate).collect())
 }
 
 /// Adds the command that writes the stamp.
 #[deprecated(note = "only `RedisStore` should write the metadata")]
-pub fn write_stamp(names: &Names, stamp: Stamp, pipe: &mut Pipe) {
+pub fn write_stamp(names: &Names, stamp: CommitStamp, pipe: &mut Pipe) {
     pipe.extend(|pipeline| meta::write_stamp(names, stamp, pipeline));
 }
 
 /// Adds the commands that take over the namespace and clear the clean shutdown markers.
 #[deprecated(note = "only `RedisStore` should write the metadata")]
-pub fn write_all(names: &Names, fsname: &str, stamp: Stamp, pipe: &mut Pipe) {
-    pipe.extend(|pipeline| meta::write_all(names, fsname, stamp, pipeline));
+pub fn write_all(names: &Names, fsname: &str, stamp: CommitStamp, pipe: &mut Pipe) {
+    pipe.extend(|pipeline| meta::write_takeover(names, fsname, stamp, pipeline));
 }
 
 /// Adds the commands that record a clean shutdown, along with the server's `run_id`.
 #[deprecated(note = "only `RedisStore` should write the metadata")]
-pub fn write_clean(names: &Names, stamp: Stamp, process: Option<&str>, pipe: &mut Pipe) {
+pub fn write_clean(names: &Names, stamp: CommitStamp, process: Option<&str>, pipe: &mut Pipe) {
     pipe.extend(|pipeline| meta::write_clean(names, stamp, process, pipeline));
 }
 
@@ -359,6 +359,49 @@ pub fn read_item(own: bool, field: &[u8], text: &[u8]) -> Result<ActionItem, Str
 /// Fails if the id is empty, too long or not UTF-8.
 pub fn read_mover(text: &[u8]) -> Result<&str, String> {
     parse_mover_id(text).map_err(|error| error.to_string())
+}
+
+impl CommitStamp {
+    /// The released name of [`Self::is_from_later_daemon_than`].
+    pub fn is_strange_to(self, ours: Self) -> bool {
+        self.is_from_later_daemon_than(ours)
+    }
+}
+
+impl Meta {
+    /// The released name of [`Self::stamp_if_complete`].
+    pub fn stamp_of_all(&self) -> Option<CommitStamp> {
+        self.stamp_if_complete()
+    }
+}
+
+impl Names {
+    /// The released name of [`Self::temporary_hash`].
+    pub fn hash_in_the_making(&self, hash: Hash) -> String {
+        self.temporary_hash(hash)
+    }
+}
+
+impl Places {
+    /// The released name of [`Self::undo_position`].
+    pub fn now(&self) -> u64 {
+        self.undo_position()
+    }
+
+    /// The released name of [`Self::count_unreadable_for_c`].
+    pub fn own(&self) -> u64 {
+        self.count_unreadable_for_c()
+    }
+
+    /// The released name of [`Self::roll_back`].
+    pub fn take_back(&mut self) {
+        self.roll_back()
+    }
+
+    /// The released name of [`Self::set_mover_unreadable_for_c`].
+    pub fn set_odd_mover(&mut self, key: RequestKey) {
+        self.set_mover_unreadable_for_c(key)
+    }
 }
 
 impl SpillFile {

@@ -2,8 +2,8 @@
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
-use super::error::{RedisError, takes_nothing};
-use super::meta::{Meta, Stamp};
+use super::error::{RedisError, rejects_writes};
+use super::meta::{CommitStamp, Meta};
 use super::spill::{SpillFile, SpillHead};
 use super::store::{BATCH_BYTES, KeySet, RedisStore};
 use crate::{Recovery, StoreError};
@@ -38,18 +38,18 @@ pub(super) struct RejectedSpill {
     /// The header of the spill.
     pub head: SpillHead,
     /// Numbers of the spill files.
-    pub numbers: Vec<u32>,
+    pub file_numbers: Vec<u32>,
     /// How the spill was to be replayed.
-    pub plan: Plan,
+    pub plan: ReplayPlan,
     /// The error from redis.
     pub reason: String,
 }
 
 /// How to replay a previous run's spill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Plan {
+pub(super) enum ReplayPlan {
     /// Redis already has the changes.
-    Nothing,
+    AlreadyApplied,
     /// Redis lacks exactly these changes.
     Changes,
     /// A complete snapshot starts in the file at this index. Redis is cleared before the replay.
@@ -60,14 +60,14 @@ pub(super) enum Plan {
     Merge,
 }
 
-impl Plan {
+impl ReplayPlan {
     /// Chooses the plan from the spill and from the stamp in redis.
-    fn choose(spill: &PreviousSpill, stamp: Option<Stamp>) -> Self {
+    fn choose(spill: &PreviousSpill, stamp: Option<CommitStamp>) -> Self {
         let head = &spill.head;
         if let Some(stamp) = stamp {
             // Redis has later commits from the same run, so the spill is obsolete.
             if stamp.at(0) == head.confirmed.at(0) && stamp.sequence > head.attempted + 1 {
-                return Self::Nothing;
+                return Self::AlreadyApplied;
             }
             if stamp.generation > head.confirmed.generation {
                 return Self::Merge;
@@ -80,8 +80,9 @@ impl Plan {
             None => Self::Incomplete,
         }
     }
+
     /// Returns the number of leading spill files that are obsolete.
-    pub(super) fn skip(self) -> usize {
+    pub(super) fn obsolete_file_count(self) -> usize {
         if let Self::Rebuild(begin) = self { begin } else { 0 }
     }
 }
@@ -98,9 +99,10 @@ impl RedisStore {
         meta: &Meta,
         recovery: &mut Recovery,
     ) -> Result<SpillReplay, StoreError> {
-        let numbers = self.spill.files();
-        let Some(spill) = self.inspect_spill(&numbers)? else {
-            if !numbers.is_empty() {
+        let file_numbers = self.spill.files();
+        let Some(spill) = self.inspect_spill(&file_numbers)? else {
+            // Without a header, the files cannot be matched to the data in redis.
+            if !file_numbers.is_empty() {
                 self.spill.clear();
             }
             return Ok(SpillReplay::Nothing);
@@ -108,26 +110,26 @@ impl RedisStore {
         self.check_owner_of_spill(&spill.head)?;
 
         // Another failover daemon has served the queue since, and may have completed the spilled requests.
-        let plan = Plan::choose(&spill, meta.stamp_of_all());
-        if plan == Plan::Merge && self.tenure.is_some() {
+        let plan = ReplayPlan::choose(&spill, meta.stamp_if_complete());
+        if plan == ReplayPlan::Merge && self.tenure.is_some() {
             self.spill.discard_as_outdated();
             return Ok(SpillReplay::Nothing);
         }
         self.log_plan(plan);
 
-        if plan != Plan::Nothing {
-            let replayed = self.replay_files(&numbers[plan.skip()..], plan, recovery);
-            self.places.clear();
+        if plan != ReplayPlan::AlreadyApplied {
+            let replayed = self.replay_files(&file_numbers[plan.obsolete_file_count()..], plan, recovery);
+            // The recovery that follows reads each request's hash and field from redis again.
+            self.request_places.clear();
             match replayed {
                 Ok(count) => {
                     tracing::warn!("{}: replayed {count} buffered changes from a previous run", self.server)
                 }
                 // The daemon can start from a merge in memory, unless another run's changes are involved.
                 // That result cannot be computed without writing to redis.
-                // `takes_nothing` means that redis is running, but rejects writes.
-                Err(ReplayError::Redis(error)) if takes_nothing(&error) && plan != Plan::Merge => {
+                Err(ReplayError::Redis(error)) if rejects_writes(&error) && plan != ReplayPlan::Merge => {
                     let rejected =
-                        RejectedSpill { head: spill.head, numbers, plan, reason: error.to_string() };
+                        RejectedSpill { head: spill.head, file_numbers, plan, reason: error.to_string() };
                     return Ok(SpillReplay::Rejected(rejected));
                 }
                 Err(ReplayError::Redis(error)) => {
@@ -145,12 +147,12 @@ impl RedisStore {
     }
 
     /// Reads all spill files and saves a copy of each damaged one. Returns `None` if no file has a header.
-    fn inspect_spill(&self, numbers: &[u32]) -> Result<Option<PreviousSpill>, StoreError> {
+    fn inspect_spill(&self, file_numbers: &[u32]) -> Result<Option<PreviousSpill>, StoreError> {
         let mut head = None;
         let mut last_started_snapshot = None;
         let mut snapshot_start = None;
 
-        for (index, number) in numbers.iter().enumerate() {
+        for (index, number) in file_numbers.iter().enumerate() {
             let file = self.spill.read(*number).map_err(|error| self.spill_error(error))?;
             if !file.damaged.is_empty() {
                 self.spill.set_aside(*number);
@@ -182,36 +184,36 @@ impl RedisStore {
         })
     }
 
-    fn log_plan(&self, plan: Plan) {
+    fn log_plan(&self, plan: ReplayPlan) {
         let spill = self.spill.path().display();
         match plan {
-            Plan::Nothing => {
+            ReplayPlan::AlreadyApplied => {
                 tracing::warn!("discarding the buffered changes in {spill}: redis already has them")
             }
-            Plan::Merge | Plan::Incomplete => tracing::error!(
+            ReplayPlan::Merge | ReplayPlan::Incomplete => tracing::error!(
                 "{}: the data has changed since {spill} was written; merging the buffered changes into \
                  the current data",
                 self.server
             ),
-            Plan::Changes | Plan::Rebuild(_) => {}
+            ReplayPlan::Changes | ReplayPlan::Rebuild(_) => {}
         }
     }
 
     /// Writes these spill files to the live hashes. Returns the number of changes.
     fn replay_files(
         &mut self,
-        numbers: &[u32],
-        plan: Plan,
+        file_numbers: &[u32],
+        plan: ReplayPlan,
         recovery: &mut Recovery,
     ) -> Result<u64, ReplayError> {
         let prepared = match plan {
-            Plan::Rebuild(_) => self.unlink_all(KeySet::Live),
+            ReplayPlan::Rebuild(_) => self.unlink_all(KeySet::Live),
             _ => self.learn_places(recovery),
         };
         prepared.map_err(ReplayError::Redis)?;
 
         let mut count = 0;
-        for number in numbers {
+        for number in file_numbers {
             let file =
                 self.spill.read(*number).map_err(|error| ReplayError::Spill(self.spill_error(error)))?;
             count += self.replay_file(&file, plan).map_err(ReplayError::Redis)?;
@@ -219,15 +221,15 @@ impl RedisStore {
         Ok(count)
     }
 
-    fn replay_file(&mut self, file: &SpillFile, plan: Plan) -> Result<u64, RedisError> {
+    fn replay_file(&mut self, file: &SpillFile, plan: ReplayPlan) -> Result<u64, RedisError> {
         let mut batch = self.batch(KeySet::Live);
         let mut count = 0;
         for op in file.ops() {
             // The later run has more recent assignments.
-            if plan == Plan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
+            if plan == ReplayPlan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
                 continue;
             }
-            batch.add(&op, &mut self.places);
+            batch.add(&op, &mut self.request_places);
             count += 1;
             if batch.bytes() >= BATCH_BYTES {
                 self.write(&mut batch)?;

@@ -77,20 +77,21 @@ impl Sentinels {
     /// Returns the master with the highest epoch. A report that arrives too late for this call counts for
     /// the next one.
     pub(super) fn master(self: &Arc<Self>, timeout: Duration) -> Result<Address, ConnectError> {
-        let count = self.peers.len();
+        let sentinel_count = self.peers.len();
         let (sender, results) = mpsc::channel();
-        for index in 0..count {
+        for index in 0..sentinel_count {
             let sentinels = Arc::clone(self);
             let sender = sender.clone();
-            let query = move || drop(sender.send((index, sentinels.refresh(index, timeout))));
+            let query = move || drop(sender.send((index, sentinels.refresh_report(index, timeout))));
             spawn_detached("redis-sentinel", query)?;
         }
         drop(sender);
 
-        let (reported, errors) = wait_for_reports(&results, count, timeout);
-        let reports: Vec<_> = (0..count).filter_map(|index| self.peer(index).last_report.clone()).collect();
-        match newest(&reports, reported > count / 2, Instant::now()) {
-            Some(report) if reported > 0 => Ok(report.master.clone()),
+        let Responses { report_count, errors } = wait_for_reports(&results, sentinel_count, timeout);
+        let reports: Vec<_> =
+            (0..sentinel_count).filter_map(|index| self.peer(index).last_report.clone()).collect();
+        match newest(&reports, report_count > sentinel_count / 2, Instant::now()) {
+            Some(report) if report_count > 0 => Ok(report.master.clone()),
             _ => Err(ConnectError::NoSentinel(self.settings.addresses.iter().cloned().zip(errors).collect())),
         }
     }
@@ -99,7 +100,7 @@ impl Sentinels {
     ///
     /// Tries the connection of the previous query first, and opens a new one after any error except a
     /// timeout. After a failure, the previous report stays stored.
-    fn refresh(&self, index: usize, timeout: Duration) -> Result<(), ConnectError> {
+    fn refresh_report(&self, index: usize, timeout: Duration) -> Result<(), ConnectError> {
         let idle = self.peer(index).idle_connection.take();
         match idle.map(|connection| self.query(index, connection, timeout)) {
             Some(Ok(())) => return Ok(()),
@@ -141,15 +142,23 @@ impl Sentinels {
     }
 }
 
-/// Waits for the queries of `count` Sentinels, but only briefly once one of them has succeeded. Returns the
-/// number of successes, and the error of each Sentinel in case there is none.
+/// The outcome of querying all Sentinels once.
+struct Responses {
+    /// The number of Sentinels that have reported a master.
+    report_count: usize,
+    /// The error of each Sentinel, by its index. It is meaningful only if none has reported a master.
+    errors: Vec<ConnectError>,
+}
+
+/// Waits for the queries of `sentinel_count` Sentinels, but only briefly once one of them has succeeded. Each
+/// query sends its Sentinel's index and its result, and then drops its sender.
 fn wait_for_reports(
     results: &mpsc::Receiver<(usize, Result<(), ConnectError>)>,
-    count: usize,
+    sentinel_count: usize,
     timeout: Duration,
-) -> (usize, Vec<ConnectError>) {
-    let mut errors: Vec<ConnectError> = (0..count).map(|_| timed_out().into()).collect();
-    let mut reported = 0;
+) -> Responses {
+    let mut errors: Vec<ConnectError> = (0..sentinel_count).map(|_| timed_out().into()).collect();
+    let mut report_count = 0;
     // Without any report, wait for the errors of all Sentinels, because they name the causes.
     let mut deadline: Option<Instant> = None;
 
@@ -160,13 +169,18 @@ fn wait_for_reports(
         };
         match next {
             Some((_, Ok(()))) => {
-                reported += 1;
-                let wait = if reported > count / 2 { WAIT_AFTER_MAJORITY } else { WAIT_AFTER_FIRST_REPORT };
+                report_count += 1;
+                let wait = if report_count > sentinel_count / 2 {
+                    WAIT_AFTER_MAJORITY
+                } else {
+                    WAIT_AFTER_FIRST_REPORT
+                };
                 let at = Instant::now() + wait.min(timeout);
                 deadline = Some(deadline.map_or(at, |earlier| earlier.min(at)));
             }
             Some((index, Err(error))) => errors[index] = error,
-            None => return (reported, errors),
+            // All queries have ended, or the deadline has passed.
+            None => return Responses { report_count, errors },
         }
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_system::records_file::RecordsFile;
 
-use super::meta::Stamp;
+use super::meta::CommitStamp;
 use crate::record::{FrameAt, HeadFound, Kind, SegmentHead};
 use crate::{disk, notes, record};
 
@@ -39,7 +39,7 @@ fn note_as_put(op: &StoreOp) -> Option<StoreOp> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SpillHead {
     /// The last commit that redis confirmed.
-    pub confirmed: Stamp,
+    pub confirmed: CommitStamp,
     /// Sequence number of the last commit that redis may have received.
     pub attempted: u64,
     pub namespace: String,
@@ -54,7 +54,7 @@ impl SpillHead {
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut lines = std::str::from_utf8(bytes).ok()?.split('\n');
         Some(Self {
-            confirmed: Stamp::parse(lines.next()?)?,
+            confirmed: CommitStamp::parse(lines.next()?)?,
             attempted: lines.next()?.parse().ok()?,
             namespace: lines.next()?.to_owned(),
             fsname: lines.next()?.to_owned(),
@@ -63,7 +63,7 @@ impl SpillHead {
 
     /// Returns whether the spill can be replayed on a server with this stamp: the server has all confirmed
     /// commits, and no other run has written since.
-    pub fn follows(&self, stamp: Option<Stamp>) -> bool {
+    pub fn follows(&self, stamp: Option<CommitStamp>) -> bool {
         // Allow one extra commit, which ends a replay whose spill files could not be removed.
         stamp.is_some_and(|stamp| {
             stamp.at(0) == self.confirmed.at(0)
@@ -80,9 +80,9 @@ pub struct Spill {
     /// Numbers of the existing files, oldest first. If `current` is set, it is the last one.
     files: VecDeque<u32>,
     current: Option<(SegmentHead, SpillHead, RecordsFile)>,
-    next: u32,
+    next_number: u32,
     /// Total size of all files except `current`.
-    complete_bytes: u64,
+    closed_files_bytes: u64,
     /// Random seed for the checksum nonces.
     seed: u64,
     frames: Vec<u8>,
@@ -94,29 +94,30 @@ impl Spill {
     /// # Errors
     /// Fails on an I/O error or if another daemon holds the lock.
     pub fn open(path: &Path, seed: u64) -> io::Result<Self> {
-        let (_, lock) = disk::open_private(path)?;
+        let (_directory, lock) = disk::open_private(path)?;
 
+        // Find the files that a previous run has left.
         let mut files = Vec::new();
-        let mut complete_bytes = 0;
+        let mut closed_files_bytes = 0;
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             let name = entry.file_name();
             let number = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
             if let Some(number) = number.and_then(|hex| u32::from_str_radix(hex, 16).ok()) {
-                complete_bytes += entry.metadata()?.len();
+                closed_files_bytes += entry.metadata()?.len();
                 files.push(number);
             }
         }
         files.sort_unstable();
 
-        let next = files.last().map_or(1, |last| last.saturating_add(1));
+        let next_number = files.last().map_or(1, |last| last.saturating_add(1));
         Ok(Self {
             path: path.to_owned(),
             _lock: lock,
             files: files.into(),
             current: None,
-            next,
-            complete_bytes,
+            next_number,
+            closed_files_bytes,
             seed,
             frames: Vec::new(),
         })
@@ -134,7 +135,7 @@ impl Spill {
 
     /// Returns the total size of all files.
     pub fn bytes(&self) -> u64 {
-        self.complete_bytes + self.current.as_ref().map_or(0, |(.., file)| file.length())
+        self.closed_files_bytes + self.current.as_ref().map_or(0, |(.., file)| file.length())
     }
 
     /// Returns whether the disk has enough free space for new requests.
@@ -152,7 +153,7 @@ impl Spill {
     /// # Errors
     /// Fails, without changing anything, if the file cannot be made durable.
     pub fn begin(&mut self, about: &SpillHead, snapshot: bool) -> io::Result<()> {
-        let id = self.next;
+        let id = self.next_number;
         let head = SegmentHead { id, nonce: (self.seed ^ u64::from(id)).wrapping_mul(0x9e37_79b9_7f4a_7c15) };
         let mut bytes = head.encode();
         let mut push = |kind, payload: &[u8]| {
@@ -167,12 +168,22 @@ impl Spill {
 
         let file = RecordsFile::create(&self.name(id), &bytes)?;
         if let Some((.., old)) = self.current.take() {
-            self.complete_bytes += old.length();
+            self.closed_files_bytes += old.length();
         }
         self.current = Some((head, about.clone(), file));
         self.files.push_back(id);
-        self.next = id.saturating_add(1);
+        self.next_number = id.saturating_add(1);
         Ok(())
+    }
+
+    /// Starts a new file that is marked as the start of a snapshot.
+    pub(super) fn begin_snapshot(&mut self, about: &SpillHead) -> io::Result<()> {
+        self.begin(about, true)
+    }
+
+    /// Starts a new file for ordinary changes.
+    pub(super) fn begin_changes(&mut self, about: &SpillHead) -> io::Result<()> {
+        self.begin(about, false)
     }
 
     /// Appends operations and makes them durable.
@@ -183,7 +194,7 @@ impl Spill {
         if let Some((_, about, file)) = &self.current
             && file.length() >= MAX_FILE_BYTES
         {
-            self.begin(&about.clone(), false)?;
+            self.begin_changes(&about.clone())?;
         }
         self.append_with(|push| {
             let mut payload = Vec::new();
@@ -248,7 +259,7 @@ impl Spill {
     fn count_bytes(&mut self) {
         let current = self.current();
         let complete = self.files.iter().filter(|number| Some(**number) != current);
-        self.complete_bytes =
+        self.closed_files_bytes =
             complete.filter_map(|number| fs::metadata(self.name(*number)).ok()).map(|meta| meta.len()).sum();
     }
 
@@ -258,7 +269,7 @@ impl Spill {
         while let Some(first) = self.files.pop_front() {
             self.remove(first);
         }
-        self.complete_bytes = 0;
+        self.closed_files_bytes = 0;
         // Sync the directory, so that the files cannot reappear after a machine crash.
         let synced = File::open(&self.path).and_then(|directory| directory.sync_all());
         synced.is_ok()
@@ -390,7 +401,7 @@ mod tests {
 
     fn about() -> SpillHead {
         SpillHead {
-            confirmed: Stamp { generation: 1, run: 7, sequence: 3 },
+            confirmed: CommitStamp { generation: 1, run: 7, sequence: 3 },
             attempted: 4,
             namespace: "coordinatool".into(),
             fsname: "lus".into(),
@@ -471,7 +482,7 @@ mod tests {
         {
             assert_eq!(about.follows(stamp), want, "{stamp:?}");
         }
-        assert!(!about.follows(Some(Stamp { run: 8, ..about.confirmed })));
+        assert!(!about.follows(Some(CommitStamp { run: 8, ..about.confirmed })));
         assert_eq!(SpillHead::decode(&about.encode()), Some(about));
         assert_eq!(SpillHead::decode(b"1 2 3\n4\nx"), None);
     }

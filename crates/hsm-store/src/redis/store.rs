@@ -20,11 +20,14 @@ use super::exchange::Reply;
 use super::in_flight::{InFlight, OPS_PER_TRANSACTION};
 use super::link::{Link, REPLY_TIMEOUT};
 use super::link_threads::SENTINEL_POLL_INTERVAL;
-use super::meta::{self, Stamp};
+use super::meta::{self, CommitStamp};
 use super::names::{Hash, Names};
 use super::spill::{Spill, SpillHead};
 use super::term::{TENURE_CHECK_INTERVAL, TERM_ENDED};
-use crate::{Health, PART, Recovered, Recovery, Snapshot, Store, StoreError, Tenure, UnderWay, record};
+use crate::{
+    Health, REQUESTS_PER_RECOVERY_PART, Recovered, Recovery, Snapshot, Store, StoreError, SyncWait, Tenure,
+    record,
+};
 
 /// Size at which a transaction is closed and the next one is started. A single large request can exceed it.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
@@ -51,30 +54,30 @@ pub struct RedisStore {
     pub(super) fsname: String,
     pub(super) link: Option<Link>,
     /// The last commit that redis confirmed.
-    pub(super) confirmed: Stamp,
+    pub(super) confirmed_stamp: CommitStamp,
     /// Sequence number of the last commit sent to redis.
-    pub(super) attempted: u64,
+    pub(super) last_sent_sequence: u64,
     /// Operations that were appended but not sent yet.
     pub(super) pending: Vec<Arc<Vec<StoreOp>>>,
     pub(super) pending_ops: usize,
     pub(super) in_flight: InFlight,
     /// The batch that is reused for building transactions.
     spare_batch: Option<Batch>,
-    pub(super) fields: FieldCount,
+    pub(super) field_count: FieldCount,
     /// The hash and field in which each request is stored.
-    pub(super) places: Places,
+    pub(super) request_places: Places,
     /// A copy of all notes, for snapshots.
     pub(super) notes: BTreeMap<String, String>,
     pub(super) spill: Spill,
     /// Set while redis is out of date.
     pub(super) behind: Option<CatchUp>,
-    pub(super) snapshots: u64,
-    pub(super) quarantined: u64,
+    pub(super) last_snapshot_number: u64,
+    pub(super) quarantined_count: u64,
     pub(super) durability: Durability,
     /// When the stamp in redis was last checked.
     pub(super) last_stamp_check: Option<Instant>,
     /// The stamp of another daemon that has taken over the keys. Only a restart clears this.
-    pub(super) other_daemon: Option<Stamp>,
+    pub(super) other_daemon_stamp: Option<CommitStamp>,
     /// Set in a failover term. See [`super::term`].
     pub(super) tenure: Option<Tenure>,
 }
@@ -147,25 +150,26 @@ impl RedisStore {
 
         let names = Names::new(namespace);
         Ok(Ok(Self {
-            fields: FieldCount::new(&names),
+            field_count: FieldCount::new(&names),
             names,
             fsname: fsname.to_owned(),
             link: Some(link),
-            confirmed: Stamp { generation: 0, run, sequence: 0 },
-            attempted: 0,
+            // The recovery chooses the generation, when it takes over the keys.
+            confirmed_stamp: CommitStamp { generation: 0, run, sequence: 0 },
+            last_sent_sequence: 0,
             pending: Vec::new(),
             pending_ops: 0,
             in_flight: InFlight::default(),
             spare_batch: None,
-            places: Places::default(),
+            request_places: Places::default(),
             notes: BTreeMap::new(),
             spill,
             behind: None,
-            snapshots: 0,
-            quarantined: 0,
+            last_snapshot_number: 0,
+            quarantined_count: 0,
             durability: Durability::default(),
             last_stamp_check: None,
-            other_daemon: None,
+            other_daemon_stamp: None,
             tenure: None,
             server,
         }))
@@ -190,7 +194,7 @@ impl RedisStore {
     /// Runs a pipeline that changes the hashes, and updates their expected number of fields.
     pub(super) fn execute(&mut self, pipeline: &Pipeline) -> Reply {
         let results = self.usable_link()?.run(pipeline)?;
-        self.fields.apply(&self.fields.signs(pipeline), &results);
+        self.field_count.apply(&self.field_count.signs(pipeline), &results);
         Ok(results)
     }
 
@@ -210,8 +214,8 @@ impl RedisStore {
     /// Returns the header for a new spill file.
     pub(super) fn spill_head(&self) -> SpillHead {
         SpillHead {
-            confirmed: self.confirmed,
-            attempted: self.attempted,
+            confirmed: self.confirmed_stamp,
+            attempted: self.last_sent_sequence,
             namespace: self.names.namespace().to_owned(),
             fsname: self.fsname.clone(),
         }
@@ -220,7 +224,7 @@ impl RedisStore {
     fn key(&self, hash: Hash, keys: KeySet) -> String {
         match keys {
             KeySet::Live => self.names.hash(hash),
-            KeySet::Temporary => self.names.hash_in_the_making(hash),
+            KeySet::Temporary => self.names.temporary_hash(hash),
         }
     }
 
@@ -234,7 +238,7 @@ impl RedisStore {
             unlink.arg(self.key(hash, keys));
         }
         self.usable_link()?.query::<()>(&unlink)?;
-        self.fields.expected = 0;
+        self.field_count.expected = 0;
         Ok(())
     }
 
@@ -246,17 +250,21 @@ impl RedisStore {
             while batch.bytes() < BATCH_BYTES
                 && let Some(op) = rest.next()
             {
-                batch.add(op, &mut self.places);
+                batch.add(op, &mut self.request_places);
             }
 
-            self.attempted += 1;
-            let stamp = self.confirmed.at(self.attempted);
+            self.last_sent_sequence += 1;
+            let stamp = self.confirmed_stamp.at(self.last_sent_sequence);
             let mut transaction = redis::pipe();
             meta::read_stamp(&self.names, transaction.atomic());
             batch.move_to(&mut transaction);
             meta::write_stamp(&self.names, stamp, &mut transaction);
 
-            self.in_flight.add(stamp, self.places.now(), self.fields.signs(&transaction));
+            self.in_flight.add(
+                stamp,
+                self.request_places.undo_position(),
+                self.field_count.signs(&transaction),
+            );
             self.usable_link()?.begin((&transaction).into());
         }
         self.spare_batch = Some(batch);
@@ -273,8 +281,9 @@ impl RedisStore {
     ///
     /// The stamp identifies the last commit and the run that wrote it. No transaction may be in flight.
     /// Between two checks, this only fails if the link has failed or the term has ended, and otherwise
-    /// returns `Intact`. Another daemon's stamp is recorded in `other_daemon`, which blocks catching up.
-    fn check_data(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
+    /// returns `Intact`. Another daemon's stamp is recorded in `other_daemon_stamp`, which blocks catching
+    /// up.
+    fn check_for_data_loss(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
         self.usable_link()?.check_master()?;
         if self.last_stamp_check.is_some_and(|at| now < at + STAMP_CHECK_INTERVAL) {
             return Ok(StampCheck::Intact);
@@ -285,20 +294,21 @@ impl RedisStore {
         let fields = self.count_fields()?;
         let mut pipe = redis::pipe();
         meta::read_stamp(&self.names, &mut pipe);
-        let found = meta::stamp_read(self.usable_link()?.run(&pipe)?);
-        if found != Some(self.confirmed) {
-            self.other_daemon = found.filter(|found| found.is_strange_to(self.confirmed));
-            return Ok(if self.other_daemon.is_some() {
+        let found = meta::parse_stamp_reply(self.usable_link()?.run(&pipe)?);
+        if found != Some(self.confirmed_stamp) {
+            self.other_daemon_stamp =
+                found.filter(|found| found.is_from_later_daemon_than(self.confirmed_stamp));
+            return Ok(if self.other_daemon_stamp.is_some() {
                 StampCheck::OtherDaemon
             } else {
                 StampCheck::DataLost
             });
         }
 
-        if fields < self.fields.expected {
+        if fields < self.field_count.expected {
             return Ok(StampCheck::Evicted);
         }
-        self.fields.expected = fields;
+        self.field_count.expected = fields;
 
         if let Some(link) = &mut self.link {
             self.durability.check(now, &self.server, link)?;
@@ -321,14 +331,14 @@ impl RedisStore {
 
     fn record_clean_shutdown(&mut self) -> Result<(), RedisError> {
         // The next run trusts a clean store to have all assignments.
-        if self.count_fields()? < self.fields.expected {
+        if self.count_fields()? < self.field_count.expected {
             let reason = "redis has evicted stored keys; reconcile with the MDTs after the next start";
             return Err(std::io::Error::other(reason).into());
         }
 
-        let process = meta::process(self.usable_link()?)?;
+        let process = meta::server_run_id(self.usable_link()?)?;
         let mut pipe = redis::pipe();
-        meta::write_clean(&self.names, self.confirmed, process.as_deref(), pipe.atomic());
+        meta::write_clean(&self.names, self.confirmed_stamp, process.as_deref(), pipe.atomic());
         self.execute(&pipe).map(drop)
     }
 
@@ -344,7 +354,7 @@ impl RedisStore {
             return Ok(());
         }
         if self.spill.current().is_none() {
-            self.spill.begin(&self.spill_head(), false).map_err(|error| self.spill_error(error))?;
+            self.spill.begin_changes(&self.spill_head()).map_err(|error| self.spill_error(error))?;
         }
         self.spill.append(ops.iter().flat_map(|ops| ops.iter())).map_err(|error| self.spill_error(error))
     }
@@ -359,12 +369,12 @@ impl Store for RedisStore {
         &mut self,
         take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
     ) -> Result<Recovery, StoreError> {
-        let mut part = Vec::with_capacity(PART);
+        let mut part = Vec::with_capacity(REQUESTS_PER_RECOVERY_PART);
         let mut is_wanted = true;
         let recovery = self.recover_all(&mut |item, mover, suspect| {
             part.push((item, mover));
-            if part.len() == PART {
-                let full_part = std::mem::replace(&mut part, Vec::with_capacity(PART));
+            if part.len() == REQUESTS_PER_RECOVERY_PART {
+                let full_part = std::mem::replace(&mut part, Vec::with_capacity(REQUESTS_PER_RECOVERY_PART));
                 if is_wanted {
                     is_wanted = take(full_part, suspect);
                 }
@@ -437,7 +447,7 @@ impl Store for RedisStore {
         !(is_small && may_grow) && self.may_send()
     }
 
-    fn under_way(&self) -> Option<UnderWay<'_>> {
+    fn under_way(&self) -> Option<SyncWait<'_>> {
         self.waits_for()
     }
 
@@ -464,14 +474,14 @@ impl Store for RedisStore {
         }
 
         if self.term_has_ended() {
-            self.fall_behind(TERM_ENDED, Fault::Unavailable);
+            self.start_spilling(TERM_ENDED, Fault::Unavailable);
             return Some(Duration::ZERO);
         }
 
-        match self.check_data(now) {
+        match self.check_for_data_loss(now) {
             Ok(StampCheck::Intact) => return Some(self.time_until_next_check(now)),
-            Ok(found) => self.fall_behind(found.as_reason(), Fault::WrongData),
-            Err(error) => self.fall_behind(&error.to_string(), Fault::Unavailable),
+            Ok(found) => self.start_spilling(found.as_reason(), Fault::WrongData),
+            Err(error) => self.start_spilling(&error.to_string(), Fault::Unavailable),
         }
         Some(Duration::ZERO)
     }
@@ -488,8 +498,8 @@ impl Store for RedisStore {
         Health {
             trouble: self.behind.as_ref().map(|behind| behind.trouble(&self.server)),
             spilled_bytes: self.spill.bytes(),
-            not_for_c: self.places.own(),
-            quarantined: self.quarantined,
+            not_for_c: self.request_places.count_unreadable_for_c(),
+            quarantined: self.quarantined_count,
             warnings: self.durability.warnings().to_vec(),
         }
     }

@@ -40,7 +40,7 @@ pub(super) struct Rival {
 
 /// The content of the directory at one moment.
 #[derive(Debug)]
-pub(super) struct Snapshot {
+pub(super) struct ClaimScan {
     pub has_own_claim: bool,
     pub rivals: Vec<Rival>,
 }
@@ -67,7 +67,7 @@ impl Claims {
     }
 
     /// Reports the daemon of a deleted claim, so that its requests can be adopted.
-    fn note_predecessor(&self, claim: &Claim) {
+    fn report_predecessor(&self, claim: &Claim) {
         if self.is_serving {
             return;
         }
@@ -115,24 +115,24 @@ impl Claims {
 
     /// Deletes a rival's claim file, which signals to that daemon that it must not serve.
     pub(super) fn remove(&self, rival: &Rival) -> io::Result<()> {
-        self.note_predecessor(&rival.claim);
+        self.report_predecessor(&rival.claim);
         unlink(&open_directory(&self.mount.get())?, &rival.file_name)
     }
 
     /// Lists the claims that conflict with this daemon's, except those of its failover peers. Also renews
     /// this daemon's lock, deletes the claims of dead daemons for the same archive ids, and passes them to
-    /// `note_predecessor`.
-    pub(super) fn snapshot(&mut self) -> io::Result<Snapshot> {
+    /// `report_predecessor`.
+    pub(super) fn scan_and_clean_up(&mut self) -> io::Result<ClaimScan> {
         let directory = open_directory(&self.mount.get())?;
         let own_name = self.own.file_name();
-        let mut snapshot = Snapshot { has_own_claim: false, rivals: Vec::new() };
+        let mut scan = ClaimScan { has_own_claim: false, rivals: Vec::new() };
         self.renew_lock();
 
         for entry in Dir::read_from(&directory)? {
             let entry = entry?;
             let Ok(name) = entry.file_name().to_str() else { continue };
             if name == own_name {
-                snapshot.has_own_claim = self.is_own_file(&directory, name)?;
+                scan.has_own_claim = self.is_own_file(&directory, name)?;
                 continue;
             }
 
@@ -141,17 +141,17 @@ impl Claims {
             match self.liveness(&directory, name, &claim)? {
                 Liveness::Dead => {
                     unlink(&directory, name)?;
-                    self.note_predecessor(&claim);
+                    self.report_predecessor(&claim);
                 }
                 // Among failover peers, the election decides which one serves.
                 _ if claim.is_peer_of(&self.own) => {}
                 liveness => {
                     let holds_lock = liveness == Liveness::Locked;
-                    snapshot.rivals.push(Rival { claim, holds_lock, file_name: name.to_owned() });
+                    scan.rivals.push(Rival { claim, holds_lock, file_name: name.to_owned() });
                 }
             }
         }
-        Ok(snapshot)
+        Ok(scan)
     }
 
     /// Requests the lock again at every check, because an eviction silently drops a client's locks. On any

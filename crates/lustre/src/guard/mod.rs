@@ -46,15 +46,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping daemon waits for its claim to be deleted. A leftover claim is harmless.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The guard's reports to the daemon.
+/// What has become of this daemon's claim to serve the file system.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum ClaimOutcome {
     /// This daemon may serve.
-    Granted,
-    /// Another daemon holds its lock but is not responding. A further verdict follows.
-    Waiting(Claim),
+    MayServe,
+    /// Another daemon holds its lock but is not responding. A further outcome follows.
+    HolderNotResponding(Claim),
     /// Another daemon is serving, so this one must not start.
-    Refused(Claim),
+    OtherIsServing(Claim),
     /// Another daemon has taken over, so this one must stop.
     Replaced(Claim),
     /// Accessing the claims failed with an error that may be transient.
@@ -75,7 +75,7 @@ impl Guard {
     pub fn start(
         mount: CurrentMount,
         archive_ids: &[u32],
-        report: impl Fn(Verdict) + Send + 'static,
+        report: impl Fn(ClaimOutcome) + Send + 'static,
     ) -> io::Result<Self> {
         Self::start_in_group(mount, archive_ids, None, report)
     }
@@ -85,7 +85,7 @@ impl Guard {
         mount: CurrentMount,
         archive_ids: &[u32],
         group: Option<&str>,
-        report: impl Fn(Verdict) + Send + 'static,
+        report: impl Fn(ClaimOutcome) + Send + 'static,
     ) -> io::Result<Self> {
         let (stop, stopped) = channel();
         let (running, ended) = channel();
@@ -142,20 +142,20 @@ struct ClaimHolder {
 }
 
 impl ClaimHolder {
-    fn run(mut self, report: &dyn Fn(Verdict)) {
+    fn run(mut self, report: &dyn Fn(ClaimOutcome)) {
         let first = match self.acquire(report) {
-            Ok(verdict) => verdict,
+            Ok(outcome) => outcome,
             Err(error) if is_permanent(&error) => Some(self.without_claim(&error)),
-            Err(error) => Some(Verdict::Failed(error)),
+            Err(error) => Some(ClaimOutcome::Failed(error)),
         };
         match first {
-            Some(Verdict::Granted) => {
-                report(Verdict::Granted);
+            Some(ClaimOutcome::MayServe) => {
+                report(ClaimOutcome::MayServe);
                 if let Some(successor) = self.defend() {
-                    report(Verdict::Replaced(successor));
+                    report(ClaimOutcome::Replaced(successor));
                 }
             }
-            Some(verdict) => report(verdict),
+            Some(outcome) => report(outcome),
             None => {}
         }
 
@@ -175,28 +175,30 @@ impl ClaimHolder {
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
     ///
     /// This publishes the daemon's claim, and blocks without a time limit while a rival holds its lock and
-    /// does not respond. `report` gets only `Verdict::Waiting`; the final verdict is returned.
-    fn acquire(&mut self, report: &dyn Fn(Verdict)) -> io::Result<Option<Verdict>> {
+    /// does not respond. `report` gets only `ClaimOutcome::HolderNotResponding`; the final outcome is
+    /// returned.
+    fn acquire(&mut self, report: &dyn Fn(ClaimOutcome)) -> io::Result<Option<ClaimOutcome>> {
         // The claim comes before the listing, so that two daemons that start together cannot both miss each
         // other.
         self.claims.publish()?;
         let mut published_at = Instant::now();
 
         loop {
-            let snapshot = self.claims.snapshot()?;
+            let scan = self.claims.scan_and_clean_up()?;
             let mut pause = POLL_INTERVAL;
-            match (snapshot.rivals.first(), snapshot.has_own_claim) {
-                (None, true) => return Ok(Some(Verdict::Granted)),
+            // A rival is another daemon with a conflicting claim, unless it is known to be dead.
+            match (scan.rivals.first(), scan.has_own_claim) {
+                (None, true) => return Ok(Some(ClaimOutcome::MayServe)),
                 // The serving daemon rejects a new one by deleting its claim.
-                (Some(rival), false) => return Ok(Some(Verdict::Refused(rival.claim.clone()))),
+                (Some(rival), false) => return Ok(Some(ClaimOutcome::OtherIsServing(rival.claim.clone()))),
                 // The claim has vanished, but no rival exists.
                 (None, false) => self.claims.publish()?,
                 // Give the other daemon time to reject our claim.
                 (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
-                (Some(_), true) => match snapshot.rivals.iter().find(|rival| rival.holds_lock) {
+                (Some(_), true) => match scan.rivals.iter().find(|rival| rival.holds_lock) {
                     // A daemon that holds its lock may still serve, so it is never replaced.
                     Some(holder) => {
-                        report(Verdict::Waiting(holder.claim.clone()));
+                        report(ClaimOutcome::HolderNotResponding(holder.claim.clone()));
                         if self.back_off()?.is_break() {
                             return Ok(None);
                         }
@@ -204,7 +206,7 @@ impl ClaimHolder {
                     }
                     // No rival has a visible lock, and none has responded in time.
                     None => {
-                        self.take_over_from(&snapshot.rivals)?;
+                        self.take_over_from(&scan.rivals)?;
                         pause = Duration::ZERO;
                     }
                 },
@@ -242,14 +244,14 @@ impl ClaimHolder {
 
     /// Decides whether to start if this daemon cannot write its own claim. It still respects any claims that
     /// it can read.
-    fn without_claim(&mut self, error: &io::Error) -> Verdict {
+    fn without_claim(&mut self, error: &io::Error) -> ClaimOutcome {
         if let Some(rival) =
-            self.claims.snapshot().ok().and_then(|snapshot| snapshot.rivals.into_iter().next())
+            self.claims.scan_and_clean_up().ok().and_then(|scan| scan.rivals.into_iter().next())
         {
-            return Verdict::Refused(rival.claim);
+            return ClaimOutcome::OtherIsServing(rival.claim);
         }
         self.note_unguarded(error);
-        Verdict::Granted
+        ClaimOutcome::MayServe
     }
 
     /// Rejects new daemons until this daemon stops. Returns the claim of a daemon that has replaced this one.
@@ -260,7 +262,7 @@ impl ClaimHolder {
             // most likely.
             match self.check().or_else(|_| self.check()) {
                 Ok(Some(successor)) => return Some(successor),
-                Ok(None) => self.mount.health().unguarded = None,
+                Ok(None) => self.mount.health().guard_error = None,
                 Err(error) => self.note_unguarded(&error),
             }
         }
@@ -268,28 +270,28 @@ impl ClaimHolder {
     }
 
     fn check(&mut self) -> io::Result<Option<Claim>> {
-        let mut snapshot = self.claims.snapshot()?;
-        if snapshot.has_own_claim {
-            return snapshot.rivals.iter().try_for_each(|rival| self.refuse(rival)).map(|()| None);
+        let mut scan = self.claims.scan_and_clean_up()?;
+        if scan.has_own_claim {
+            return scan.rivals.iter().try_for_each(|rival| self.refuse(rival)).map(|()| None);
         }
-        if snapshot.rivals.is_empty() {
+        if scan.rivals.is_empty() {
             // A purge tool or an administrator deleted the claim, or the file system was remounted.
             self.claims.publish()?;
-            snapshot = self.claims.snapshot()?;
+            scan = self.claims.scan_and_clean_up()?;
         }
-        Ok(snapshot.rivals.into_iter().next().map(|rival| rival.claim))
+        Ok(scan.rivals.into_iter().next().map(|rival| rival.claim))
     }
 
     fn refuse(&self, rival: &Rival) -> io::Result<()> {
         tracing::warn!("{} tried to serve this file system and was refused", rival.claim);
-        self.mount.health().refused = Some((rival.claim.clone(), Instant::now()));
+        self.mount.health().refused_daemon = Some((rival.claim.clone(), Instant::now()));
         self.claims.remove(rival)
     }
 
     fn note_unguarded(&self, error: &io::Error) {
         let directory = self.mount.get().path().join(GUARD_DIRECTORY);
         let text = format!("cannot maintain this daemon's claim file in {}: {error}", directory.display());
-        if self.mount.health().unguarded.replace(text.clone()).is_none() {
+        if self.mount.health().guard_error.replace(text.clone()).is_none() {
             tracing::warn!("{text}; a second daemon for this file system would not be stopped");
         }
     }

@@ -13,19 +13,19 @@ const UNLOCKED_CLAIM: &str = "host=hsm9,pid=7,archives=all,lock=none,machine=000
 struct Running {
     _guard: Guard,
     mount: CurrentMount,
-    verdicts: Receiver<Verdict>,
+    outcomes: Receiver<ClaimOutcome>,
 }
 
 fn start(root: &Path) -> Running {
     let mount = CurrentMount::new(Mount::for_tests(root));
-    let (report, verdicts) = channel();
-    let guard = Guard::start(mount.clone(), &[], move |verdict| drop(report.send(verdict))).unwrap();
-    Running { _guard: guard, mount, verdicts }
+    let (report, outcomes) = channel();
+    let guard = Guard::start(mount.clone(), &[], move |outcome| drop(report.send(outcome))).unwrap();
+    Running { _guard: guard, mount, outcomes }
 }
 
 impl Running {
-    fn next(&self) -> Verdict {
-        self.verdicts.recv_timeout(TEST_TIMEOUT).unwrap()
+    fn next(&self) -> ClaimOutcome {
+        self.outcomes.recv_timeout(TEST_TIMEOUT).unwrap()
     }
 }
 
@@ -59,8 +59,8 @@ fn claims_of_dead_daemons_are_deleted_without_a_wait() {
     let own = Claim::new("hsm1", 1, &[], machine_id());
     let mut claims = Claims::new(CurrentMount::new(Mount::for_tests(root.path())), own);
     claims.publish().unwrap();
-    let snapshot = claims.snapshot().unwrap();
-    assert!(snapshot.has_own_claim && snapshot.rivals.is_empty(), "{snapshot:?}");
+    let scan = claims.scan_and_clean_up().unwrap();
+    assert!(scan.has_own_claim && scan.rivals.is_empty(), "{scan:?}");
     assert_eq!(names(root.path()).len(), 1);
 }
 
@@ -69,7 +69,7 @@ fn a_claim_without_a_lock_is_taken_over_after_the_timeout() {
     let root = root_with(&[UNLOCKED_CLAIM]);
     let begun = Instant::now();
     let running = start(root.path());
-    assert!(matches!(running.next(), Verdict::Granted));
+    assert!(matches!(running.next(), ClaimOutcome::MayServe));
     assert!(begun.elapsed() >= RESPONSE_TIMEOUT);
     assert!(!names(root.path()).contains(&UNLOCKED_CLAIM.to_owned()));
 }
@@ -81,17 +81,17 @@ fn a_daemon_without_a_lock_rejects_a_new_one_by_deleting_its_claim() {
     wait_until(|| names(root.path()).len() == 2);
     let newcomer = names(root.path()).into_iter().find(|name| name != UNLOCKED_CLAIM).unwrap();
     std::fs::remove_file(root.path().join(GUARD_DIRECTORY).join(newcomer)).unwrap();
-    assert!(matches!(running.next(), Verdict::Refused(claim) if claim.host() == "hsm9"));
+    assert!(matches!(running.next(), ClaimOutcome::OtherIsServing(claim) if claim.host() == "hsm9"));
 }
 
 #[test]
 fn a_deleted_claim_is_published_again_and_withdrawn_at_the_end() {
     let root = root_with(&[]);
     let running = start(root.path());
-    assert!(matches!(running.next(), Verdict::Granted));
+    assert!(matches!(running.next(), ClaimOutcome::MayServe));
     std::fs::remove_file(root.path().join(GUARD_DIRECTORY).join(&names(root.path())[0])).unwrap();
     wait_until(|| names(root.path()).len() == 1);
-    assert!(running.verdicts.try_recv().is_err());
+    assert!(running.outcomes.try_recv().is_err());
     drop(running);
     wait_until(|| names(root.path()).is_empty());
 }
@@ -102,12 +102,12 @@ fn a_directory_that_users_can_write_is_not_trusted() {
     let directory = root.path().join(GUARD_DIRECTORY);
     std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o777)).unwrap();
     let running = start(root.path());
-    assert!(matches!(running.next(), Verdict::Granted));
+    assert!(matches!(running.next(), ClaimOutcome::MayServe));
     assert!(
-        running.mount.health().unguarded.as_ref().is_some_and(|text| text.contains("must belong to root"))
+        running.mount.health().guard_error.as_ref().is_some_and(|text| text.contains("must belong to root"))
     );
     std::fs::remove_dir_all(&directory).unwrap();
-    wait_until(|| running.mount.health().unguarded.is_none());
+    wait_until(|| running.mount.health().guard_error.is_none());
 }
 
 #[test]
@@ -119,6 +119,6 @@ fn only_claims_of_the_same_failover_group_are_peers() {
         let mut own = Claim::new("hsm1", 1, &[], machine_id());
         own.group = group.map(str::to_owned);
         let mut claims = Claims::new(CurrentMount::new(Mount::for_tests(root.path())), own);
-        assert_eq!(claims.snapshot().unwrap().rivals.len(), rivals);
+        assert_eq!(claims.scan_and_clean_up().unwrap().rivals.len(), rivals);
     }
 }

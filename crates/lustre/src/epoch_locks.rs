@@ -1,4 +1,5 @@
-//! The witness: a file in Lustre through which failover peers see each other's epochs without redis.
+//! A file in Lustre through which failover peers see each other's epochs without redis. The election calls it
+//! the witness.
 //!
 //! Each term holds a shared `fcntl` lock on the byte at the offset of its epoch. The file stays empty. File
 //! locks suit this purpose because the MDT grants and tests them without contacting other clients
@@ -20,9 +21,9 @@ const FILE_NAME: &str = "epochs";
 /// Each peer holds one lock, so this is far more than one check can find.
 const MAX_LOCKS: usize = 1000;
 
-/// This daemon's access to the witness. Every call can block on MDT 0.
+/// This daemon's access to the file with the epoch locks. Every call can block on MDT 0.
 #[derive(Debug)]
-pub struct Witness {
+pub struct EpochLocks {
     mount: CurrentMount,
     /// Identifies the daemons that share a queue. Daemons for other archive ids have their own file.
     group: String,
@@ -31,7 +32,7 @@ pub struct Witness {
     own: Option<Epoch>,
 }
 
-impl Witness {
+impl EpochLocks {
     /// Returns `None` if locks on this mount are not visible to other clients.
     pub fn new(mount: CurrentMount, group: &str) -> Option<Self> {
         if !mount.get().has_coherent_flock() {
@@ -44,7 +45,7 @@ impl Witness {
     ///
     /// # Errors
     /// Fails if the file cannot be opened or locked. The next call opens it again.
-    pub fn check(&mut self, epoch: Option<Epoch>) -> io::Result<Option<Epoch>> {
+    pub fn lock_and_find_highest(&mut self, epoch: Option<Epoch>) -> io::Result<Option<Epoch>> {
         // A purge tool may have deleted the file, and the peers may have created a new one.
         let file = match self.file.take().filter(is_linked) {
             Some(file) => file,
@@ -110,21 +111,26 @@ mod tests {
     #[test]
     fn peers_see_the_highest_epoch_of_the_others() {
         let root = tempfile::tempdir().unwrap();
-        let witness = |group| Witness::new(CurrentMount::new(Mount::for_tests(root.path())), group).unwrap();
+        let witness =
+            |group| EpochLocks::new(CurrentMount::new(Mount::for_tests(root.path())), group).unwrap();
         let [mut one, mut two, mut three] = [witness("g"), witness("g"), witness("g")];
         let large = Epoch(1_800_000_000_000_000);
-        assert_eq!(one.check(Some(Epoch(7))).unwrap(), None);
-        assert_eq!(two.check(Some(large)).unwrap(), Some(Epoch(7)));
-        assert_eq!(three.check(None).unwrap(), Some(large));
-        assert_eq!(one.check(None).unwrap(), Some(large));
-        assert_eq!(witness("other").check(None).unwrap(), None);
+        assert_eq!(one.lock_and_find_highest(Some(Epoch(7))).unwrap(), None);
+        assert_eq!(two.lock_and_find_highest(Some(large)).unwrap(), Some(Epoch(7)));
+        assert_eq!(three.lock_and_find_highest(None).unwrap(), Some(large));
+        assert_eq!(one.lock_and_find_highest(None).unwrap(), Some(large));
+        assert_eq!(witness("other").lock_and_find_highest(None).unwrap(), None);
 
         drop(two);
-        assert_eq!(one.check(Some(Epoch(5))).unwrap(), None);
-        assert_eq!(three.check(None).unwrap(), Some(Epoch(5)), "the lock of the earlier term is released");
+        assert_eq!(one.lock_and_find_highest(Some(Epoch(5))).unwrap(), None);
+        assert_eq!(
+            three.lock_and_find_highest(None).unwrap(),
+            Some(Epoch(5)),
+            "the lock of the earlier term is released"
+        );
 
         std::fs::remove_file(root.path().join(GUARD_DIRECTORY).join("epochs-g")).unwrap();
-        assert_eq!(one.check(None).unwrap(), None);
-        assert_eq!(three.check(None).unwrap(), Some(Epoch(5)), "both use the new file");
+        assert_eq!(one.lock_and_find_highest(None).unwrap(), None);
+        assert_eq!(three.lock_and_find_highest(None).unwrap(), Some(Epoch(5)), "both use the new file");
     }
 }
