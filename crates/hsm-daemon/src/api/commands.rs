@@ -9,8 +9,8 @@ use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
-use serde::Deserialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{ApiResult, Operator, invalid};
 
@@ -27,20 +27,27 @@ async fn execute((context, ConnectInfo(caller)): &Operator, command: OperatorCom
     respond(reply, now)
 }
 
+/// The result of a command on failed requests.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct SelectedCount {
+    /// The number of failed requests that the command has selected.
+    selected: u64,
+}
+
 /// Converts the coordinator's reply to an HTTP response.
 pub(super) fn respond(reply: OperatorReply, now: Wall) -> ApiResult {
     match reply {
         OperatorReply::Done => Ok(good(StatusCode::OK, ())),
         OperatorReply::Refused(why) => Err(Problem::new(ErrorKind::Conflict, why)),
         OperatorReply::Cancel(report) => Ok(good(StatusCode::OK, CancelReport::new(&report, now))),
-        OperatorReply::Letters(count) => Ok(good(StatusCode::OK, json!({"selected": count}))),
+        OperatorReply::Letters(count) => Ok(good(StatusCode::OK, SelectedCount { selected: count })),
         OperatorReply::Reconciled(report) => Ok(good(StatusCode::OK, report)),
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct LockBody {
+pub(super) struct LockBody {
     lock: Lock,
 }
 
@@ -50,11 +57,13 @@ pub(super) async fn lock(operator: Operator, bytes: Bytes) -> ApiResult {
     execute(&operator, OperatorCommand::Lock(lock.into())).await
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct CancelBody {
+pub(super) struct CancelBody {
     select: Select,
+    /// Only counts the selected requests.
     preview: bool,
+    /// The maximum number of selected requests that the response lists.
     examples: Option<usize>,
 }
 
@@ -79,9 +88,10 @@ fn selection(select: &Select, is_preview: bool) -> Result<coordinatool_hsm_core:
 }
 
 /// A mover's maximum number of concurrent requests. `null` removes the limit.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct LimitBody {
+#[schemars(extend("required" = ["max"]))]
+pub(super) struct LimitBody {
     // Makes the field required, although it may be `null`.
     #[serde(deserialize_with = "Option::deserialize")]
     max: Option<u32>,
@@ -119,9 +129,9 @@ pub(super) async fn resume(operator: Operator, Path(archive_id): Path<u32>, byte
     execute(&operator, OperatorCommand::Resume { archive_id }).await
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct DeadLettersBody {
+pub(super) struct DeadLettersBody {
     select: Select,
 }
 

@@ -10,6 +10,7 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
@@ -21,10 +22,12 @@ const MAX_HOLD_SECONDS: u64 = 31 * 86_400;
 const MAX_WAIT_SECONDS: u64 = 60;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct DrainBody {
+pub(super) struct DrainBody {
+    /// The name of the hold.
     name: String,
+    /// If set, the request fails unless the daemon serves this file system.
     fsname: Option<String>,
     #[serde(default)]
     reason: String,
@@ -35,10 +38,12 @@ struct DrainBody {
     wait: u64,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct UndrainBody {
+pub(super) struct UndrainBody {
+    /// The name of the hold.
     name: String,
+    /// If set, the request fails unless the daemon serves this file system.
     fsname: Option<String>,
 }
 

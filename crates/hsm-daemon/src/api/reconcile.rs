@@ -13,6 +13,7 @@ use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
 use coordinatool_http::body;
 use coordinatool_http::caller::Caller;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_stream::StreamExt;
 
@@ -89,9 +90,10 @@ impl Upload {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct RunBody {
+pub(super) struct RunBody {
+    /// Responds with the report, instead of at once.
     wait: bool,
 }
 
