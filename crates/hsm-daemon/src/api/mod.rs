@@ -12,6 +12,7 @@ mod lustre_alerts;
 mod mdts;
 mod metrics;
 mod openapi;
+mod paths;
 mod queries;
 mod reconcile;
 mod reconcile_alerts;
@@ -100,6 +101,7 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/events", get(events::events))
         .route("/hsm/failover", get(failover::status))
         .route("/hsm/switchover", post(failover::switchover))
+        .route("/hsm/paths", post(paths::paths))
         .route("/hsm/lock", post(commands::lock))
         .route("/hsm/drain", post(drain::drain))
         .route("/hsm/undrain", post(drain::undrain))

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::commands::{CancelBody, DeadLettersBody, LimitBody, LockBody, SelectedCount};
 use super::drain::{DrainBody, UndrainBody};
+use super::paths::{FilePath, PathsBody};
 use super::reconcile::RunBody;
 
 const OPERATIONS: &[Operation] = &[
@@ -49,6 +50,9 @@ const OPERATIONS: &[Operation] = &[
         .returns::<Workload>(),
     read("/api/v1/hsm/files", "Get the archive and remove requests of many files", &[("fid", "string")])
         .returns::<FileActivities>(),
+    act("/api/v1/hsm/paths", "Look up the paths and owners of files; this changes nothing", &[])
+        .takes::<PathsBody>()
+        .returns::<Vec<FilePath>>(),
     read(
         "/api/v1/hsm/history",
         "List completed requests, most recent first",

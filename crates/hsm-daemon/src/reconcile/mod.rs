@@ -367,6 +367,11 @@ impl Reconciler {
         self.mount.as_ref()?.get().action_of(fid).ok().flatten()
     }
 
+    /// Returns `None` if the daemon runs without Lustre.
+    pub(crate) fn mount(&self) -> Option<Arc<Mount>> {
+        self.mount.as_ref().map(CurrentMount::get)
+    }
+
     pub fn fsname(&self) -> &str {
         &self.fsname
     }
