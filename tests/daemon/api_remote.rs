@@ -45,7 +45,8 @@ impl Site {
     fn expect(&self, identity: &str, arguments: &str, succeeds: bool, expected: &str) {
         let line = format!("--server {} --certificate {}.crt {arguments}", self.server, self.file(identity));
         let (succeeded, printed) = client(&line.split(' ').collect::<Vec<_>>());
-        assert!(succeeded == succeeds && printed.contains(expected), "{identity} {arguments}: {printed}");
+        assert_eq!(succeeded, succeeds, "{identity} {arguments}: {printed}");
+        assert!(printed.contains(expected), "{identity} {arguments}: {printed}");
     }
 
     /// Calls the API with curl, using the web UI's certificate, and returns the JSON response.

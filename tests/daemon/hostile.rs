@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use harness::Peer;
 use harness::standalone::{Daemon, EHLO, Setup, WAIT_LIMIT, item, oids};
-use rustix::process::Signal;
+use harness::{Peer, poll};
+
+use crate::observe::{stop_and_read_log, warnings};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 
@@ -152,12 +153,14 @@ fn messages_beyond_the_limits_close_their_connection_only() {
     let text = format!(r#"{{"command": "queue", "junk": "{}"#, "x".repeat(70_000));
     let _ = long.stream.write_all(text.as_bytes());
     assert_eq!(long.recv(), None);
-    daemon.wait_for_log("longer than 65536 bytes");
     let mut deep = daemon.peer();
     deep.send(&format!(r#"{{"a": {}"#, "[".repeat(40)));
     assert_eq!(deep.recv(), None);
-    daemon.wait_for_log("deeper than 16 levels");
     others_are_served(&daemon);
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("longer than 65536 bytes"), "{log}");
+    assert!(log.contains("deeper than 16 levels"), "{log}");
 }
 
 /// The C server needs 2 GB of memory for a 100 MB array of numbers, and serves no other client meanwhile.
@@ -172,13 +175,16 @@ fn long_array_of_numbers_is_rejected_with_bounded_memory() {
         reply,
         r#"{"command": "queue", "status": -22, "error": "Error while parsing hsm action items"}"#
     );
-    daemon.wait_for_log("more invalid hai");
-    let lines = daemon.log().lines().filter(|line| line.contains("invalid hai")).count();
-    assert_eq!(lines, 11);
     let status = std::fs::read_to_string(format!("/proc/{}/status", daemon.pid().as_raw_nonzero())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     let peak: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
     assert!(peak < 100 << 10, "peak memory {peak} kB");
+
+    // Ten invalid items are logged, and the others are summed up in one line.
+    let log = stop_and_read_log(daemon);
+    assert!(warnings(&log).len() < 15, "{log}");
+    assert_eq!(log.matches("invalid hai").count(), 11, "{log}");
+    assert!(log.contains("more invalid hai"), "{log}");
 }
 
 #[test]
@@ -191,9 +197,19 @@ fn silent_peer_is_disconnected_after_the_handshake_timeout() {
     let mut good = daemon.mover("m0");
     assert_eq!(silent.recv(), None);
     assert_eq!(half.recv(), None);
-    daemon.wait_for_log("no complete message within handshake_timeout_ms (10 bytes received)");
     good.send(r#"{"command": "lock", "locked": 0}"#);
     assert_eq!(good.recv().unwrap(), r#"{"command": "lock"}"#);
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("no complete message within handshake_timeout_ms (10 bytes received)"), "{log}");
+}
+
+fn is_closed(mut stream: &TcpStream) -> bool {
+    stream.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
+    match stream.read(&mut [0; 1]) {
+        Ok(length) => length == 0,
+        Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
+    }
 }
 
 /// With more than 1024 descriptors, the C server spins and logs 45 MB/s.
@@ -203,24 +219,15 @@ fn descriptor_exhaustion_does_not_spin_or_affect_connected_peers() {
     let daemon = Setup { shell, ..Setup::default() }.start();
     let mut mover = daemon.mover("m0");
     let crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(("127.0.0.1", daemon.port())).unwrap()).collect();
-    daemon.wait_for_log("refused: ");
-    assert_eq!(mover.ask_text(r#"{"command": "lock", "locked": 0}"#), r#"{"command": "lock"}"#);
     // The daemon closes the connections that it refuses.
-    let mut refused = 0;
-    for mut stream in &crowd {
-        stream.set_read_timeout(Some(Duration::from_millis(1))).unwrap();
-        match stream.read(&mut [0; 1]) {
-            Ok(0) => refused += 1,
-            Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => refused += 1,
-            _ => {}
-        }
-    }
-    assert!(refused > 0);
-    let lines = daemon.log().lines().filter(|line| line.contains("refused: ")).count();
-    assert!(lines < 5, "{lines} lines about refused peers");
+    poll(WAIT_LIMIT, || crowd.iter().find(|stream| is_closed(stream))).expect("a connection is refused");
+    assert_eq!(mover.ask_text(r#"{"command": "lock", "locked": 0}"#), r#"{"command": "lock"}"#);
     drop(crowd);
     daemon.wait_for_status("new connections are accepted again", |status| status["clients_connected"] == 2);
-    daemon.signal(Signal::TERM);
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("refused: "), "{log}");
+    assert!(warnings(&log).len() < 6, "{log}");
 }
 
 #[test]
@@ -230,7 +237,6 @@ fn the_number_of_connections_can_be_limited() {
     let second = daemon.mover("m1");
     let mut third = daemon.peer();
     assert_eq!(third.recv(), None);
-    daemon.wait_for_log("refused: the limit of 2 connections is reached");
     drop(second);
     // Retry, as a mover would.
     let end = std::time::Instant::now() + WAIT_LIMIT;
@@ -241,6 +247,9 @@ fn the_number_of_connections_can_be_limited() {
         }
         assert!(std::time::Instant::now() < end);
     }
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("refused: the limit of 2 connections is reached"), "{log}");
 }
 
 #[test]
@@ -251,9 +260,17 @@ fn unread_replies_close_the_connection_at_the_buffer_limit() {
     let items: Vec<_> = (1..=100u64).map(|n| item(20, n as u32, n, &data)).collect();
     assert_eq!(daemon.peer().queue(&items), r#"{"command": "queue", "enqueued": 100}"#);
     non_reading.send(r#"{"command": "recv", "max_bytes": 10000000}"#);
-    daemon.wait_for_log("exceed max_client_buffer (65536); closing the connection");
+    // Only the peer that asks for the status remains.
+    let is_disconnected = || {
+        let status: harness::Value = serde_json::from_str(&daemon.peer().ask_text(STATUS)).unwrap();
+        (status["clients_connected"] == 1).then_some(())
+    };
+    poll(WAIT_LIMIT, is_disconnected).expect("the mover is disconnected");
     while non_reading.recv().is_some() {}
     others_are_served(&daemon);
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("exceed max_client_buffer (65536); closing the connection"), "{log}");
 }
 
 /// The C server refuses an id that is in use, even if it belongs to a half-open connection, which then blocks

@@ -1,7 +1,10 @@
 //! Start, stop and restart of the daemon, checked through the replies that peers get afterwards.
 
 use harness::standalone::{Daemon, EHLO, Setup, client, item, oids};
+use harness::{poll, wait_limit};
 use rustix::process::{Resource, Rlimit, Signal, prlimit};
+
+use crate::observe::reload;
 
 const ENQUEUED_1: &str = r#"{"command": "queue", "enqueued": 1}"#;
 
@@ -18,11 +21,13 @@ fn startup_failure_prints_the_cause_and_exits_with_1() {
     assert_eq!(code, Some(1));
     assert!(text.contains("cannot listen on 256.0.0.1"), "{text}");
     let (code, text) = failing("", &["/mnt/x"]);
-    assert_eq!((code, text.contains("contradict")), (Some(1), true), "{text}");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("contradict"), "{text}");
     let stored =
         Setup { stored: true, args: vec!["--state-dir".into(), "/proc/nothing".into()], ..Setup::default() };
     let (code, text) = Daemon::run_to_end(&stored);
-    assert_eq!((code, text.contains("--state-dir DIR")), (Some(1), true), "{text}");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("--state-dir DIR"), "{text}");
 }
 
 #[test]
@@ -130,11 +135,8 @@ fn full_disk_rejects_queue_with_enospc_until_space_is_free() {
     mover.end(1, 1, 0);
     let unlimited = Rlimit { current: None, maximum: None };
     prlimit(Some(daemon.pid()), Resource::Fsize, unlimited).unwrap();
-    daemon.wait_for_log("writes succeed again");
-    let end = std::time::Instant::now() + harness::standalone::WAIT_LIMIT;
-    while peer.queue(&[item(20, 200_001, 200_001, "")]) != ENQUEUED_1 {
-        assert!(std::time::Instant::now() < end);
-    }
+    let is_accepted = || (peer.queue(&[item(20, 200_001, 200_001, "")]) == ENQUEUED_1).then_some(());
+    poll(wait_limit(), is_accepted).expect("the daemon accepts requests again");
     let daemon = daemon.restart(Signal::KILL);
     let pending = daemon.status()["pending_archive"].as_u64().unwrap();
     // Every acknowledged request is still queued, except the one that completed.
@@ -161,11 +163,9 @@ fn sighup_reloads_the_configuration() {
     let daemon = Setup::conf("client_grace_ms 600000\n").start();
     let conf = daemon.dir().join("coordinatool.conf");
     std::fs::write(&conf, "client_grace_ms oops\n").unwrap();
-    daemon.signal(Signal::HUP);
-    daemon.wait_for_log("keeping the previous configuration");
+    assert_eq!(reload(&daemon), "failed");
     std::fs::write(&conf, "client_grace_ms 100\nport 1\n").unwrap();
-    daemon.signal(Signal::HUP);
-    daemon.wait_for_log("configuration reloaded");
+    assert_eq!(reload(&daemon), "complete");
     // The new grace period is in effect.
     let mover = daemon.mover("m0");
     drop(mover);
@@ -231,7 +231,8 @@ fn the_configuration_can_be_checked() {
     assert_eq!(Daemon::run_to_end(&good).0, Some(0));
     let bad = Setup { conf: "client_grace_ms x\n".into(), args, ..Setup::default() };
     let (code, text) = Daemon::run_to_end(&bad);
-    assert_eq!((code, text.contains(":1: client_grace_ms: `x`")), (Some(1), true), "{text}");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains(":1: client_grace_ms: `x`"), "{text}");
 }
 
 #[test]
@@ -240,5 +241,6 @@ fn two_daemons_do_not_share_a_store() {
     let state = daemon.dir().join("state");
     let args = vec!["--state-dir".to_owned(), state.to_str().unwrap().to_owned()];
     let (code, text) = Daemon::run_to_end(&Setup { stored: true, args, ..Setup::default() });
-    assert_eq!((code, text.contains("embedded store")), (Some(1), true), "{text}");
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains("embedded store"), "{text}");
 }

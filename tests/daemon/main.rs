@@ -5,6 +5,7 @@ mod api_remote;
 mod dead_peer;
 mod hostile;
 mod lifecycle;
+mod observe;
 mod protocol;
 mod start;
 mod tls;

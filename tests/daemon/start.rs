@@ -3,12 +3,17 @@
 //! Each test runs on a "fresh host": a private network, `/etc/hosts` and `/run` (`unshare`). The default port
 //! and sockets are free there, and the test controls which host names resolve.
 
-use std::io::{BufRead, BufReader};
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
-use harness::{Daemon as LustreDaemon, FileSet, MoverSettings, Request, Settings, Testbed};
-use rustix::process::{Pid, Signal, kill_process};
+use harness::{
+    Daemon as LustreDaemon, FileSet, MoverSettings, Peer, Process, Request, Settings, Testbed, poll,
+    wait_limit,
+};
+use rustix::process::Signal;
+
+use crate::observe::{listening_ports, warnings};
 
 const ON_FRESH_HOST_VARIABLE: &str = "TEST_ON_FRESH_HOST";
 
@@ -52,45 +57,31 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A daemon with default settings and its own state directory.
-struct Daemon {
-    child: Child,
-    log: Vec<String>,
+/// Starts a daemon with default settings. Its log is next to its state directory.
+fn spawn_daemon(state: &Path, arguments: &[&str]) -> Process {
+    let mut command = program(env!("CARGO_BIN_EXE_coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
+    command.arg("--state-dir").arg(state).args(arguments);
+    Process::spawn("coordinatool", command, &state.with_extension("log"))
 }
 
-impl Daemon {
-    /// Starts the daemon and reads its log up to the first line that contains `until`.
-    fn start(directory: &Path, arguments: &[&str], until: &str) -> Self {
-        let mut command =
-            program(env!("CARGO_BIN_EXE_coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
-        command.arg("--state-dir").arg(directory).args(arguments);
-        let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let mut log = Vec::new();
-        while log.last().is_none_or(|line: &String| !line.contains(until)) {
-            match lines.next() {
-                Some(line) => log.push(line.unwrap()),
-                None => panic!("the daemon exited without logging `{until}`:\n{}", log.join("\n")),
-            }
-        }
-        // Drain the rest of the log, so that the daemon does not block on a full pipe.
-        std::thread::spawn(move || lines.map_while(Result::ok).for_each(drop));
-        Self { child, log }
-    }
+/// Starts a daemon, and waits until it replies on its port.
+fn start_daemon(state: &Path, arguments: &[&str]) -> Process {
+    let daemon = spawn_daemon(state, arguments);
+    let port = poll(wait_limit(), || listening_ports(daemon.id()).first().copied());
+    let port = port.unwrap_or_else(|| panic!("the daemon does not listen:\n{}", daemon.log()));
 
-    /// Returns the only log line that contains `text`.
-    fn line(&self, text: &str) -> &str {
-        let found: Vec<_> = self.log.iter().filter(|line| line.contains(text)).collect();
-        assert_eq!(found.len(), 1, "{text}:\n{}", self.log.join("\n"));
-        found[0]
-    }
+    Peer::connect((Ipv4Addr::LOCALHOST, port).into()).unwrap().ask_text(r#"{"command": "status"}"#);
+    daemon
 }
 
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
+fn stop_and_read_log(mut daemon: Process) -> String {
+    assert!(daemon.terminate(wait_limit()).success(), "{}", daemon.log());
+    daemon.log()
+}
+
+/// Returns whether exactly one line of the log contains all these parts.
+fn one_line_contains(log: &str, parts: &[&str]) -> bool {
+    log.lines().filter(|line| parts.iter().all(|part| line.contains(part))).count() == 1
 }
 
 /// The default host name `coordinatool` does not resolve on the fresh host.
@@ -101,18 +92,8 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
     }
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
-    let daemon = Daemon::start(&state, &[], "Starting main loop");
-    // `localhost` does not resolve either, which the daemon treats as an absent redis.
-    let serves = daemon.line(" serves ");
-    for part in [env!("CARGO_PKG_VERSION"), "lus", "127.0.0.1:5123", state.to_str().unwrap()] {
-        assert!(serves.contains(part), "{part}: {serves}");
-    }
-    assert!(
-        daemon.line("`coordinatool`, the default of `host`, does not resolve").contains("set `host` to "),
-        "{:?}",
-        daemon.log
-    );
-    assert!(daemon.line("plain_role admin").contains("`plain_role mover`"), "{:?}", daemon.log);
+    let daemon = start_daemon(&state, &[]);
+    assert_eq!(listening_ports(daemon.id()), [5123]);
 
     for socket in ["off", "/run/coordinatool/mover-lus.sock"] {
         let mut client = program(env!("CARGO_BIN_EXE_coordinatool-client"), &["--timeout", "10"]);
@@ -122,12 +103,25 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
     }
 
     // A second daemon for the same file system gets its own port, but cannot bind the sockets.
-    let second = Daemon::start(&directory.path().join("second"), &["-p", "5200"], "Starting main loop");
-    let owner = format!("process {} (coordinatool)", daemon.child.id());
+    let log = stop_and_read_log(start_daemon(&directory.path().join("second"), &["-p", "5200"]));
+    let owner = format!("process {} (coordinatool)", daemon.id());
     for (socket, key) in [("hsm-lus.sock", "`api_socket PATH`"), ("mover-lus.sock", "`local_socket PATH`")] {
-        let line = second.line(&format!("/run/coordinatool/{socket}"));
-        assert!(line.contains(&owner) && line.contains(key) && line.contains("stop one"), "{line}");
+        let socket = format!("/run/coordinatool/{socket}");
+        assert!(one_line_contains(&log, &[&socket, &owner, key, "stop one"]), "{log}");
     }
+
+    // `localhost` does not resolve either, which the daemon treats as an absent redis.
+    let log = stop_and_read_log(daemon);
+    let summary = [" serves ", env!("CARGO_PKG_VERSION"), "lus", "127.0.0.1:5123", state.to_str().unwrap()];
+    assert!(one_line_contains(&log, &summary), "{log}");
+    assert!(
+        one_line_contains(
+            &log,
+            &["`coordinatool`, the default of `host`, does not resolve", "set `host` to "]
+        ),
+        "{log}"
+    );
+    assert!(one_line_contains(&log, &["plain_role admin", "`plain_role mover`"]), "{log}");
 }
 
 #[test]
@@ -136,8 +130,10 @@ fn daemon_waits_for_an_unreachable_name_server() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(directory.path(), &["--store", "none"], "no name server is responding");
-    assert!(daemon.line("no name server is responding").contains("`coordinatool`"), "{:?}", daemon.log);
+    let daemon = spawn_daemon(&directory.path().join("state"), &["--store", "none"]);
+    let warns_about_host = || warnings(&daemon.log()).iter().any(|line| line.contains("`coordinatool`"));
+    poll(wait_limit(), || warns_about_host().then_some(())).expect("the daemon warns about its host name");
+    assert!(daemon.log().contains("no name server is responding"), "{}", daemon.log());
     assert!(
         std::net::TcpStream::connect("127.0.0.1:5123").is_err(),
         "the daemon must not listen yet: the name may belong to another host"
@@ -161,12 +157,11 @@ fn simultaneous_signals_count_as_one() {
     let conf = directory.path().join("conf");
     std::fs::write(&conf, "local_socket off\n").unwrap();
     let args = [&args[..], &["-c", conf.to_str().unwrap()]].concat();
-    let mut daemon = Daemon::start(&directory.path().join("state"), &args, "Starting main loop");
-    let pid = Pid::from_child(&daemon.child);
+    let mut daemon = start_daemon(&directory.path().join("state"), &args);
     // Use two different signals, because the kernel may merge two of the same kind.
-    kill_process(pid, Signal::TERM).unwrap();
-    kill_process(pid, Signal::INT).unwrap();
-    assert_eq!(daemon.child.wait().unwrap().code(), Some(0));
+    daemon.signal(Signal::TERM);
+    daemon.signal(Signal::INT);
+    assert_eq!(daemon.wait(wait_limit()).unwrap().code(), Some(0));
 }
 
 /// Runs `--check-config` on `conf`. Returns the exit code and the output.
@@ -201,13 +196,15 @@ fn check_config_accepts_only_usable_configurations() {
         );
     }
     let (code, printed) = check("host hsm0\narchive_on_hosts tag=a mover[0-1],tape # both\nblah 1\n");
-    assert!(code == Some(0) && printed.contains("with `tag=a` go to mover0 mover1 tape\n"), "{printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("with `tag=a` go to mover0 mover1 tape\n"), "{printed}");
     assert!(
         printed.contains("conf:3: skipping unknown key `blah`") && printed.contains("valid, with 1 warning"),
         "{printed}"
     );
     let (code, printed) = check("host elsewhere\n");
-    assert!(code == Some(0) && printed.contains("`elsewhere` is not an address of this host"), "{printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("`elsewhere` is not an address of this host"), "{printed}");
 
     // All errors are reported in one run.
     let (code, printed) = check(
@@ -239,7 +236,7 @@ fn mover_finds_the_local_daemon_if_the_host_name_does_not_resolve() {
     // The last `host` line wins, so this restores the default.
     bed.configure(&Settings::new().line("host coordinatool"));
     let daemon = LustreDaemon::start_without_waiting(&bed, &[]);
-    bed.wait("the daemon has started", || daemon.log().contains("Starting main loop"));
+    bed.wait("the daemon listens", || !listening_ports(daemon.id()).is_empty());
     let mover = MoverSettings::new(&bed, "m0", 1).own_archive(&bed).start(&bed);
     let files = FileSet::create(&bed, 1..3);
     files.archive(&Request { archive_id: None, data: Vec::new() });

@@ -8,9 +8,11 @@ use coordinatool_cli::stream::Stream;
 use coordinatool_tls::mover::Credentials;
 use coordinatool_tls::pki::Role;
 use coordinatool_tls::pki::authority::Request;
+use harness::poll;
 use harness::standalone::{Daemon, WAIT_LIMIT, item};
 
 use super::site::{DAY, Peer, Site, foreign, status, tls_port, without_role};
+use crate::observe::{stop_and_read_log, warnings};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 
@@ -82,14 +84,15 @@ fn unauthenticated_peers_are_rejected() {
     for _ in 0..50 {
         raw(port, &[22, 3, 1, 0, 4, 0x60, 0, 0, 0]);
     }
-    let lines = daemon.log().lines().filter(|line| line.contains("WARN")).count();
-    assert!(lines < 10, "{}", daemon.log());
+    assert!(warnings(&daemon.log()).len() < 10, "{}", daemon.log());
     // A TLS record sent to the plain port is rejected too.
     assert_eq!(raw(daemon.port(), &[22, 3, 1, 0, 4, 0, 0, 0, 0]), b"");
-    daemon.wait_for_log("the peer is using TLS on the plain port");
 
     assert!(authenticated.ask(STATUS).is_ok() && plain.ask_text(STATUS).contains("status"));
     assert!(status(port, &site.key("psk")).is_ok());
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("the peer is using TLS on the plain port"), "{log}");
 }
 
 /// A daemon that has only a pre-shared key rejects a client certificate, and both sides report the reason.
@@ -101,10 +104,12 @@ fn unconfigured_credential_types_are_rejected() {
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
     let error = status(tls_port(&daemon), &site.certificate("m0", Role::Mover)).unwrap_err();
     assert!(error.contains("or does not accept certificates"), "{error}");
-    daemon.wait_for_log("the peer uses a certificate, but only pre-shared keys are configured");
     // The administrator key is not configured here, so it is rejected; it does not fall back to the mover
     // role.
     assert!(status(tls_port(&daemon), &site.key("admin.psk")).is_err());
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("the peer uses a certificate, but only pre-shared keys are configured"), "{log}");
 }
 
 /// A client trusts a daemon only if its certificate has the server role and the host name that the client
@@ -155,8 +160,6 @@ fn huge_certificates_and_slow_handshakes_do_not_affect_other_peers() {
     let names = |count: u32| (0..count).map(|i| format!("name-{i:06}.example.org")).collect::<Vec<_>>();
     let large = without_role(&site, "large", &names(2000));
     assert!(status(port, &large).unwrap_err().contains("rejected this client's certificate"));
-    let line = daemon.wait_for_log("contains no role");
-    assert!(line.contains(" and 1993 more") && line.len() < 1000, "{line}");
     // A certificate chain of half a megabyte is rejected without being read.
     let one = std::fs::read_to_string(site.path("large.crt")).unwrap();
     std::fs::write(site.path("large.crt"), one.repeat(10)).unwrap();
@@ -175,11 +178,19 @@ fn huge_certificates_and_slow_handshakes_do_not_affect_other_peers() {
     for _ in 0..5 {
         assert!(status(port, &site.key("psk")).is_ok() && authenticated.ask(STATUS).is_ok());
     }
-    daemon.wait_for_log("more than 512 concurrent handshakes");
+    // The daemon has closed the oldest of them.
+    idle[0].set_read_timeout(Some(WAIT_LIMIT)).unwrap();
+    assert_eq!((&idle[0]).read(&mut [0; 1]).unwrap(), 0);
     let grown = memory(&daemon).saturating_sub(before);
     assert!(grown < 64 << 20, "memory grew by {grown} bytes");
     drop(idle);
     assert!(status(port, &site.certificate("m1", Role::Mover)).is_ok());
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("more than 512 concurrent handshakes"), "{log}");
+    assert!(log.contains("contains no role"), "{log}");
+    assert!(log.contains(" and 1993 more"), "{log}");
+    assert!(warnings(&log).iter().all(|line| line.len() < 1000), "{log}");
 }
 
 /// A peer that sends nothing after the TLS handshake is disconnected, as on the plain port.
@@ -193,7 +204,11 @@ fn silent_tls_peer_is_disconnected() {
     let hello = TcpStream::connect(("127.0.0.1", port)).unwrap();
     hello.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     assert_eq!((&hello).read(&mut [0; 64]).unwrap(), 0);
-    daemon.wait_for_log("refused: the handshake did not finish within 300ms");
+    // One thread runs all handshakes, so it has logged the timeout when it completes the next one.
+    poll(WAIT_LIMIT, || status(port, &site.key("psk")).ok()).expect("another peer is served");
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("refused: the handshake did not finish within 300ms"), "{log}");
 }
 
 /// Long messages in both directions, fragmented and pipelined messages, and half-closed connections work as

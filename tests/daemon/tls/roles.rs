@@ -8,7 +8,8 @@ use harness::standalone::{EHLO, item};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::site::{Peer, Site, status, tls_port, without_role};
+use super::site::{Peer, Site, status, tcp_ports, tls_port, without_role};
+use crate::observe::{reload, stop_and_read_log};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 const LOCK: &str = r#"{"command": "lock", "locked": 1}"#;
@@ -67,9 +68,6 @@ fn certificates_and_keys_have_roles() {
         let peer = Peer::connect(port, &credentials).unwrap_or_else(|error| panic!("{case}: {error}"));
         assert_eq!(permissions(peer, id), want, "{case}");
     }
-    daemon.wait_for_log(
-        "ehlo as \"m0\" refused: the mover id does not match a name in the certificate (certificate of m2)",
-    );
     // A C mover can use the plain port at the same time.
     let mut plain = daemon.peer();
     assert_eq!(plain.ask_text(&ehlo("c0")), EHLO);
@@ -85,9 +83,16 @@ fn certificates_and_keys_have_roles() {
         let error = status(port, &credentials).unwrap_err();
         assert!(error.contains("the server rejected this client's certificate"), "{case}: {error}");
     }
+
+    let log = stop_and_read_log(daemon);
+    assert!(
+        log.contains("ehlo as \"m0\" refused: the mover id does not match a name in the certificate"),
+        "{log}"
+    );
+    assert!(log.contains("(certificate of m2)"), "{log}");
     // The first rejection is logged with its reason. Further ones are only counted for ten seconds.
-    let line = daemon.wait_for_log("refused: the certificate of mgs is for the role manager");
-    assert!(line.contains("WARN TLS: 127.0.0.1:"), "{line}");
+    assert!(log.contains("refused: the certificate of mgs is for the role manager"), "{log}");
+    assert!(log.contains("WARN TLS: 127.0.0.1:"), "{log}");
 }
 
 #[test]
@@ -117,7 +122,7 @@ fn the_plain_port_is_limited_or_closed() {
     let mut setup = harness::standalone::Setup::conf(&site.conf("plain off\n"));
     setup.env = vec![("COORDINATOOL_LOCAL_SOCKET".into(), socket.display().to_string())];
     let daemon = setup.start();
-    assert!(!daemon.log().contains("Listening on 127.0.0.1"), "{}", daemon.log());
+    assert_eq!(tcp_ports(&daemon).len(), 1, "only the TLS port is open");
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
     // The local administrator socket still works.
     let client = |args: &[&str]| {
@@ -197,11 +202,9 @@ fn reload_applies_to_established_connections() {
     coordinatool_tls::mover::psk::create(&site.path("psk")).unwrap();
     std::fs::write(daemon.dir().join("coordinatool.conf"), site.conf("role m0 none\nplain_role read_only\n"))
         .unwrap();
-    daemon.signal(Signal::HUP);
-    daemon.wait_for_log("configuration reloaded");
+    assert_eq!(reload(&daemon), "complete");
     assert_eq!(mover.receive().unwrap_err(), "closed");
     assert_eq!(keyed.receive().unwrap_err(), "closed");
-    daemon.wait_for_log("m0 has the role none; closing the connection");
     assert!(plain.ask_text(UNLOCK).contains("not permitted for the role read_only"));
     assert!(status(port, &credentials).is_err());
     assert!(status(port, &site.key("psk")).is_ok(), "the new key must be accepted");
@@ -209,9 +212,12 @@ fn reload_applies_to_established_connections() {
 
     // A reload that fails keeps the previous settings.
     std::fs::remove_file(site.path("psk")).unwrap();
-    daemon.signal(Signal::HUP);
-    daemon.wait_for_log("TLS: reload failed; keeping the previous roles, certificates and keys: ");
+    assert_eq!(reload(&daemon), "partial");
     assert!(status(port, &site.key("admin.psk")).is_ok());
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("m0 has the role none; closing the connection"), "{log}");
+    assert!(log.contains("TLS: reload failed; keeping the previous roles, certificates and keys: "), "{log}");
 }
 
 #[test]
@@ -229,15 +235,18 @@ fn renewed_certificates_are_used_without_a_reload() {
     // The old files stay in use while the new set is incomplete.
     std::fs::copy(other.path("mgmt.key"), site.path("mgmt.key")).unwrap();
     assert!(status(port, &before).is_ok());
-    daemon.wait_for_log(
-        "TLS: the changed certificate or key files are not usable; keeping the previous ones: ",
-    );
     std::fs::copy(other.path("mgmt.crt"), site.path("mgmt.crt")).unwrap();
     std::fs::copy(other.path("ca.crt"), site.path("ca.crt")).unwrap();
     assert!(status(port, &theirs).is_ok(), "{}", daemon.log());
-    daemon.wait_for_log("reloaded the certificates and keys");
     assert!(status(port, &before).is_err(), "a certificate from the old authority must be rejected");
     assert!(inside.ask(STATUS).is_ok(), "an established connection must stay open");
+
+    let log = stop_and_read_log(daemon);
+    assert!(
+        log.contains("the changed certificate or key files are not usable; keeping the previous ones"),
+        "{log}"
+    );
+    assert!(log.contains("reloaded the certificates and keys"), "{log}");
 }
 
 /// Runs the C-compatible client commands over TLS.
@@ -267,7 +276,8 @@ fn command_line_connects_over_tls() {
     let guest = site.certificate("guest", Role::ReadOnly);
     assert_eq!(client(&admin, &["--lock"]), (Some(0), "ok\n".to_owned(), String::new()));
     let (code, shown, _) = client(&guest, &[]);
-    assert!(code == Some(0) && shown.ends_with("Got status reply:\n\n"), "{shown}");
+    assert_eq!(code, Some(0), "{shown}");
+    assert!(shown.ends_with("Got status reply:\n\n"), "{shown}");
     let refused = "error locking: not permitted for the role read_only\n";
     assert_eq!(client(&guest, &["--unlock"]), (Some(0), refused.to_owned(), String::new()));
     assert_eq!(client(&site.key("admin.psk"), &["--unlock"]).1, "ok\n");
@@ -284,11 +294,15 @@ fn command_line_connects_over_tls() {
         ("an unknown key", foreign.key("psk"), "does not have this client's pre-shared key"),
     ] {
         let (code, out, printed) = client(&credentials, &[]);
-        assert!(code == Some(1) && out.is_empty() && printed.contains(want), "{case}: {printed}");
+        assert_eq!((code, out.as_str()), (Some(1), ""), "{case}: {printed}");
+        assert!(printed.contains(want), "{case}: {printed}");
     }
     // On the plain port the handshake fails as if the daemon were restarting, so the client retries and then
     // suggests the likely cause.
     let (code, _, printed) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
-    assert!(code == Some(1) && printed.contains("check that this is its TLS port"), "{printed}");
-    daemon.wait_for_log("the peer is using TLS on the plain port");
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("check that this is its TLS port"), "{printed}");
+
+    let log = stop_and_read_log(daemon);
+    assert!(log.contains("the peer is using TLS on the plain port"), "{log}");
 }

@@ -14,6 +14,8 @@ use coordinatool_tls::pki::{Authority, Paths, Role};
 use harness::standalone::{Daemon, Setup, WAIT_LIMIT};
 use serde_json::Value;
 
+use crate::observe::listening_ports;
+
 pub const DAY: Duration = Duration::from_secs(86_400);
 
 /// A directory with an authority, a certificate for the daemon, and keys.
@@ -71,10 +73,17 @@ impl Site {
     }
 }
 
-/// Returns the TLS port from the daemon's log.
+/// Returns the daemon's only TCP port, or the one that is not the plain port.
 pub fn tls_port(daemon: &Daemon) -> u16 {
-    let line = daemon.wait_for_log("Listening for TLS on ");
-    line.rsplit(':').next().unwrap().trim().parse().unwrap()
+    match tcp_ports(daemon)[..] {
+        [port] => port,
+        [plain, tls] | [tls, plain] if plain == daemon.port() => tls,
+        ref ports => panic!("the daemon listens on the ports {ports:?}"),
+    }
+}
+
+pub fn tcp_ports(daemon: &Daemon) -> Vec<u16> {
+    listening_ports(daemon.pid().as_raw_pid().cast_unsigned())
 }
 
 /// A client connected over TLS.

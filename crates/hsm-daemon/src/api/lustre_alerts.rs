@@ -93,7 +93,10 @@ mod tests {
             let alerts = lustre_alerts(&health, "lus", since + Duration::from_secs(age_s));
             match (alerts.as_slice(), expected) {
                 ([], None) => {}
-                ([alert], Some((kind, text))) if alert.kind.name() == kind && alert.text.contains(text) => {}
+                ([alert], Some((kind, text))) => {
+                    assert_eq!(alert.kind.name(), kind);
+                    assert!(alert.text.contains(text), "{}", alert.text);
+                }
                 _ => panic!("{health:?} after {age_s} s: {alerts:?}"),
             }
         }

@@ -24,7 +24,10 @@ impl Daemon<'_> {
                 for problem in problems {
                     tracing::error!("{problem}");
                 }
-                tracing::error!("configuration reload failed; keeping the previous configuration");
+                tracing::error!(
+                    reload = "failed",
+                    "configuration reload failed; keeping the previous configuration"
+                );
                 return;
             }
         };
@@ -45,7 +48,7 @@ impl Daemon<'_> {
         self.reload_security(new.security, shell);
         self.settings.reconcile = new.reconcile;
         self.settings.failover.evict_command = new.failover.evict_command;
-        tracing::info!(target: NOTICE, "configuration reloaded");
+        tracing::info!(target: NOTICE, reload = "complete", "configuration reloaded");
     }
 
     /// Returns the core's new settings, without the changes that need a restart.
@@ -77,7 +80,10 @@ impl Daemon<'_> {
 
         let Some(credentials) = &self.credentials else { return };
         if let Err(error) = credentials.reconfigure(security.sources(), security.policy) {
-            tracing::error!("TLS: reload failed; keeping the previous roles, certificates and keys: {error}");
+            tracing::error!(
+                reload = "partial",
+                "TLS: reload failed; keeping the previous roles, certificates and keys: {error}"
+            );
             return;
         }
         if let Some(shell) = shell {

@@ -51,7 +51,7 @@ impl SoleDaemon {
             let outcome = tokio::select! {
                 outcome = outcomes.recv() => outcome,
                 () = tokio::time::sleep(SLOW_OUTCOME_DELAY), if logged_delay.is_none() => {
-                    log_delay(slow_lustre_message(&fsname, &directory), &mut logged_delay);
+                    log_delay("lustre_slow", slow_lustre_message(&fsname, &directory), &mut logged_delay);
                     continue;
                 }
                 name = signals.stop.next() => {
@@ -70,7 +70,11 @@ impl SoleDaemon {
                 Some(ClaimOutcome::HolderNotResponding(other)) => {
                     // Dropping the registration ends it.
                     *adopted_copytool = None;
-                    log_delay(silent_holder_message(&fsname, &other), &mut logged_delay);
+                    log_delay(
+                        "lock_holder_silent",
+                        silent_holder_message(&fsname, &other),
+                        &mut logged_delay,
+                    );
                 }
                 Some(ClaimOutcome::OtherIsServing(other) | ClaimOutcome::Replaced(other)) => {
                     return Err(DaemonError::SecondDaemon { fsname, other });
@@ -88,9 +92,9 @@ impl SoleDaemon {
 }
 
 /// Logs why the daemon is not serving yet, unless that is the message that it has logged last.
-fn log_delay(message: String, logged: &mut Option<String>) {
+fn log_delay(event: &str, message: String, logged: &mut Option<String>) {
     if logged.as_ref() != Some(&message) {
-        tracing::warn!("{message}");
+        tracing::warn!(event, "{message}");
         supervisor::status(&message);
         *logged = Some(message);
     }

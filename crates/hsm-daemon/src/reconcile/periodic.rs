@@ -215,7 +215,10 @@ impl Periodic {
         if let Err(failure) = &result
             && previous_failure.is_none()
         {
-            tracing::warn!("cannot reconcile with the MDTs' request listing: {failure}");
+            tracing::warn!(
+                event = "listing_failed",
+                "cannot reconcile with the MDTs' request listing: {failure}"
+            );
         }
 
         let result = result.map(|outcome| outcome.report).map_err(Arc::new);

@@ -36,6 +36,19 @@ const STEP_BYTES: usize = 1 << 20;
 /// snapshot.
 const COMPACT_BYTES: u64 = 256 << 20;
 
+/// The log field `event` of the messages about a loss of data in redis.
+const DATA_LOST_EVENT: &str = "redis_data_lost";
+
+#[derive(Debug, thiserror::Error)]
+#[error("redis lost its data while buffered changes were being replayed")]
+struct DataLostDuringReplay;
+
+impl DataLostDuringReplay {
+    fn is_cause_of(error: &RedisError) -> bool {
+        matches!(error, RedisError::Io(error) if error.get_ref().is_some_and(|cause| cause.is::<Self>()))
+    }
+}
+
 /// Why redis falls behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -137,12 +150,15 @@ impl RedisStore {
     /// then only saves a snapshot in the spill, and does not catch up.
     pub(super) fn start_spilling(&mut self, reason: &str, fault: Fault) {
         let spill = self.spill.path().display();
+        let has_lost_data = fault == Fault::WrongData && self.other_daemon_stamp.is_none();
+        let event = has_lost_data.then_some(DATA_LOST_EVENT);
         if let Some(tenure) = &self.tenure {
             // This must precede the report that the changes in the spill are durable.
             tenure.end_for_store(format!("{}: {reason}", self.server));
-            tracing::error!("{}: {reason}; saving the queue in {spill}", self.server);
+            tracing::error!(event, "{}: {reason}; saving the queue in {spill}", self.server);
         } else {
             tracing::error!(
+                event,
                 "{}: {reason}; buffering changes in {spill} until redis is up to date",
                 self.server
             );
@@ -165,7 +181,7 @@ impl RedisStore {
             // `WrongData` was found by reading the server's stamp, so `check_server` need not read it again.
             // If the stamp was another daemon's, the check must run: it is what stops this daemon from
             // overwriting the keys. A new connection is checked in any case.
-            is_server_checked: fault == Fault::WrongData && self.other_daemon_stamp.is_none(),
+            is_server_checked: has_lost_data,
             replay: None,
             replayed_changes: 0,
             snapshot_bytes: 0,
@@ -202,6 +218,7 @@ impl RedisStore {
         let wait = match self.catch_up_step(&mut behind, now) {
             Ok(Progress::UpToDate) => {
                 tracing::warn!(
+                    event = "redis_caught_up",
                     "{} has all requests again ({} changes replayed)",
                     self.server,
                     behind.replayed_changes
@@ -219,7 +236,8 @@ impl RedisStore {
     fn abandon_attempt(&mut self, behind: &mut CatchUp, error: &RedisError, now: Instant) -> Duration {
         let reason = error.to_string();
         if reason != behind.reason {
-            tracing::warn!("{}: {reason}", self.server);
+            let event = DataLostDuringReplay::is_cause_of(error).then_some(DATA_LOST_EVENT);
+            tracing::warn!(event, "{}: {reason}", self.server);
             behind.reason = reason;
         }
 
@@ -313,7 +331,8 @@ impl RedisStore {
         if let Err(refusal) = self.check_ownership(&found) {
             let reason = refusal.to_string();
             if reason != behind.reason {
-                tracing::error!("{}: {reason}", self.server);
+                let event = matches!(refusal, ForeignKeys::TakenOver { .. }).then_some("redis_taken_over");
+                tracing::error!(event, "{}: {reason}", self.server);
                 behind.reason = reason;
             }
             self.link = None;
@@ -325,7 +344,7 @@ impl RedisStore {
             && let Some(reason) = self.check_for_loss_during_outage(&found)?
         {
             reason.clone_into(&mut behind.reason);
-            tracing::error!("{}: {reason}", self.server);
+            tracing::error!(event = DATA_LOST_EVENT, "{}: {reason}", self.server);
             behind.snapshot = SnapshotState::ScheduledAt(now);
         }
         behind.is_server_checked = true;
@@ -507,8 +526,7 @@ impl RedisStore {
         // Delete the stamp just written, because it would hide the data loss.
         let key = self.names.meta();
         self.usable_link()?.query::<()>(redis::cmd("DEL").arg(key))?;
-        let reason = "redis lost its data while buffered changes were being replayed";
-        Err(std::io::Error::other(reason).into())
+        Err(std::io::Error::other(DataLostDuringReplay).into())
     }
 
     /// Writes a part of the requested snapshot to the spill.
