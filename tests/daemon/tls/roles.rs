@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::site::{Peer, Site, status, tcp_ports, tls_port, without_role};
-use crate::observe::{reload, stop_and_read_log};
+use crate::observe::{reload, reload_results, stop_and_read_log};
 
 const STATUS: &str = r#"{"command": "status"}"#;
 const LOCK: &str = r#"{"command": "lock", "locked": 1}"#;
@@ -216,6 +216,7 @@ fn reload_applies_to_established_connections() {
     assert!(status(port, &site.key("admin.psk")).is_ok());
 
     let log = stop_and_read_log(daemon);
+    assert_eq!(reload_results(&log), ["complete", "partial"]);
     assert!(log.contains("m0 has the role none; closing the connection"), "{log}");
     assert!(log.contains("TLS: reload failed; keeping the previous roles, certificates and keys: "), "{log}");
 }

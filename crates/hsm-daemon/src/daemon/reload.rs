@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use coordinatool_hsm_core::{Event, HsmConfig};
 use coordinatool_system::logging::NOTICE;
+use coordinatool_tls::mover::FileError;
 
 use super::{Daemon, log_notes};
 use crate::config;
@@ -45,10 +46,18 @@ impl Daemon<'_> {
         }
         self.settings.hsm = hsm;
 
-        self.reload_security(new.security, shell);
+        let security_result = self.reload_security(new.security, shell);
         self.settings.reconcile = new.reconcile;
         self.settings.failover.evict_command = new.failover.evict_command;
-        tracing::info!(target: NOTICE, reload = "complete", "configuration reloaded");
+
+        match security_result {
+            Ok(()) => tracing::info!(target: NOTICE, reload = "complete", "configuration reloaded"),
+            Err(error) => tracing::error!(
+                reload = "partial",
+                "TLS: reload failed; keeping the previous roles, certificates and keys: {error}; the other \
+                 settings were applied"
+            ),
+        }
     }
 
     /// Returns the core's new settings, without the changes that need a restart.
@@ -71,24 +80,23 @@ impl Daemon<'_> {
         }
     }
 
-    fn reload_security(&self, mut security: SecuritySettings, shell: Option<&Rc<Shell>>) {
+    fn reload_security(
+        &self,
+        mut security: SecuritySettings,
+        shell: Option<&Rc<Shell>>,
+    ) -> Result<(), FileError> {
         // Opening or closing the TLS port needs a restart, but credentials and roles can be reloaded.
         security.tls = self.settings.security.tls;
         if let Some(reconciler) = &self.reconciler {
             reconciler.configure(&security, &self.settings.hsm.archive_ids);
         }
 
-        let Some(credentials) = &self.credentials else { return };
-        if let Err(error) = credentials.reconfigure(security.sources(), security.policy) {
-            tracing::error!(
-                reload = "partial",
-                "TLS: reload failed; keeping the previous roles, certificates and keys: {error}"
-            );
-            return;
-        }
+        let Some(credentials) = &self.credentials else { return Ok(()) };
+        credentials.reconfigure(security.sources(), security.policy)?;
         if let Some(shell) = shell {
             shell.apply(&credentials.policy());
         }
+        Ok(())
     }
 }
 
