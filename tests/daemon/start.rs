@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use harness::{
-    Daemon as LustreDaemon, FileSet, MoverSettings, Peer, Process, Request, Settings, Testbed, poll,
-    wait_limit,
+    Daemon as LustreDaemon, FileSet, MoverSettings, Peer, Process, Request, Settings, Testbed,
+    TestbedSettings, poll, wait_limit,
 };
 use rustix::process::Signal;
 
@@ -242,4 +242,26 @@ fn mover_finds_the_local_daemon_if_the_host_name_does_not_resolve() {
     files.archive(&Request { archive_id: None, data: Vec::new() });
     files.wait_archived();
     assert!(mover.log().contains("set `host` in /etc/coordinatool.conf"), "{}", mover.log());
+}
+
+/// The next daemon cannot continue a registration for other archive ids, and normally ends it when it
+/// registers.
+#[test]
+fn a_failed_start_ends_an_inherited_registration_that_does_not_match() {
+    let bed = TestbedSettings::new("start-stale-registration").released().start();
+    LustreDaemon::start(&bed, &Settings::new()).kill();
+    assert_eq!(bed.lustre().agents(), bed.mdts());
+
+    // Pass the root of the mount as a service manager does. The store cannot be created below a regular file.
+    let script = "LISTEN_PID=$$ LD_PRELOAD=$LIBRARY exec \"$0\" \"$@\" 3<\"$ROOT\"";
+    let mut command =
+        program("sh", &["-c", script, env!("CARGO_BIN_EXE_coordinatool"), "--store", "embedded"]);
+    command.arg("--state-dir").arg(bed.configuration().join("state"));
+    command.arg("--config").arg(bed.configuration()).arg(bed.mount(0));
+    command.env("LIBRARY", bed.liblustreapi()).env("ROOT", bed.mount(0)).env_remove("NOTIFY_SOCKET");
+    command.env("LISTEN_FDS", "1").env("LISTEN_FDNAMES", "coordinatool.1.root.other");
+    let output = command.output().unwrap();
+
+    assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
+    assert_eq!(bed.lustre().agents(), 0, "{}", text(&output.stderr));
 }

@@ -149,7 +149,7 @@ pub fn run(
         .on_thread_start(coordinatool_system::threads::use_process_name)
         .build()?;
     let tasks = tokio::task::LocalSet::new();
-    let daemon = Daemon {
+    let mut daemon = Daemon {
         options,
         reconcile_settings: watch::Sender::new(settings.reconcile.clone()),
         settings,
@@ -168,6 +168,11 @@ pub fn run(
     // Do not wait for calls that are blocked on an MDT.
     drop(tasks);
     runtime.shutdown_background();
+
+    // A daemon that has never registered still has the registrations of the previous run. Up to Lustre
+    // 2.17.0, closing their descriptors does not end them, and the MDTs would keep sending requests there.
+    daemon.stale_registrations.extend(daemon.inherited.give_up());
+    end_registrations(daemon.stale_registrations);
     result
 }
 
@@ -211,7 +216,7 @@ enum Mode {
 impl Daemon<'_> {
     /// Binds the sockets, waits until no other daemon excludes this one, and serves with or without failover
     /// until the daemon is stopped. Without Lustre, there is no check for a second daemon.
-    async fn serve(mut self) -> Result<(), DaemonError> {
+    async fn serve(&mut self) -> Result<(), DaemonError> {
         let mut signals = Signals::new()?;
         let clock = Clock::new();
 
@@ -311,6 +316,11 @@ impl Daemon<'_> {
         stopped?;
 
         let copytool = if keep_registration { term.copytool } else { None };
+        if copytool.is_some() {
+            // Lustre has one registration per mount, so ending a stale one could end the one that is handed
+            // over.
+            self.stale_registrations.clear();
+        }
         self.hand_over(&listeners.listeners()?, copytool);
         Ok(())
     }
