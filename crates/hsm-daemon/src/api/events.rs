@@ -32,7 +32,7 @@ const ALERT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_ALERT_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The subscribers of the event stream, and the current alerts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EventSubscribers {
     followers: Followers,
     alerts: watch::Sender<AlertCheck>,
@@ -45,16 +45,6 @@ struct AlertCheck {
     /// Nanoseconds since the epoch.
     checked_at: i64,
     active: Vec<ApiAlert>,
-}
-
-impl Default for EventSubscribers {
-    fn default() -> Self {
-        Self {
-            followers: Followers::default(),
-            alerts: watch::Sender::default(),
-            start_times: Mutex::default(),
-        }
-    }
 }
 
 impl EventSubscribers {

@@ -355,7 +355,12 @@ fn end_stale_registration(mount: &CurrentMount) {
 
 /// Logs the start of a term, and has the requests of its predecessors adopted.
 fn record_predecessors(term: &failover::Term, reconciler: &Reconciler) {
-    tracing::info!(target: NOTICE, event = "term_begun", "becoming the active daemon with epoch {}", term.epoch);
+    tracing::info!(
+        target: NOTICE,
+        event = "term_begun",
+        "becoming the active daemon with epoch {}",
+        term.epoch
+    );
     for Predecessor { name, lustre_client, .. } in &term.predecessors {
         tracing::warn!("taking over from {name}, which has not handed over");
         reconciler.predecessors().add(lustre_client.as_deref().unwrap_or_default(), name);

@@ -68,7 +68,10 @@ pub(super) async fn recover(
                     tracing::warn!("Got signal {name} again");
                     return Err(DaemonError::KilledTwice);
                 }
-                tracing::info!(event = "stop_deferred", "Got signal {name}, exiting after the store has been recovered");
+                tracing::info!(
+                    event = "stop_deferred",
+                    "Got signal {name}, exiting after the store has been recovered"
+                );
                 is_stopping = true;
                 continue;
             }

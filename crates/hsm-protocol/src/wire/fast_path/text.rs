@@ -16,13 +16,13 @@ impl<'a> Text<'a> {
         self.0
     }
 
-    /// Consumes `consume` if the input starts with it.
+    /// Consumes `literal` if the input starts with it.
     pub(super) fn consume(&mut self, literal: impl AsRef<[u8]>) -> Option<()> {
         self.0 = self.0.strip_prefix(literal.as_ref())?;
         Some(())
     }
 
-    /// Succeeds if the remaining input is exactly `consume`.
+    /// Succeeds if the remaining input is exactly `literal`.
     pub(super) fn consume_last(self, literal: &str) -> Option<()> {
         (self.0 == literal.as_bytes()).then_some(())
     }
