@@ -13,6 +13,7 @@ use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
 use coordinatool_http::body;
 use coordinatool_http::caller::Caller;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_stream::StreamExt;
 
@@ -89,9 +90,10 @@ impl Upload {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct RunBody {
+pub(super) struct RunBody {
+    /// Responds with the report, instead of at once.
     wait: bool,
 }
 
@@ -156,7 +158,7 @@ async fn process_upload(
             Ok(Some(part)) => send_steps(core, id, session.push(&part)).await?,
             Ok(None) => {
                 let (steps, tunables) = session.end();
-                if let Some(timeout) = reconciler.learn(&tunables) {
+                if let Some(timeout) = reconciler.record_tunables(&tunables) {
                     core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
                 }
                 break steps;
@@ -169,7 +171,7 @@ async fn process_upload(
 
     let reply = reply.await.map_err(|_| Stopping)?;
     if let OperatorReply::Reconciled(report) = &reply {
-        session.conclude(report);
+        session.record_report(report);
     }
     Ok(reply)
 }

@@ -58,7 +58,7 @@ pub(super) async fn recover(
     signals: &mut Signals,
 ) -> Result<bool, DaemonError> {
     let mut is_stopping = false;
-    let mut suspect = false;
+    let mut may_have_lost_assignments = false;
 
     loop {
         let part = tokio::select! {
@@ -68,7 +68,10 @@ pub(super) async fn recover(
                     tracing::warn!("Got signal {name} again");
                     return Err(DaemonError::KilledTwice);
                 }
-                tracing::info!("Got signal {name}, exiting after the store has been recovered");
+                tracing::info!(
+                    event = "stop_deferred",
+                    "Got signal {name}, exiting after the store has been recovered"
+                );
                 is_stopping = true;
                 continue;
             }
@@ -77,10 +80,10 @@ pub(super) async fn recover(
         match part {
             Some(Ok(Event::RecoveryEnded)) => {
                 shell.recovered();
-                return Ok(suspect);
+                return Ok(may_have_lost_assignments);
             }
             Some(Ok(part)) => {
-                suspect |= matches!(part, Event::Recovered { suspect: true, .. });
+                may_have_lost_assignments |= matches!(part, Event::Recovered { suspect: true, .. });
                 shell.handle(part);
             }
             Some(Err(error)) => return Err(OpenError::Store(error).into()),
