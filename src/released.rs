@@ -32,7 +32,7 @@ pub mod client {
         pub mod words { pub use coordinatool_cli::complete::{lookup::Given, words::{Next, next}}; }
     }
     pub mod connection {
-        pub use coordinatool_cli::connection::{Connection, ConnectionError, Peer, Target, Way};
+        pub use coordinatool_cli::{connection::{Connection, ConnectionError, Peer, Target}, released::Way};
     }
     pub mod daemons {
         pub use coordinatool_cli_common::daemons::{ENABLED, Only, Socket, list, only, sockets};
@@ -179,7 +179,7 @@ pub mod client {
             pub use coordinatool_cli_common::text::count;
         }
         pub mod room { pub use coordinatool_cli::hsm::capacity::capacity as room; }
-        pub mod selection { pub use coordinatool_cli::hsm::selection::{file, query, user}; }
+        pub mod selection { pub use coordinatool_cli::released::{file, query, user}; }
         pub mod which_daemon {
             pub use coordinatool_cli::hsm::which_daemon::{settings, socket};
             pub use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX as PREFIX};
@@ -195,8 +195,8 @@ pub mod client {
         pub use coordinatool_cli_common::remote::{Remote, RemoteOptions};
         pub use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
     }
-    pub mod settings { pub use coordinatool_cli::settings::{MAX_FILE, Settings, Surroundings}; }
-    pub mod stream { pub use coordinatool_cli::stream::{Stream, distrust}; }
+    pub mod settings { pub use coordinatool_cli::{released::Surroundings, settings::{MAX_FILE, Settings}}; }
+    pub mod stream { pub use coordinatool_cli::stream::{Stream, explain_tls_error as distrust}; }
     pub mod table { pub use coordinatool_cli_common::table::{Table, columns, folded, page, screen}; }
     pub mod text {
         pub use coordinatool_cli_common::text::{
@@ -547,13 +547,13 @@ pub mod ops {
 #[cfg(feature = "secure")]
 pub mod security {
     pub use coordinatool_tls::mover::{
-        ALPN_CERTIFICATE, ALPN_PSK, Asking, ClientSettings, Credentials, DEFAULT_TLS_PORT, FileError, Keys,
-        OUR_URIS, PREFIX, Psk, SERVER_URI, Session, explain, provider, server_name,
+        ALPN_CERTIFICATE, ALPN_PSK, ClientSettings, Credentials, DEFAULT_TLS_PORT, FileError, Keys,
+        OUR_URIS, PREFIX, Psk, PskChoice as Asking, SERVER_URI, Session, explain, provider, server_name,
     };
     pub use coordinatool_base::sockets::DIRECTORY as SOCKETS;
     pub mod files {
         pub use coordinatool_tls::mover::files::{
-            FileError, Stamp, certificates, read, read_key, read_secret, stamp,
+            FileError, FileVersion as Stamp, certificates, file_version as stamp, read, read_key, read_secret,
         };
     }
     pub mod psk { pub use coordinatool_tls::mover::psk::{BYTES, Psk, create}; }

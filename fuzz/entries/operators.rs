@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use coordinatool_cli::connection::{Target, Way};
+use coordinatool_cli::connection::{ServerTransport, Target};
 use coordinatool_cli::files::list;
 use coordinatool_cli::files::list::Entry;
 use coordinatool_cli::queue::{ITEMS, Queuer, Summary};
@@ -170,7 +170,8 @@ pub fn queue_lines(data: &[u8]) {
     let (port, counts) = counting_server();
     let counts = counts.lock().unwrap();
     let timeout = Some(Duration::from_secs(30));
-    let target = Target { host: "127.0.0.1".into(), port: port.clone(), way: Way::Plain, timeout };
+    let target =
+        Target { host: "127.0.0.1".into(), port: port.clone(), way: ServerTransport::Plain, timeout };
     let ehlo = Ehlo::default();
     let mut queuer = Queuer::new(&target, &ehlo, Some("testfs0"));
     queuer.run(&mut BufReader::with_capacity(7, data)).unwrap();

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use coordinatool_base::duration;
 use coordinatool_cli::args::Options as ClientOptions;
-use coordinatool_cli::settings::{Settings, Surroundings};
+use coordinatool_cli::settings::{Settings, SettingsSource};
 use coordinatool_hsm_daemon::config::{Note, Sources, load};
 use coordinatool_hsm_daemon::options::Options;
 use coordinatool_tls::mover::psk::Psk;
@@ -33,7 +33,7 @@ impl Sources for OneFile<'_> {
     }
 }
 
-impl Surroundings for OneFile<'_> {
+impl SettingsSource for OneFile<'_> {
     fn variable(&self, _: &str) -> Option<OsString> {
         None
     }
@@ -121,8 +121,8 @@ pub fn key(data: &[u8]) {
     }
 }
 
-/// Checks that an untrusted peer certificate yields only names and a role that it contains, and that the names
-/// are in lower case.
+/// Checks that an untrusted peer certificate yields only names and a role that it contains, and that the
+/// names are in lower case.
 pub fn certificate(data: &[u8]) {
     let Ok(peer) = Peer::of(data) else { return };
     let text = String::from_utf8_lossy(data);

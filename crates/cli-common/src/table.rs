@@ -101,10 +101,17 @@ enum Row {
     Line(String),
 }
 
+#[derive(Clone, Copy)]
+struct Column {
+    /// The position in the table's header.
+    index: usize,
+    width: usize,
+}
+
 /// The placement of a table's non-empty columns.
 struct Layout {
-    /// Index and width of the columns that fit side by side.
-    beside: Vec<(usize, usize)>,
+    /// The columns that fit side by side.
+    beside: Vec<Column>,
     /// Indexes of the columns that are printed below their row, each after its title.
     beneath: Vec<usize>,
 }
@@ -130,8 +137,8 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// Returns the index and width of each column that has a non-empty cell.
-    fn widths(&self) -> Vec<(usize, usize)> {
+    /// Returns the columns that have a non-empty cell.
+    fn filled_columns(&self) -> Vec<Column> {
         let mut widths: Vec<Option<usize>> = vec![None; self.header.len()];
         for row in &self.rows {
             let Row::Cells(cells) = row else { continue };
@@ -141,36 +148,38 @@ impl Table {
         }
         let filled = widths.into_iter().zip(&self.header).enumerate();
         filled
-            .filter_map(|(index, (width, title))| Some((index, width?.max(title.chars().count()))))
+            .filter_map(|(index, (width, title))| {
+                Some(Column { index, width: width?.max(title.chars().count()) })
+            })
             .collect()
     }
 
-    /// Decides which columns of the table fit side by side, and which are printed below their row. `columns`
-    /// is the width of the terminal in characters. Columns without any text are left out.
-    fn layout(&self, columns: usize) -> Layout {
-        let mut beside = self.widths();
+    /// Decides which columns of the table fit side by side, and which are printed below their row. Columns
+    /// without any text are left out.
+    fn layout(&self, terminal_width: usize) -> Layout {
+        let mut beside = self.filled_columns();
 
         // The first column always stays in its row.
-        let mut used = beside.first().map_or(0, |(_, width)| *width);
-        let mut fitting = 1;
-        for (_, width) in beside.iter().skip(1) {
-            if used + GAP + width > columns {
+        let mut used_width = beside.first().map_or(0, |column| column.width);
+        let mut fitting_count = 1;
+        for column in beside.iter().skip(1) {
+            if used_width + GAP + column.width > terminal_width {
                 break;
             }
-            used += GAP + width;
-            fitting += 1;
+            used_width += GAP + column.width;
+            fitting_count += 1;
         }
 
         // If only the last column is too wide, it usually holds free text. Wrap it in place if there is
         // enough space.
-        let available = columns.saturating_sub(used + GAP);
-        if fitting + 1 == beside.len() && available >= MIN_WRAP_WIDTH {
-            beside[fitting].1 = available;
+        let remaining_width = terminal_width.saturating_sub(used_width + GAP);
+        if fitting_count + 1 == beside.len() && remaining_width >= MIN_WRAP_WIDTH {
+            beside[fitting_count].width = remaining_width;
             return Layout { beside, beneath: Vec::new() };
         }
 
-        let beneath = beside.iter().skip(fitting).map(|(index, _)| *index).collect();
-        beside.truncate(fitting);
+        let beneath = beside.iter().skip(fitting_count).map(|column| column.index).collect();
+        beside.truncate(fitting_count);
         Layout { beside, beneath }
     }
 
@@ -216,11 +225,11 @@ impl Table {
     }
 }
 
-/// Prints the cells of a row that fit side by side. `beside` has the index and width of their columns.
-fn put_beside(cells: &[String], beside: &[(usize, usize)], out: &mut String) {
+/// Prints the cells of a row that fit side by side.
+fn put_beside(cells: &[String], beside: &[Column], out: &mut String) {
     let mut line = String::new();
     let mut start = 0;
-    for (position, &(index, width)) in beside.iter().enumerate() {
+    for (position, &Column { index, width }) in beside.iter().enumerate() {
         let cell = cells.get(index).map_or("", String::as_str);
         if position + 1 < beside.len() {
             line.push_str(&format!("{cell:<width$}{:GAP$}", ""));

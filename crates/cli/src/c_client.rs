@@ -13,15 +13,17 @@ use coordinatool_base::error::{Context, Result};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_hsm_protocol::message::{Ehlo, Features};
 use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_lock, write_status};
-use coordinatool_tls::mover::{Asking, server_name};
+use coordinatool_tls::mover::{PskChoice, server_name};
 
-use crate::connection::{Connection, ConnectionError, Target, Way, connect_to_any};
+use crate::connection::{Connection, ConnectionError, ServerTransport, Target, connect_to_any};
 use crate::options::args::{self, Command, Mode, Options};
 use crate::options::tree::client_help;
 use crate::output::Output;
 use crate::queue::{QueueError, Queuer, Summary};
-use crate::settings::{self, Settings, System};
+use crate::settings::{self, HostEnvironment, Settings};
 use crate::{local, mover};
+
+const INPUT_BUFFER_BYTES: usize = 64 << 10;
 
 /// Runs the C-compatible client. `args` excludes the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -38,7 +40,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 fn run(options: &Options) -> Result<ExitCode> {
     // The settings include the log level, so their warnings can only be logged afterwards.
     let mut warnings = Vec::new();
-    let settings = Settings::resolve(options, &System, &mut warnings)?;
+    let settings = Settings::resolve(options, &HostEnvironment, &mut warnings)?;
     start_log(settings.verbosity);
     for warning in warnings {
         tracing::warn!("{warning}");
@@ -89,7 +91,9 @@ fn start_log(verbosity: Verbosity) {
 
 /// Runs the selected mode. [`ExitCode::FAILURE`] stands for a failure that has already been reported.
 fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<ExitCode> {
-    let targets = targets(options, settings)?;
+    let targets = servers_to_try(options, settings)?;
+
+    // `ehlo` is the first message of a connection. This client has no running requests to claim in it.
     let ehlo = Ehlo {
         id: options.client_id.clone(),
         fsname: None,
@@ -101,15 +105,14 @@ fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Wri
     // The queuer connects only when the input has a request.
     if options.mode == Mode::Queue {
         let mut queuer = Queuer::for_any(&targets, &ehlo, options.fsname.as_deref());
-        return queue(&mut queuer, &targets, settings, output);
+        return queue_standard_input(&mut queuer, &targets, settings, output);
     }
 
     let mut connection = connect_to_any(&targets, &ehlo)
-        .map_err(|error| format!("{error}{}", advice(&error, &targets, settings)))?;
+        .map_err(|error| format!("{error}{}", connection_advice(&error, &targets, settings)))?;
     if matches!(options.mode, Mode::Recv | Mode::Drain) {
+        // These debugging modes receive requests like a mover. `--drain` completes them without running them.
         let reports_success = options.mode == Mode::Drain;
-        // The fake mover of `mover.rs` asks for requests. With `--drain`, they are completed without being
-        // run.
         mover::run(&mut connection, settings, reports_success, options.iterations, output)?;
     } else {
         send_status_or_lock(&mut connection, options, settings, output)?;
@@ -118,7 +121,7 @@ fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Wri
 }
 
 /// Returns troubleshooting advice for an unreachable server, or an empty string if the error needs none.
-fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> String {
+fn connection_advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> String {
     if !matches!(error, ConnectionError::GaveUp { .. } | ConnectionError::Unknown { .. }) {
         return String::new();
     }
@@ -131,7 +134,7 @@ fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> S
     };
     let check = match (error, targets) {
         (ConnectionError::Unknown { .. }, _) => "",
-        (_, [Target { way: Way::Local(_), .. }]) => {
+        (_, [Target { way: ServerTransport::Local(_), .. }]) => {
             "Check that the daemon is running: systemctl status 'coordinatool*'. A standby has no local \
              socket. "
         }
@@ -146,21 +149,21 @@ fn advice(error: &ConnectionError, targets: &[Target], settings: &Settings) -> S
 /// Returns the servers to try, in order. A `host` that is a path is a socket, and the only server. If no
 /// server is configured, a local daemon's socket is used, and the hosts follow it only with `failover on`. In
 /// all other cases the servers are the configured hosts.
-fn targets(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
+fn servers_to_try(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
     let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));
     if settings.host.starts_with('/') {
         return Ok(vec![local_target(settings.host.clone().into(), settings, timeout)]);
     }
 
     let mut targets = Vec::new();
-    if !settings.server_set
-        && let Some(socket) = local::find(&settings.local_socket, &settings.host)?
-    {
+    let has_configured_server = settings.server_set;
+    if !has_configured_server && let Some(socket) = local::find(&settings.local_socket, &settings.host)? {
         targets.push(local_target(socket, settings, timeout));
         // With failover, TCP is tried too: a standby has no local socket, but its port leads to the active
         // daemon.
-        let failover = settings::daemon_value(options, &System, "failover");
-        if failover.is_none_or(|value| parse_switch(&value) != Ok(true)) {
+        let failover = settings::daemon_value(options, &HostEnvironment, "failover");
+        let has_failover = failover.is_some_and(|value| parse_switch(&value) == Ok(true));
+        if !has_failover {
             return Ok(targets);
         }
     }
@@ -178,13 +181,14 @@ fn targets(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
 
 fn local_target(socket: PathBuf, settings: &Settings, timeout: Option<Duration>) -> Target {
     let host = socket.display().to_string();
-    Target { host, port: settings.port.clone(), way: Way::Local(socket), timeout }
+    Target { host, port: settings.port.clone(), way: ServerTransport::Local(socket), timeout }
 }
 
 /// Chooses the transport to a host: TLS or plain TCP.
 fn tcp_target(host: &str, settings: &Settings, timeout: Option<Duration>) -> Result<Target> {
-    let plain = Target { host: host.to_owned(), port: settings.port.clone(), way: Way::Plain, timeout };
-    let Some(credentials) = settings.security.credentials(Asking::Anybody)? else { return Ok(plain) };
+    let plain =
+        Target { host: host.to_owned(), port: settings.port.clone(), way: ServerTransport::Plain, timeout };
+    let Some(credentials) = settings.security.credentials(PskChoice::Anybody)? else { return Ok(plain) };
 
     let name = server_name(settings.security.server_name.as_deref().unwrap_or(host)).map_err(|error| {
         format!(
@@ -193,7 +197,7 @@ fn tcp_target(host: &str, settings: &Settings, timeout: Option<Duration>) -> Res
         )
     })?;
     let config = credentials.load().context("cannot load the TLS credentials")?;
-    let way = Way::Tls { config: std::sync::Arc::new(config), name };
+    let way = ServerTransport::Tls { config: std::sync::Arc::new(config), name };
     Ok(Target { port: settings.security.port.clone(), way, ..plain })
 }
 
@@ -206,7 +210,7 @@ fn send_status_or_lock(
     output: &mut Output<impl Write>,
 ) -> Result {
     let mut message = Vec::new();
-    let name = if let Mode::Lock(lock) = options.mode {
+    let command = if let Mode::Lock(lock) = options.mode {
         write_lock(lock, &mut message);
         "lock"
     } else {
@@ -215,67 +219,73 @@ fn send_status_or_lock(
     };
     connection.send(&message)?;
 
+    // `-i` is the number of replies to wait for.
     if options.iterations == Some(0) {
         return Ok(());
     }
-    let reply = connection.receive(Some(connection.patience()))?;
-    match (name, parse_reply(&reply)?) {
-        ("status", ServerMessage::Status(_)) => mover::show(name, &reply, output)?,
+
+    let reply = connection.receive(Some(connection.reply_timeout()))?;
+    match (command, parse_reply(&reply)?) {
+        ("status", ServerMessage::Status(_)) => mover::show(command, &reply, output)?,
         ("lock", ServerMessage::Lock(Ok(()))) => output.text("ok\n")?,
         ("lock", ServerMessage::Lock(Err(failure))) => {
             output.text(&format!("error locking: {}\n", failure.error))?
         }
-        (_, other) => return Err(format!("unexpected reply to `{name}`: {other:?}").into()),
+        (_, other) => return Err(format!("unexpected reply to `{command}`: {other:?}").into()),
     }
     Ok(())
 }
 
 /// Submits the requests on standard input, and prints the merged replies. `targets` and `settings` are used
 /// only for the advice in a connection error.
-fn queue(
+fn queue_standard_input(
     queuer: &mut Queuer,
     targets: &[Target],
     settings: &Settings,
     output: &mut Output<impl Write>,
 ) -> Result<ExitCode> {
-    let mut input = BufReader::with_capacity(64 << 10, io::stdin().lock());
+    let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, io::stdin().lock());
     let result = queuer.run(&mut input);
     let summary = &queuer.summary;
     for note in summary.notes() {
         tracing::warn!("{note}");
     }
 
-    // After a `Connection` or `Answer` error, replies are missing, so a merged reply would be wrong. After
-    // the other errors, the merged reply is printed first and the error is returned last.
     let stopped_early = match result {
+        // Replies are missing after these errors, so a merged reply would be wrong.
         Err(QueueError::Connection(error)) => {
-            let advice = advice(&error, targets, settings);
+            let advice = connection_advice(&error, targets, settings);
             return Err(format!("{error}{}{advice}", progress_before_failure(summary)).into());
         }
-        Err(error @ QueueError::Answer(_)) => return Err(error.into()),
+        Err(unexpected_reply @ QueueError::Answer(_)) => return Err(unexpected_reply.into()),
+        // All requests that were sent have their replies, which are printed before this error.
         Err(error @ (QueueError::Input(_) | QueueError::Stopped(_))) => Some(error),
         Ok(()) => None,
     };
 
     if summary.sent > 0 {
         mover::show("queue", &summary.reply(), output)?;
+
+        // The server must account for each request. The message is that of the C client.
         let Summary { sent, enqueued, skipped, .. } = *summary;
         if summary.failure.is_none() && sent != enqueued + skipped {
             output
                 .text(&format!("didn't process all records (expected {sent}, got {enqueued}+{skipped})\n"))?;
             return Ok(ExitCode::FAILURE);
         }
-        // The C client exits with 0 after -EINVAL, which the server returns for items that it cannot parse.
-        if let (None, Some(failure)) = (&stopped_early, &summary.failure) {
-            return Err(format!("the server rejected some requests: {failure}").into());
-        }
     }
 
-    match stopped_early {
-        Some(error) => Err(error.into()),
-        None if summary.bad_lines > 0 => Ok(ExitCode::FAILURE),
-        None => Ok(ExitCode::SUCCESS),
+    if let Some(error) = stopped_early {
+        return Err(error.into());
     }
+    // The server continues after items that it cannot parse. The C client then exits with 0, but this one
+    // fails.
+    if summary.sent > 0
+        && let Some(failure) = &summary.failure
+    {
+        return Err(format!("the server rejected some requests: {failure}").into());
+    }
+    Ok(if summary.bad_lines > 0 { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 /// Returns the end of the message for a lost connection, or an empty string if nothing was sent.

@@ -16,7 +16,7 @@ use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Decoder, Limits};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 
-use super::stream::{Stream, distrust};
+use super::stream::{Stream, explain_tls_error};
 
 /// Delay after the first failed connection attempt. It doubles after each further attempt.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -94,14 +94,14 @@ pub struct Target {
     pub host: String,
     /// A port number or service name.
     pub port: String,
-    pub way: Way,
+    pub way: ServerTransport,
     /// How long to keep trying to connect. `None` means forever.
     pub timeout: Option<Duration>,
 }
 
 /// The transport to a server.
 #[derive(Debug, Clone)]
-pub enum Way {
+pub enum ServerTransport {
     /// Unencrypted TCP.
     Plain,
     /// TCP with TLS.
@@ -125,6 +125,30 @@ pub struct Connection {
     reply_timeout: Duration,
 }
 
+/// The timeouts for the steps of one connection.
+#[derive(Clone, Copy)]
+struct StepTimeouts {
+    /// For the TCP connection to one address.
+    connect: Duration,
+    /// For the TLS handshake, and again for the reply to `ehlo`.
+    handshake: Duration,
+    /// For writes and for all later replies.
+    reply: Duration,
+}
+
+impl StepTimeouts {
+    /// `option` is the value of `--timeout`. `host_timeout` limits each step up to the reply to `ehlo`, so
+    /// that a silent host does not delay the other ones.
+    fn new(option: Option<Duration>, host_timeout: Option<Duration>) -> Self {
+        // `--timeout 0` means a single attempt. It cannot be the timeout of a socket.
+        let reply = option.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
+        match host_timeout {
+            Some(timeout) => Self { connect: timeout.min(CONNECT_TIMEOUT), handshake: timeout, reply },
+            None => Self { connect: CONNECT_TIMEOUT, handshake: reply.max(HANDSHAKE_TIMEOUT), reply },
+        }
+    }
+}
+
 /// The failure of one connection attempt.
 enum AttemptError {
     /// A retry may succeed.
@@ -133,10 +157,13 @@ enum AttemptError {
     Permanent(ConnectionError),
 }
 
-/// Like [`Target::connect`], for the first of several servers that completes the handshake. A standby
-/// forwards a plain connection to the active daemon, and closes a TLS connection.
+/// Connects to the first of several servers that completes the handshake. After a transient failure of all,
+/// it tries them again, until the timeout or else forever.
+///
+/// A standby forwards a plain connection to the active daemon, and closes a TLS connection.
 pub(crate) fn connect_to_any(targets: &[Target], ehlo: &Ehlo) -> Result<Connection, ConnectionError> {
     let started = Instant::now();
+    // All targets have the same timeout, that of `--timeout`.
     let timeout = targets.first().and_then(|target| target.timeout);
     // With several servers, a short timeout keeps a silent one from delaying the others. It grows in each
     // round, so that a slow server is still reached.
@@ -159,6 +186,7 @@ pub(crate) fn connect_to_any(targets: &[Target], ehlo: &Ehlo) -> Result<Connecti
             }
         }
 
+        // A long outage logs each cause once, not once per attempt.
         if reason != last_logged {
             log_retry(&reason, timeout);
             last_logged = reason;
@@ -217,31 +245,26 @@ impl Target {
 
     /// Tries once to connect to this server and to complete the handshake. Only the first address that
     /// accepts the TCP connection gets a handshake. `host_timeout` is set if there are other servers to try.
-    /// It then limits each step (TCP connection, TLS handshake, reply to `ehlo`) separately, so that a silent
-    /// host is skipped quickly. It does not apply to later replies.
     fn attempt(&self, ehlo: &Ehlo, host_timeout: Option<Duration>) -> Result<Connection, AttemptError> {
-        // `--timeout 0` means a single attempt. It cannot be the timeout of a socket.
-        let reply_timeout = self.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);
-        let handshake_timeout = host_timeout.unwrap_or(reply_timeout.max(HANDSHAKE_TIMEOUT));
-        let connect_timeout = host_timeout.map_or(CONNECT_TIMEOUT, |timeout| timeout.min(CONNECT_TIMEOUT));
+        let timeouts = StepTimeouts::new(self.timeout, host_timeout);
 
-        if let Way::Local(path) = &self.way {
+        if let ServerTransport::Local(path) = &self.way {
             let stream = UnixStream::connect(path).map_err(|error| {
                 AttemptError::Transient(format!("cannot connect to {}: {error}", path.display()))
             })?;
             let peer = Peer { name: path.display().to_string(), address: None };
-            return Connection::handshake(Stream::Unix(stream), peer, reply_timeout, handshake_timeout, ehlo);
+            return Connection::handshake(Stream::Unix(stream), peer, timeouts, ehlo);
         }
 
         // A name can have several addresses, of which the daemon may listen on only one.
         let mut failures = Vec::new();
         for address in self.addresses()? {
-            match TcpStream::connect_timeout(&address, connect_timeout) {
+            match TcpStream::connect_timeout(&address, timeouts.connect) {
                 Ok(stream) => {
                     tracing::info!("connected to {} ({address})", self.host);
                     let peer = Peer { name: self.host.clone(), address: Some(address) };
-                    let stream = self.secure(stream, &peer, handshake_timeout)?;
-                    return Connection::handshake(stream, peer, reply_timeout, handshake_timeout, ehlo);
+                    let stream = self.start_tls_if_configured(stream, &peer, timeouts.handshake)?;
+                    return Connection::handshake(stream, peer, timeouts, ehlo);
                 }
                 Err(error) => failures.push(format!("{address}: {error}")),
             }
@@ -257,10 +280,15 @@ impl Target {
         )))
     }
 
-    fn secure(&self, stream: TcpStream, peer: &Peer, timeout: Duration) -> Result<Stream, AttemptError> {
-        let Way::Tls { config, name } = &self.way else { return Ok(Stream::Tcp(stream)) };
+    fn start_tls_if_configured(
+        &self,
+        stream: TcpStream,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<Stream, AttemptError> {
+        let ServerTransport::Tls { config, name } = &self.way else { return Ok(Stream::Tcp(stream)) };
         let secured = Stream::tls(stream, Arc::clone(config), name.clone(), timeout);
-        secured.map_err(|error| match distrust(&error) {
+        secured.map_err(|error| match explain_tls_error(&error) {
             Some(reason) => {
                 AttemptError::Permanent(ConnectionError::Distrust { server: peer.clone(), reason })
             }
@@ -277,40 +305,43 @@ impl Target {
     fn addresses(&self) -> Result<Vec<SocketAddr>, AttemptError> {
         let hints =
             dns_lookup::AddrInfoHints { socktype: dns_lookup::SockType::Stream.into(), ..Default::default() };
-        let unknown = |reason: String| ConnectionError::Unknown {
-            host: self.host.clone(),
-            port: self.port.clone(),
-            reason,
-        };
 
-        let look_up = |host| dns_lookup::getaddrinfo(Some(host), Some(&self.port), Some(hints));
-        // If the default host name `coordinatool` does not exist, `instead_of` returns 127.0.0.1.
-        let found = look_up(&self.host).or_else(|error| match instead_of(&self.host, error.error_num()) {
-            Some(host) => look_up(host),
-            None => Err(error),
-        });
-        let found = found.map_err(|error| {
-            let again = matches!(error.kind(), dns_lookup::LookupErrorKind::Again);
-            let error = unknown(io::Error::from(error).to_string());
-            if again { AttemptError::Transient(error.to_string()) } else { AttemptError::Permanent(error) }
+        // If the default host name `coordinatool` does not exist, the fallback is this host.
+        let mut result = dns_lookup::getaddrinfo(Some(&self.host), Some(&self.port), Some(hints));
+        if let Err(error) = &result
+            && let Some(fallback) = instead_of(&self.host, error.error_num())
+        {
+            result = dns_lookup::getaddrinfo(Some(fallback), Some(&self.port), Some(hints));
+        }
+
+        let found = result.map_err(|error| {
+            let is_temporary = matches!(error.kind(), dns_lookup::LookupErrorKind::Again);
+            let error = self.resolve_error(io::Error::from(error).to_string());
+            if is_temporary {
+                AttemptError::Transient(error.to_string())
+            } else {
+                AttemptError::Permanent(error)
+            }
         })?;
 
         let addresses: Vec<SocketAddr> = found.filter_map(Result::ok).map(|info| info.sockaddr).collect();
         if addresses.is_empty() {
-            return Err(AttemptError::Permanent(unknown("the name has no address".to_owned())));
+            return Err(AttemptError::Permanent(self.resolve_error("the name has no address".to_owned())));
         }
         Ok(addresses)
+    }
+
+    fn resolve_error(&self, reason: String) -> ConnectionError {
+        ConnectionError::Unknown { host: self.host.clone(), port: self.port.clone(), reason }
     }
 }
 
 impl Connection {
-    /// Sends `ehlo` on a new stream, and returns the connection if the server accepts it. `handshake_timeout`
-    /// applies to the reply to `ehlo`, and `reply_timeout` to writes and to later replies.
+    /// Sends the greeting `ehlo` on a new stream, and returns the connection if the server accepts it.
     fn handshake(
         stream: Stream,
         peer: Peer,
-        reply_timeout: Duration,
-        handshake_timeout: Duration,
+        timeouts: StepTimeouts,
         ehlo: &Ehlo,
     ) -> Result<Self, AttemptError> {
         let limits = Limits { message_bytes: MAX_RESPONSE_BYTES, ..Limits::default() };
@@ -319,16 +350,18 @@ impl Connection {
             peer,
             decoder: Decoder::new(limits),
             buffer: vec![0; READ_BUFFER_BYTES],
-            reply_timeout,
+            reply_timeout: timeouts.reply,
         };
+
+        // This sets the write timeout and the socket options.
         connection
             .stream
-            .prepare(reply_timeout)
-            .map_err(|error| AttemptError::Transient(connection.io(error).to_string()))?;
+            .prepare(timeouts.reply)
+            .map_err(|error| AttemptError::Transient(connection.classify_io_error(error).to_string()))?;
 
         let mut message = Vec::new();
         write_ehlo(ehlo, &mut message);
-        match connection.send(&message).and_then(|()| connection.receive(Some(handshake_timeout))) {
+        match connection.send(&message).and_then(|()| connection.receive(Some(timeouts.handshake))) {
             Ok(reply) => connection.check_ehlo_reply(&reply).map(|()| connection),
             // Another protocol or a rejected certificate does not go away by waiting.
             Err(error @ (ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. })) => {
@@ -359,13 +392,13 @@ impl Connection {
     }
 
     /// Returns the timeout for a pending reply.
-    pub fn patience(&self) -> Duration {
+    pub(crate) fn reply_timeout(&self) -> Duration {
         self.reply_timeout
     }
 
-    fn io(&self, error: io::Error) -> ConnectionError {
+    fn classify_io_error(&self, error: io::Error) -> ConnectionError {
         let server = self.peer.clone();
-        if let Some(reason) = distrust(&error) {
+        if let Some(reason) = explain_tls_error(&error) {
             return ConnectionError::Distrust { server, reason };
         }
         match error.kind() {
@@ -386,8 +419,8 @@ impl Connection {
     /// # Errors
     /// Fails if the connection is broken or the write times out.
     pub fn send(&mut self, message: &[u8]) -> Result<(), ConnectionError> {
-        debug(message, "to", &self.peer);
-        self.stream.write_all(message).map_err(|error| self.io(error))
+        log_message(message, "to", &self.peer);
+        self.stream.write_all(message).map_err(|error| self.classify_io_error(error))
     }
 
     /// Returns the bytes of the next reply. `timeout` is the timeout for each read; `None` waits forever.
@@ -395,11 +428,11 @@ impl Connection {
     /// # Errors
     /// Fails if the connection closes, a read times out, or the data is not JSON.
     pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Vec<u8>, ConnectionError> {
-        self.stream.set_read_timeout(timeout).map_err(|error| self.io(error))?;
+        self.stream.set_read_timeout(timeout).map_err(|error| self.classify_io_error(error))?;
         loop {
             match self.decoder.next_object() {
                 Ok(Some(object)) => {
-                    debug(object, "from", &self.peer);
+                    log_message(object, "from", &self.peer);
                     return Ok(object.to_vec());
                 }
                 Ok(None) => self.read_more(timeout)?,
@@ -425,14 +458,14 @@ impl Connection {
                 (io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut, Some(timeout)) => {
                     Err(ConnectionError::Silent { server: self.peer.clone(), seconds: timeout.as_secs() })
                 }
-                _ => Err(self.io(error)),
+                _ => Err(self.classify_io_error(error)),
             },
         }
     }
 }
 
 /// Logs the start of a message at debug level.
-fn debug(message: &[u8], direction: &str, peer: &Peer) {
+fn log_message(message: &[u8], direction: &str, peer: &Peer) {
     const MAX_LOGGED_BYTES: usize = 2000;
     if tracing::enabled!(tracing::Level::DEBUG) {
         let shown = String::from_utf8_lossy(&message[..message.len().min(MAX_LOGGED_BYTES)]);

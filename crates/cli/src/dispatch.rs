@@ -10,7 +10,7 @@ use crate::outcome::exit_code;
 use crate::{complete, doctor, external, files, hsm, psk, status};
 
 /// Runs the command, prints any error, and returns the exit code. For the commands of the mover and the
-/// policy engine, `external::run` replaces this process with that program, and returns only if it cannot.
+/// policy engine, `external::exec` replaces this process with that program, and returns only if it cannot.
 pub(crate) fn run(command: Command) -> ExitCode {
     match command {
         Command::Status(options) => exit_code(status::run(&options)),
@@ -22,8 +22,10 @@ pub(crate) fn run(command: Command) -> ExitCode {
         Command::Psk(command) => psk::run(&command),
         Command::Completion(options) => complete::run(&options),
 
-        Command::Copy(CopyVerb::Mover(_)) => external::run(external::MOVER),
-        Command::Copy(CopyVerb::PolicyEngine(_)) | Command::Data(_) => external::run(external::POLICY_ENGINE),
+        Command::Copy(CopyVerb::Mover(_)) => external::exec(external::MOVER),
+        Command::Copy(CopyVerb::PolicyEngine(_)) | Command::Data(_) => {
+            external::exec(external::POLICY_ENGINE)
+        }
 
         #[cfg(feature = "ha")]
         Command::Ha(options) => ha::run(options, complete::script),

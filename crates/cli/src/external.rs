@@ -20,7 +20,7 @@ pub(crate) fn path(name: &str) -> PathBuf {
 }
 
 /// Replaces this process with the program `name`, which gets the same arguments.
-pub(crate) fn run(name: &str) -> ExitCode {
+pub(crate) fn exec(name: &str) -> ExitCode {
     let error = Command::new(path(name)).args(std::env::args_os().skip(1)).exec();
     print_error(&format!("cannot run {name}: {error}; use this command on a node where {name} is installed"));
     ExitCode::FAILURE

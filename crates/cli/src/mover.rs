@@ -14,6 +14,9 @@ use super::connection::{Connection, ConnectionError};
 use super::output::Output;
 use super::settings::Settings;
 
+/// How much of an unexpected reply the error shows.
+const MAX_QUOTED_CHARS: usize = 200;
+
 /// The reason why the fake mover stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum MoverError {
@@ -53,36 +56,41 @@ pub fn run(
     max_replies: Option<u32>,
     output: &mut Output<impl Write>,
 ) -> Result<(), MoverError> {
-    let recv = recv_message(settings);
-    connection.send(&recv)?;
+    let ask_for_work = recv_message(settings);
+    connection.send(&ask_for_work)?;
 
     // Replies of every kind count, not only those with requests.
-    let mut remaining = max_replies;
-    while remaining != Some(0) {
-        remaining = remaining.map(|remaining| remaining - 1);
-        let reply = connection.receive(None)?;
+    let mut reply_count: u64 = 0;
+    while max_replies.is_none_or(|max| reply_count < max.into()) {
+        reply_count += 1;
+        // The server replies only when it has work, which can take any time.
+        let no_timeout = None;
+        let reply = connection.receive(no_timeout)?;
         let value: Value =
             serde_json::from_slice(&reply).map_err(|error| MoverError::Unexpected(error.to_string()))?;
 
+        // Like the C client, print every known kind of reply. Only `recv` carries requests.
         let Some(command @ ("status" | "done" | "queue" | "recv")) = value["command"].as_str() else {
-            return Err(MoverError::Unexpected(String::from_utf8_lossy(&reply).chars().take(200).collect()));
+            return Err(MoverError::Unexpected(
+                String::from_utf8_lossy(&reply).chars().take(MAX_QUOTED_CHARS).collect(),
+            ));
         };
         show(command, &reply, output)?;
         if command != "recv" {
             continue;
         }
 
-        let keys = match request_keys(&value) {
-            Ok(keys) => keys,
+        let request_ids = match request_keys(&value) {
+            Ok(request_ids) => request_ids,
             Err(missing) => {
                 output.text(&format!("{missing}\n"))?;
                 return Err(MoverError::Unusable);
             }
         };
         if reports_success {
-            send_done(connection, &keys)?;
+            send_done(connection, &request_ids)?;
         }
-        connection.send(&recv)?;
+        connection.send(&ask_for_work)?;
     }
     Ok(())
 }
@@ -97,8 +105,8 @@ fn recv_message(settings: &Settings) -> Vec<u8> {
     message
 }
 
-fn send_done(connection: &mut Connection, keys: &[(u64, Fid)]) -> Result<(), ConnectionError> {
-    for &(cookie, data_fid) in keys {
+fn send_done(connection: &mut Connection, request_ids: &[(u64, Fid)]) -> Result<(), ConnectionError> {
+    for &(cookie, data_fid) in request_ids {
         let mut message = Vec::new();
         write_done(cookie, data_fid, 0, &mut message);
         connection.send(&message)?;

@@ -93,7 +93,7 @@ impl Summary {
     }
 
     /// Returns the request to queue for `record`, or counts the record as skipped.
-    fn classify(&mut self, record: Record) -> Option<ActionItem> {
+    fn item_or_count_skipped(&mut self, record: Record) -> Option<ActionItem> {
         let Record { mut item, data, state } = record;
         match state {
             _ if item.action == Action::Cancel => self.cancels += 1,
@@ -153,13 +153,13 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Input> 
 struct PendingMessage {
     items: u64,
     /// The file system that the input names for these requests.
-    listed: Option<Box<str>>,
+    listed_fsname: Option<Box<str>>,
 }
 
 /// A message that is being built. All its requests belong to one file system.
 struct Message {
     writer: QueueWriter,
-    listed: Option<Box<str>>,
+    listed_fsname: Option<Box<str>>,
 }
 
 /// The message that is being built, if there is one, and its bytes so far.
@@ -178,7 +178,7 @@ pub struct Queuer<'a> {
     connection: Option<Connection>,
     pending: VecDeque<PendingMessage>,
     /// The file systems in the input that the server does not serve.
-    others: BTreeSet<Box<str>>,
+    unserved_file_systems: BTreeSet<Box<str>>,
     /// When the progress line was last written. `None` if standard error is not a terminal.
     progress: Option<Instant>,
     progress_shown: bool,
@@ -200,7 +200,7 @@ impl<'a> Queuer<'a> {
             fsname,
             connection: None,
             pending: VecDeque::new(),
-            others: BTreeSet::new(),
+            unserved_file_systems: BTreeSet::new(),
             progress,
             progress_shown: false,
             summary: Summary::default(),
@@ -243,51 +243,58 @@ impl<'a> Queuer<'a> {
                 Ok(Input::TooLong) => self.bad_line(number, &format!("longer than {MAX_LINE_BYTES} bytes")),
                 Ok(Input::Line) => match parser.read(&line) {
                     Ok((Line::Empty, _)) => {}
-                    Ok((Line::Record(record), listed)) => self.add(*record, listed, &mut outgoing)?,
+                    Ok((Line::Record(record), listed_fsname)) => {
+                        self.add_record(*record, listed_fsname, &mut outgoing)?
+                    }
                     Err(error) => self.bad_line(number, &error.to_string()),
                 },
                 // The requests that were read before the error are still submitted.
-                Err(error) => return self.flush(&mut outgoing).and(Err(QueueError::Input(error))),
+                Err(error) => return self.send_message(&mut outgoing).and(Err(QueueError::Input(error))),
             }
         }
-        self.flush(&mut outgoing)
+        self.send_message(&mut outgoing)
     }
 
-    /// Adds a record to the next message, or counts it as skipped. `listed` is the file system that the input
-    /// names for it. Sends the message when it is full, and before a record for another file system, which
-    /// may connect and wait for replies.
-    fn add(
+    /// Adds a record to the next message, or counts it as skipped. `listed_fsname` is the file system that
+    /// the input names for it. Sends the message when it is full, and before a record for another file
+    /// system, which may connect and wait for replies.
+    fn add_record(
         &mut self,
         record: Record,
-        listed: Option<&str>,
+        listed_fsname: Option<&str>,
         outgoing: &mut Outgoing,
     ) -> Result<(), QueueError> {
-        let Some(item) = self.summary.classify(record) else { return Ok(()) };
-        if listed.is_some_and(|name| self.is_other_file_system(name)) {
+        let Some(item) = self.summary.item_or_count_skipped(record) else { return Ok(()) };
+        if listed_fsname.is_some_and(|name| self.is_other_file_system(name)) {
             self.summary.elsewhere += 1;
             return Ok(());
         }
 
         // A message names one file system.
-        if outgoing.message.as_ref().is_some_and(|message| message.listed.as_deref() != listed) {
-            self.flush(outgoing)?;
+        if outgoing.message.as_ref().is_some_and(|message| message.listed_fsname.as_deref() != listed_fsname)
+        {
+            self.send_message(outgoing)?;
         }
         let Message { writer, .. } = outgoing.message.get_or_insert_with(|| Message {
-            writer: QueueWriter::begin(self.fsname.or(listed), &mut outgoing.bytes),
-            listed: listed.map(Into::into),
+            // `--fsname` takes precedence over the name in the input.
+            writer: QueueWriter::begin(self.fsname.or(listed_fsname), &mut outgoing.bytes),
+            listed_fsname: listed_fsname.map(Into::into),
         });
         writer.item(&item, &mut outgoing.bytes);
 
         if writer.len() >= ITEMS || outgoing.bytes.len() >= MESSAGE_BYTES {
-            self.flush(outgoing)?;
+            self.send_message(outgoing)?;
         }
         Ok(())
     }
 
-    /// Returns whether the server does not serve the file system `listed`. Submitting its requests would
-    /// apply them to unrelated files that have the same FIDs.
-    fn is_other_file_system(&self, listed: &str) -> bool {
-        self.fsname.map_or_else(|| self.others.contains(listed), |wanted| wanted != listed)
+    /// Returns whether the server does not serve the file system `listed_fsname`. Submitting its requests
+    /// would apply them to unrelated files that have the same FIDs.
+    fn is_other_file_system(&self, listed_fsname: &str) -> bool {
+        self.fsname.map_or_else(
+            || self.unserved_file_systems.contains(listed_fsname),
+            |wanted| wanted != listed_fsname,
+        )
     }
 
     fn bad_line(&mut self, number: u64, error: &str) {
@@ -303,9 +310,9 @@ impl<'a> Queuer<'a> {
     }
 
     /// Sends a message. Waits for replies first if too many are pending.
-    fn flush(&mut self, outgoing: &mut Outgoing) -> Result<(), QueueError> {
+    fn send_message(&mut self, outgoing: &mut Outgoing) -> Result<(), QueueError> {
         let Outgoing { message, bytes } = outgoing;
-        let Some(Message { writer, listed }) = message.take() else { return Ok(()) };
+        let Some(Message { writer, listed_fsname }) = message.take() else { return Ok(()) };
         let items = u64::try_from(writer.len()).unwrap_or(u64::MAX);
         writer.end(bytes);
 
@@ -321,7 +328,7 @@ impl<'a> Queuer<'a> {
         let sent = connection.send(bytes);
         bytes.clear();
         self.summary.sent += items;
-        self.pending.push_back(PendingMessage { items, listed });
+        self.pending.push_back(PendingMessage { items, listed_fsname });
         sent?;
         self.show_progress();
         Ok(())
@@ -335,10 +342,10 @@ impl<'a> Queuer<'a> {
             return Ok(());
         }
         let Some(connection) = &mut self.connection else { return Ok(()) };
-        let reply = connection.receive(Some(connection.patience()))?;
+        let reply = connection.receive(Some(connection.reply_timeout()))?;
 
         // Replies arrive in the order of the messages.
-        let Some(PendingMessage { items, listed }) = self.pending.pop_front() else { return Ok(()) };
+        let Some(PendingMessage { items, listed_fsname }) = self.pending.pop_front() else { return Ok(()) };
         let (enqueued, skipped, failure) = match parse_reply(&reply) {
             Ok(ServerMessage::Queue { enqueued, skipped, failure }) => (enqueued, skipped, failure),
             Ok(other) => return Err(QueueError::Answer(format!("{other:?}"))),
@@ -348,11 +355,13 @@ impl<'a> Queuer<'a> {
         // A listing can cover several file systems. Without `--fsname`, those of other servers are no
         // failure.
         let is_bad_fsname = failure.as_ref().is_some_and(|failure| failure.error == BAD_FSNAME);
-        if is_bad_fsname && self.fsname.is_none() && listed.is_some() {
+        if is_bad_fsname && self.fsname.is_none() && listed_fsname.is_some() {
+            // The requests count as skipped, so that `sent` still equals the number that the server
+            // processed.
             self.summary.sent -= items;
             self.summary.elsewhere += items;
             // Later records of this file system are not sent at all.
-            self.others.extend(listed);
+            self.unserved_file_systems.extend(listed_fsname);
             return Ok(());
         }
 
@@ -364,7 +373,8 @@ impl<'a> Queuer<'a> {
         let Some(failure) = failure else { return Ok(()) };
         self.summary.failure.get_or_insert_with(|| failure.clone());
         // `-EINVAL` means that the server could not parse some items and accepted the others.
-        if failure.status == -i64::from(libc::EINVAL) { Ok(()) } else { Err(QueueError::Stopped(failure)) }
+        let accepts_more = failure.status == -i64::from(libc::EINVAL);
+        if accepts_more { Ok(()) } else { Err(QueueError::Stopped(failure)) }
     }
 
     fn show_progress(&mut self) {

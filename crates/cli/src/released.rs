@@ -1,18 +1,24 @@
-//! Functions that earlier releases exported, and that the programs do not use.
+//! Names and functions that earlier releases exported, and that the programs do not use.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Subcommand;
 use coordinatool_cli_common::console::usage;
 
+use crate::connection::Connection;
 use crate::options::aliases;
 use crate::options::common::WithDaemon;
-use crate::options::files::FileCommand;
+use crate::options::files::{FileAction, FileCommand};
 use crate::options::program::Program;
 use crate::options::tree::{Command, PskCommand};
 use crate::outcome::CommandResult;
 use crate::{complete, dispatch, files, router};
+
+pub use crate::connection::ServerTransport as Way;
+pub use crate::hsm::selection::{resolve_fid as file, resolve_uid as user, url_query as query};
+pub use crate::settings::SettingsSource as Surroundings;
 
 /// Runs an older HSM verb. `args` starts with the program name.
 pub fn hsm_main(args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -46,6 +52,20 @@ pub fn run_file_verb(options: &aliases::Options) -> Option<CommandResult> {
         Command::File(WithDaemon { command: FileCommand::Explain(_), .. }) => None,
         Command::File(WithDaemon { daemon, command }) => Some(files::run(command, &daemon)),
         _ => None,
+    }
+}
+
+impl Connection {
+    /// Returns the timeout for a pending reply.
+    pub fn patience(&self) -> Duration {
+        self.reply_timeout()
+    }
+}
+
+impl FileAction {
+    /// Returns the action's verb and its past participle, for messages.
+    pub fn words(self) -> (&'static str, &'static str) {
+        (self.verb(), self.past_participle())
     }
 }
 

@@ -79,7 +79,7 @@ impl Default for Settings {
 }
 
 /// Access to environment variables and files, which tests replace.
-pub trait Surroundings {
+pub trait SettingsSource {
     /// Returns the value of an environment variable.
     fn variable(&self, name: &str) -> Option<OsString>;
     /// Reads a file of at most [`MAX_FILE`] bytes.
@@ -90,9 +90,9 @@ pub trait Surroundings {
 }
 
 /// Reads the real environment variables and files.
-pub(crate) struct System;
+pub(crate) struct HostEnvironment;
 
-impl Surroundings for System {
+impl SettingsSource for HostEnvironment {
     fn variable(&self, name: &str) -> Option<OsString> {
         std::env::var_os(name)
     }
@@ -110,29 +110,29 @@ impl Settings {
     /// default file may be missing.
     pub fn resolve(
         options: &Options,
-        surroundings: &dyn Surroundings,
+        source: &dyn SettingsSource,
         warnings: &mut Vec<Problem>,
     ) -> Result<Self, Problem> {
         // Each source overrides the ones before it.
         let mut settings = Self::default();
-        let (path, is_chosen) = file_path(options, surroundings)?;
-        match surroundings.file(&path) {
+        let ConfigFile { path, is_default } = config_file(options, source)?;
+        match source.file(&path) {
             Ok(content) => settings.read_file(&path, &content, warnings)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_chosen => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound && is_default => {}
             Err(error) => {
                 return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
             }
         }
 
-        settings.read_environment(surroundings)?;
+        settings.read_environment(source)?;
         settings.apply_options(options);
         Ok(settings)
     }
 
-    fn read_environment(&mut self, surroundings: &dyn Surroundings) -> Result<(), Problem> {
+    fn read_environment(&mut self, source: &dyn SettingsSource) -> Result<(), Problem> {
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
             let Some(name) = key.env else { continue };
-            let Some(value) = surroundings.variable(name) else { continue };
+            let Some(value) = source.variable(name) else { continue };
             self.set(key.name, &text(name, value)?).map_err(|error| Problem::at(name, error.to_string()))?;
         }
         Ok(())
@@ -195,27 +195,29 @@ impl Settings {
     }
 }
 
-/// Returns the path of the configuration file, and whether the user chose it.
-pub(crate) fn file_path(
-    options: &Options,
-    surroundings: &dyn Surroundings,
-) -> Result<(String, bool), Problem> {
-    Ok(match (&options.config, surroundings.variable(CONF_ENV)) {
-        (Some(path), _) => (path.clone(), true),
-        (None, Some(path)) => (text(CONF_ENV, path)?, true),
-        (None, None) => (DEFAULT_PATH.to_owned(), false),
+pub(crate) struct ConfigFile {
+    pub path: String,
+    /// False if an option or the environment names the file.
+    pub is_default: bool,
+}
+
+pub(crate) fn config_file(options: &Options, source: &dyn SettingsSource) -> Result<ConfigFile, Problem> {
+    Ok(match (&options.config, source.variable(CONF_ENV)) {
+        (Some(path), _) => ConfigFile { path: path.clone(), is_default: false },
+        (None, Some(path)) => ConfigFile { path: text(CONF_ENV, path)?, is_default: false },
+        (None, None) => ConfigFile { path: DEFAULT_PATH.to_owned(), is_default: true },
     })
 }
 
 /// Returns the value of one of the daemon's keys, if the configuration file is readable and sets it.
-pub(crate) fn daemon_value(options: &Options, surroundings: &dyn Surroundings, name: &str) -> Option<String> {
-    values(options, surroundings, name).pop()
+pub(crate) fn daemon_value(options: &Options, source: &dyn SettingsSource, name: &str) -> Option<String> {
+    values(options, source, name).pop()
 }
 
 /// Returns the values of all lines with the key `name`, or none if the configuration file is not readable.
-pub(crate) fn values(options: &Options, surroundings: &dyn Surroundings, name: &str) -> Vec<String> {
-    let Ok((path, _)) = file_path(options, surroundings) else { return Vec::new() };
-    let content = surroundings.file(&path).unwrap_or_default();
+pub(crate) fn values(options: &Options, source: &dyn SettingsSource, name: &str) -> Vec<String> {
+    let Ok(ConfigFile { path, .. }) = config_file(options, source) else { return Vec::new() };
+    let content = source.file(&path).unwrap_or_default();
 
     let mut found = Vec::new();
     for line in lines(&decode(&content)) {
@@ -247,7 +249,7 @@ mod tests {
         files: Vec<(&'static str, &'static str)>,
     }
 
-    impl Surroundings for FakeSurroundings {
+    impl SettingsSource for FakeSurroundings {
         fn variable(&self, name: &str) -> Option<OsString> {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into())
         }

@@ -11,6 +11,7 @@ use coordinatool_cli_common::daemons::{ENABLED, enabled_instances, sockets};
 use coordinatool_cli_common::table::{columns, folded, screen};
 use coordinatool_cli_common::text::one_line;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
+use coordinatool_policy_core::alerts::Severity as PolicySeverity;
 use coordinatool_policy_core::status::Status as PolicyStatus;
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ use crate::options::tree::OverviewOptions;
 use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
 use crate::output::status::render_status;
 use crate::policy_engines;
-use crate::settings::System;
+use crate::settings::HostEnvironment;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -96,13 +97,15 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
     // A host without a daemon shows the daemons that its configuration lists.
     let mut is_remote = options.remote.server.is_some();
     if daemons.is_empty()
-        && let Some(listed) = which_daemon::listed_api(&options.place, options.remote.certificate.as_deref())
+        && let Some(configured_hosts) =
+            which_daemon::api_of_configured_hosts(&options.place, options.remote.certificate.as_deref())
     {
-        daemons.push(listed);
+        daemons.push(configured_hosts);
         is_remote = true;
     }
 
     for api in daemons {
+        // During a takeover, the query waits a short time for the new active daemon.
         match with_timeout(query_status(&api, STATUS_TAKEOVER_TIMEOUT)).await {
             Ok(status) => report.hsm.push(status),
             // A remote host that does not offer this API counts as having no daemon.
@@ -174,14 +177,16 @@ fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<String>) -> Result<Vec<A
     if daemon.remote.server.is_some() || daemon.place.socket.is_some() || daemon.place.fs.is_some() {
         return Ok(vec![which_daemon::selected_api(daemon, &[])?]);
     }
-    let sockets = match which_daemon::settings(&daemon.place, &System)?.api_socket {
+    let sockets = match which_daemon::settings(&daemon.place, &HostEnvironment)?.api_socket {
         Some(socket) if socket.eq_ignore_ascii_case("none") => Vec::new(),
         Some(socket) => vec![socket.into()],
         None => local_daemons(Path::new(DIRECTORY), Path::new(ENABLED), errors),
     };
     let certificate = &daemon.remote.certificate;
     Ok(match sockets.as_slice() {
-        [only] => vec![which_daemon::api_at(only.clone(), &daemon.place, certificate.as_deref())],
+        [only] => {
+            vec![which_daemon::api_of_socket_and_peers(only.clone(), &daemon.place, certificate.as_deref())]
+        }
         // The configuration's list of hosts belongs to only one of these daemons.
         _ => sockets.into_iter().map(|socket| Api::hsm(Some(socket), None, certificate.clone())).collect(),
     })
@@ -234,7 +239,10 @@ impl Report {
 fn render_policy(status: &PolicyStatus) -> String {
     const INDENT: usize = 4;
     let mut lines = vec![format!("{}: {}", status.engine.fsname, status.describe_headline())];
-    lines.extend(status.alerts.iter().map(|alert| format!("{} {}", alert.severity.label(), alert.message)));
+    for alert in &status.alerts {
+        let severity = PolicySeverity::from(alert.common.severity);
+        lines.push(format!("{} {}", severity.label(), alert.common.text));
+    }
     lines.push(format!(
         "The engine is {}. For the rules, run `ctool policy status`.",
         status.describe_engine()

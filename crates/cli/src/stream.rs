@@ -21,7 +21,7 @@ impl Stream {
     /// Performs the TLS handshake. `timeout` is the timeout for each read and write.
     ///
     /// # Errors
-    /// Fails on a socket error, or on a TLS error that [`distrust`] can explain.
+    /// Fails on a socket error, or on a TLS error that [`explain_tls_error`] can explain.
     pub fn tls(
         stream: TcpStream,
         config: Arc<ClientConfig>,
@@ -114,8 +114,10 @@ impl Write for Stream {
     }
 }
 
+pub use self::explain_tls_error as distrust;
+
 /// Returns an explanation if `error` is a TLS error, such as a certificate that either side rejected.
-pub fn distrust(error: &io::Error) -> Option<String> {
+pub fn explain_tls_error(error: &io::Error) -> Option<String> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     Some(coordinatool_tls::mover::explain(inner))
 }

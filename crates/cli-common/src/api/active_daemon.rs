@@ -58,17 +58,26 @@ struct FailoverStatus {
 
 /// Why no daemon served a request in one pass through the hosts.
 #[derive(Debug, Default)]
-struct Round {
+struct RoundFailures {
     /// The message of the first daemon that is a standby or is stopping.
-    rejection: Option<String>,
-    advice: Option<RunElsewhere>,
+    first_rejection: Option<String>,
+    unreachable_active: Option<ActiveDaemonUnreachable>,
     errors: Vec<ApiError>,
+}
+
+/// The result of sending a request to one daemon.
+enum Delivery {
+    Response(Response<Incoming>),
+    /// The request is a query or had no effect, so it may go to another daemon.
+    SafeToRepeat(ApiError),
+    /// The connection was lost after a command was sent.
+    MayHaveExecuted(ApiError),
 }
 
 /// This client has no way to connect to the active daemon.
 #[derive(Debug, thiserror::Error)]
 #[error("run this command on {} ({obstacle})", one_line(active))]
-struct RunElsewhere {
+struct ActiveDaemonUnreachable {
     active: String,
     obstacle: RedirectError,
 }
@@ -104,12 +113,12 @@ impl Daemons {
         let started = Instant::now();
         let mut has_announced = false;
         loop {
-            let mut round = Round::default();
-            if let Some(response) = self.try_each(request, &mut round).await? {
+            let mut failures = RoundFailures::default();
+            if let Some(response) = self.try_each(request, &mut failures).await? {
                 return Ok(response);
             }
-            if !round.may_succeed_later() || started.elapsed() >= self.takeover_timeout {
-                return Err(round.into_failure());
+            if !failures.may_succeed_later() || started.elapsed() >= self.takeover_timeout {
+                return Err(failures.into_failure());
             }
 
             if started.elapsed() >= NOTICE_DELAY && !has_announced {
@@ -124,15 +133,15 @@ impl Daemons {
     }
 
     /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent
-    /// again. `round` collects the reasons. A daemon that serves the request is stored as the last active
+    /// again. `failures` collects the reasons. A daemon that serves the request is stored as the last active
     /// one.
     async fn try_each(
         &self,
         request: &RepeatableRequest<'_>,
-        round: &mut Round,
+        failures: &mut RoundFailures,
     ) -> Result<Option<Response<Incoming>>, Failure> {
-        let mut known = self.most_likely_first();
-        let mut untried = VecDeque::from(known.clone());
+        let mut candidates = self.most_likely_first();
+        let mut untried = VecDeque::from(candidates.clone());
         let mut connecting = JoinSet::new();
         loop {
             // A host without power does not refuse a connection, so a slow attempt must not delay the next
@@ -142,28 +151,31 @@ impl Daemons {
             }
             let (stream, daemon) = match timeout(NEXT_HOST_DELAY, connecting.join_next()).await {
                 Err(_still_connecting) => continue,
+                // No connection attempt is left.
                 Ok(None) => return Ok(None),
                 Ok(Some(attempt)) => attempt.map_err(|error| ApiError::Lost(error.to_string()))?,
             };
 
-            // The `?` ends the round. An inner error is only recorded, and the next daemon is tried.
-            let response = match stream {
-                Ok(stream) => self.send_to(&daemon, stream, request).await?,
-                Err(error) => Err(error),
+            let delivery = match stream {
+                Ok(stream) => self.send_to(&daemon, stream, request).await,
+                Err(error) => Delivery::SafeToRepeat(error),
             };
 
-            match response {
-                Err(error) => round.errors.push(error),
-                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
-                    // The active daemon that a standby names is tried next. `known` prevents a loop of
-                    // redirects.
-                    let named = self.record_rejection(&daemon, request, response, round).await?;
-                    if let Some(active) = named.filter(|active| !known.contains(active)) {
-                        known.push(active.clone());
+            match delivery {
+                Delivery::MayHaveExecuted(error) => return Err(error.into()),
+                Delivery::SafeToRepeat(error) => failures.errors.push(error),
+                Delivery::Response(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
+                    // A standby may name the active daemon, which is then tried next. No daemon becomes a
+                    // candidate twice, so redirects cannot form a loop.
+                    let redirect = self.record_rejection(&daemon, request, response, failures).await?;
+                    if let Some(active) = redirect
+                        && !candidates.contains(&active)
+                    {
+                        candidates.push(active.clone());
                         untried.push_front(active);
                     }
                 }
-                Ok(response) => {
+                Delivery::Response(response) => {
                     *self.last_active.lock().unwrap_or_else(PoisonError::into_inner) = Some(daemon);
                     return Ok(Some(response));
                 }
@@ -182,14 +194,14 @@ impl Daemons {
         daemons
     }
 
-    /// Records a response with the status 503 in `round`, and returns the active daemon that it names. Fails
-    /// if the request must not go to another daemon.
+    /// Records a response with the status 503 in `failures`, and returns the active daemon that it names.
+    /// Fails if the request must not go to another daemon.
     async fn record_rejection(
         &self,
         daemon: &Transport,
         request: &RepeatableRequest<'_>,
         response: Response<Incoming>,
-        round: &mut Round,
+        failures: &mut RoundFailures,
     ) -> Result<Option<Transport>, Failure> {
         let (head, body) = response.into_parts();
         let location = head.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
@@ -198,43 +210,47 @@ impl Daemons {
 
         let mut active = None;
         match failure.kind {
-            Some(ErrorKind::Standby) => match self.redirect(daemon, location).await {
-                Ok(named) => active = named,
-                Err(advice) => round.advice = Some(advice),
+            Some(ErrorKind::Standby) => match self.redirect_target(daemon, location).await {
+                Ok(target) => active = target,
+                Err(error) => failures.unreachable_active = Some(error),
             },
             // A daemon that is handing over may have executed a command without storing its result, so only a
             // query may be repeated.
             Some(ErrorKind::Stopping) if request.method == Method::GET => {}
+            // Any other 503 does not mean that another daemon is active.
             _ => return Err(failure),
         }
 
-        round.rejection.get_or_insert_with(|| failure.error.to_string());
+        failures.first_rejection.get_or_insert_with(|| failure.error.to_string());
         Ok(active)
     }
 
-    /// Sends the request on an open connection. After the inner error, the request may go to another daemon.
+    /// Sends the request on an open connection.
     async fn send_to(
         &self,
         daemon: &Transport,
         stream: Box<dyn Stream>,
         request: &RepeatableRequest<'_>,
-    ) -> Result<Result<Response<Incoming>, ApiError>, ApiError> {
+    ) -> Delivery {
         let RepeatableRequest { method, path, content_type, body } = request;
         let sending = send_on(stream, method.clone(), path, *content_type, body.clone());
-        match self.unless_replaced(daemon, sending).await {
-            Err(ApiError::Lost(cause)) if method != Method::GET => Err(ApiError::Lost(format!(
-                "{cause}; the command may have been executed, so check its result before you repeat it"
-            ))),
-            result => Ok(result),
+        match self.unless_taken_over(daemon, sending).await {
+            Ok(response) => Delivery::Response(response),
+            Err(ApiError::Lost(cause)) if method != Method::GET => {
+                Delivery::MayHaveExecuted(ApiError::Lost(format!(
+                    "{cause}; the command may have been executed, so check its result before you repeat it"
+                )))
+            }
+            Err(error) => Delivery::SafeToRepeat(error),
         }
     }
 
     /// Returns the active daemon that a standby has named, or `None` while no other daemon is active.
-    async fn redirect(
+    async fn redirect_target(
         &self,
         standby: &Transport,
         location: Option<&str>,
-    ) -> Result<Option<Transport>, RunElsewhere> {
+    ) -> Result<Option<Transport>, ActiveDaemonUnreachable> {
         let obstacle = match self.daemon_at(standby, location) {
             Ok(active) => return Ok(Some(active)),
             Err(obstacle) => obstacle,
@@ -243,7 +259,7 @@ impl Daemons {
         // During a takeover there is no address either, and waiting helps. So ask whether a daemon is active.
         match probe(standby).await {
             Some(Ok(FailoverStatus { name, active: Some(active), .. })) if active != name => {
-                Err(RunElsewhere { active, obstacle })
+                Err(ActiveDaemonUnreachable { active, obstacle })
             }
             _ => Ok(None),
         }
@@ -264,7 +280,7 @@ impl Daemons {
 
     /// Runs `work`, which waits for `daemon`, and abandons it if that daemon is silent and another one is
     /// serving. A connection to a daemon that hangs, or whose host has lost power, does not fail by itself.
-    pub(super) async fn unless_replaced<T>(
+    pub(super) async fn unless_taken_over<T>(
         &self,
         daemon: &Transport,
         work: impl Future<Output = Result<T, ApiError>>,
@@ -312,11 +328,13 @@ async fn probe(daemon: &Transport) -> Option<Result<FailoverStatus, ApiError>> {
     timeout(PROBE_INTERVAL, query).await.ok()
 }
 
-impl Round {
+impl RoundFailures {
     /// Returns whether a takeover may be in progress. A rejected certificate does not go away by waiting.
     fn may_succeed_later(&self) -> bool {
-        let is_distrust = |error: &ApiError| matches!(error, ApiError::Refused { .. });
-        self.rejection.is_some() && self.advice.is_none() && !self.errors.iter().any(is_distrust)
+        let is_certificate_error = |error: &ApiError| matches!(error, ApiError::Refused { .. });
+        self.first_rejection.is_some()
+            && self.unreachable_active.is_none()
+            && !self.errors.iter().any(is_certificate_error)
     }
 
     fn into_failure(self) -> Failure {
@@ -326,7 +344,7 @@ impl Round {
         } else {
             StatusCode::MISDIRECTED_REQUEST
         };
-        let Some(rejection) = self.rejection else { return combine(self.errors).into() };
+        let Some(rejection) = self.first_rejection else { return combine(self.errors).into() };
 
         let causes = self.errors.into_iter().map(|error| match error {
             ApiError::NoManager { socket, why } | ApiError::Forbidden { socket, why } => {
@@ -335,7 +353,7 @@ impl Round {
             ApiError::Lost(cause) => format!("lost the connection to a daemon: {cause}"),
             error => error.to_string(),
         });
-        let advice = self.advice.map(|advice| advice.to_string());
+        let advice = self.unreachable_active.map(|error| error.to_string());
         let parts: Vec<String> = [rejection].into_iter().chain(causes).chain(advice).collect();
         let error = ApiError::Refused { status, errors: vec![parts.join("; ")] };
         Failure { error, kind: Some(ErrorKind::Standby), denied_operation: None }

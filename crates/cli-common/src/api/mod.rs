@@ -172,14 +172,14 @@ impl Api {
 
     /// Runs `work`, which waits for the server that last responded, and abandons it if another daemon takes
     /// over.
-    async fn unless_replaced<T>(
+    async fn unless_taken_over<T>(
         &self,
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
         if let Servers::Daemons(daemons) = &self.0
             && let Some(daemon) = daemons.last_active()
         {
-            return daemons.unless_replaced(&daemon, work).await;
+            return daemons.unless_taken_over(&daemon, work).await;
         }
         work.await
     }
@@ -204,7 +204,7 @@ impl Api {
         };
 
         let sending = server.send_body(Method::POST, path, Some("text/plain"), StreamedBody(parts));
-        let response = self.unless_replaced(sending).await?;
+        let response = self.unless_taken_over(sending).await?;
 
         let status = response.status();
         let body = read_body(response.into_body(), MAX_RESPONSE_BYTES).await;
@@ -246,7 +246,7 @@ impl Api {
             let text = read_body(body, MAX_LINE_BYTES).await.unwrap_or_default();
             return Err(parse_rejection(status, &text).error);
         }
-        self.unless_replaced(read_lines(body, each)).await
+        self.unless_taken_over(read_lines(body, each)).await
     }
 }
 
@@ -256,26 +256,29 @@ async fn read_lines(
     mut body: Incoming,
     each: &mut dyn FnMut(&str) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
-    let mut rest: Vec<u8> = Vec::new();
+    let mut unfinished: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| ApiError::Lost(error.to_string()))?;
+        // A frame without data holds HTTP trailers.
         let Ok(data) = frame.into_data() else { continue };
-        rest.extend_from_slice(&data);
+        unfinished.extend_from_slice(&data);
 
-        // A frame can end in the middle of a line, which then waits in `rest` for the next frame.
-        let mut begin = 0;
-        while let Some(length) = memchr::memchr(b'\n', &rest[begin..]) {
-            let line = String::from_utf8_lossy(&rest[begin..begin + length]);
-            begin += length + 1;
+        // A frame can end in the middle of a line, which then waits in `unfinished` for the next frame.
+        let mut line_start = 0;
+        while let Some(length) = memchr::memchr(b'\n', &unfinished[line_start..]) {
+            let line = String::from_utf8_lossy(&unfinished[line_start..line_start + length]);
+            line_start += length + 1;
             each(line.trim_end_matches('\r'))?;
         }
-        rest.drain(..begin);
+        unfinished.drain(..line_start);
 
-        if rest.len() > MAX_LINE_BYTES {
+        if unfinished.len() > MAX_LINE_BYTES {
             return Err(ApiError::Strange(format!("a line is longer than {MAX_LINE_BYTES} bytes")));
         }
     }
-    if rest.is_empty() { Ok(()) } else { each(&String::from_utf8_lossy(&rest)) }
+
+    // The last line may lack its line ending.
+    if unfinished.is_empty() { Ok(()) } else { each(&String::from_utf8_lossy(&unfinished)) }
 }
 
 /// A request body that is streamed from a channel.

@@ -61,29 +61,32 @@ impl Transport {
         request: &RepeatableRequest<'_>,
     ) -> Result<Response<Incoming>, ApiError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        let mut is_waiting = false;
+        let mut has_announced_wait = false;
         loop {
             let mut result = self.send(request).await;
-            let leader = result.as_ref().ok().and_then(|response| self.redirected(response));
+            let leader = result.as_ref().ok().and_then(|response| self.leader_in_redirect(response));
             if let Some(leader) = &leader {
                 result = leader.send(request).await;
             }
 
             // Retry only if the request cannot have changed anything, and an election can explain the
-            // failure.
-            let has_standbys = is_waiting || leader.is_some() || self.has_standbys();
+            // failure. A redirect, or a retry in an earlier pass, shows that there are several managers.
+            let was_redirected = leader.is_some();
+            let has_several_managers = has_announced_wait || was_redirected || self.has_standbys();
             let should_retry = match &result {
                 Ok(response) => is_without_leader(response),
-                Err(ApiError::NoManager { .. }) => leader.is_some(),
-                Err(ApiError::Lost(_)) => has_standbys && request.method == Method::GET,
+                // The standby has named a leader that has just failed.
+                Err(ApiError::NoManager { .. }) => was_redirected,
+                // A command may have been executed before the connection was lost.
+                Err(ApiError::Lost(_)) => has_several_managers && request.method == Method::GET,
                 Err(_) => false,
             };
             if !should_retry || Instant::now() >= deadline {
                 return result;
             }
 
-            if !is_waiting {
-                is_waiting = true;
+            if !has_announced_wait {
+                has_announced_wait = true;
                 let seconds = LEADER_TIMEOUT.as_secs();
                 print_error(&format!(
                     "no HA manager is the leader; waiting up to {seconds} s for an election"
@@ -102,7 +105,7 @@ impl Transport {
     }
 
     /// Returns the leader if `response` is a redirect from a standby.
-    fn redirected(&self, response: &Response<Incoming>) -> Option<Self> {
+    fn leader_in_redirect(&self, response: &Response<Incoming>) -> Option<Self> {
         let (Self::Remote(remote), StatusCode::TEMPORARY_REDIRECT) = (self, response.status()) else {
             return None;
         };

@@ -18,6 +18,9 @@ use crate::output::cert::CertificateInfo;
 /// Where agents, managers and the HSM daemon read their certificates by default.
 const TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
 
+/// The files of the certificate authority are `ca.crt` and `ca.key`.
+const AUTHORITY_NAME: &str = "ca";
+
 /// Runs a `cert` subcommand.
 pub fn run(command: &CertCommand) -> Outcome {
     match command {
@@ -54,6 +57,7 @@ fn issue(options: &Issue) -> Outcome {
         Ok(names) => names,
         Err(error) => return Outcome::usage(&error),
     };
+    // The further names and addresses of `--also` belong to one host.
     if names.len() > 1 && !options.also.is_empty() {
         return Outcome::usage("--also requires exactly one host");
     }
@@ -66,6 +70,8 @@ fn issue(options: &Issue) -> Outcome {
             ));
         }
     };
+
+    // etcd has its own CA, whose files must not replace those in the usual directory.
     let destination = if is_for_etcd(&options.dir) {
         "a separate directory on that host, such as /etc/coordinatool/etcd; do not replace the \
          certificates that the agents trust"
@@ -129,12 +135,12 @@ fn mentions_etcd(name: &str) -> bool {
 
 /// Describes the certificate `name` in `dir`. Fails if it cannot be loaded together with its key and the CA's
 /// certificate. Only `ca` may lack its key, and its certificate is then not read at all.
-fn inspect(dir: &Path, name: &str) -> Result<CertificateInfo> {
+fn describe_certificate(dir: &Path, name: &str) -> Result<CertificateInfo> {
     let paths = Paths::in_directory(dir, name);
     let mut info = CertificateInfo { name: name.to_owned(), ..CertificateInfo::default() };
 
     // A server has the CA's certificate without its key, and an identity cannot be loaded without a key.
-    if name == "ca" && !paths.key.exists() {
+    if name == AUTHORITY_NAME && !paths.key.exists() {
         info.role = Some("authority".to_owned());
         info.notes.push("ca.key is not in this directory".to_owned());
         return Ok(info);
@@ -143,17 +149,21 @@ fn inspect(dir: &Path, name: &str) -> Result<CertificateInfo> {
     let identity = Identity::load(&paths)?;
     let peer = identity.peer();
     info.role = Some(match &peer.role {
-        _ if name == "ca" => "authority".to_owned(),
+        _ if name == AUTHORITY_NAME => "authority".to_owned(),
         Some(role) => role.to_string(),
+        // Another authority has issued it without a role, or it has several roles.
         None => "none of ours".to_owned(),
     });
 
-    let until = identity.expires().and_then(|until| until.duration_since(SystemTime::UNIX_EPOCH).ok());
-    info.until = until.and_then(|until| i64::try_from(until.as_nanos()).ok());
-    info.also.extend(peer.dns_names.iter().filter(|other| *other != name).cloned());
-    info.also.extend(peer.addresses.iter().map(ToString::to_string));
+    info.expires_at_ns = identity.expires().and_then(nanoseconds_since_epoch);
+    info.other_names.extend(peer.dns_names.iter().filter(|other| *other != name).cloned());
+    info.other_names.extend(peer.addresses.iter().map(ToString::to_string));
     info.notes = identity.warnings(SystemTime::now());
     Ok(info)
+}
+
+fn nanoseconds_since_epoch(time: SystemTime) -> Option<i64> {
+    i64::try_from(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_nanos()).ok()
 }
 
 /// Runs `ctool cert show`: lists the certificates in `dir`. Fails if there are none or one cannot be loaded,
@@ -171,7 +181,7 @@ fn show(dir: &Path, json: bool) -> Outcome {
     let mut outcome = Outcome::Done;
     let mut certificates = Vec::new();
     for name in names {
-        match inspect(dir, &name) {
+        match describe_certificate(dir, &name) {
             Ok(info) => certificates.push(info),
             Err(error) => {
                 outcome = Outcome::Failed;

@@ -20,11 +20,13 @@ pub(crate) async fn run(api: &Api, command: ConfigCommand) -> Outcome {
         ConfigCommand::Show { json } => show(api, json).await,
         ConfigCommand::Diff { json } => diff(api, json).await,
         ConfigCommand::History { json } => history(api, json).await,
-        ConfigCommand::Pull(asking) => Ok(pull(api, asking).await),
-        ConfigCommand::Push(asking) => {
-            Ok(load_files(api, CommandRequest::at("reload", "configuration").with("force", true), asking)
-                .await)
-        }
+        ConfigCommand::Pull(confirm_options) => Ok(pull(api, confirm_options).await),
+        ConfigCommand::Push(confirm_options) => Ok(confirm_and_load_files(
+            api,
+            CommandRequest::at("reload", "configuration").with("force", true),
+            confirm_options,
+        )
+        .await),
     };
     result.unwrap_or_else(|failure| {
         match &failure.error {
@@ -74,55 +76,59 @@ async fn diff(api: &Api, json: bool) -> Result<Outcome, Failure> {
     Ok(if difference.changes.is_empty() { Outcome::Done } else { Outcome::Failed })
 }
 
-async fn pull(api: &Api, asking: ConfirmOptions) -> Outcome {
+async fn pull(api: &Api, confirm_options: ConfirmOptions) -> Outcome {
     // A standby's copy of the state can be a moment behind the leader. Without a leader, that copy is the
     // best source.
     let version = get::<History>(api, "config/history").await.ok().map(|history| history.number().0);
-    confirmation::confirm(
+    confirmation::prompt_and_submit(
         api,
         CommandRequest::at("config/pull", "configuration").with_some("version", version),
-        asking,
+        confirm_options,
     )
     .await
 }
 
 /// Runs `ha reload`.
-pub(crate) async fn reload(api: &Api, asking: ConfirmOptions) -> Outcome {
-    load_files(api, CommandRequest::at("reload", "configuration"), asking).await
+pub(crate) async fn reload(api: &Api, confirm_options: ConfirmOptions) -> Outcome {
+    confirm_and_load_files(api, CommandRequest::at("reload", "configuration"), confirm_options).await
 }
 
 /// Shows the changes that `request` would load, prompts, and submits it. With `--yes`, it submits without a
 /// preview, and with `--dry-run` it only shows the preview.
-async fn load_files(
+async fn confirm_and_load_files(
     api: &Api,
     request: CommandRequest,
-    ConfirmOptions { acting, yes }: ConfirmOptions,
+    ConfirmOptions { acting: change_options, yes }: ConfirmOptions,
 ) -> Outcome {
-    if yes && !acting.dry_run {
-        return submit_and_wait(api, &[request], &acting).await;
+    if yes && !change_options.dry_run {
+        return submit_and_wait(api, &[request], &change_options).await;
     }
 
-    let (json, preview) = match preview(api, &request).await {
+    let (raw_response, preview) = match preview(api, &request).await {
         Ok(preview) => preview,
         Err(failure) => {
             print_error(&failure.error.to_string());
             return Outcome::of_failure(&failure);
         }
     };
-    if !acting.json {
+
+    // With `--json`, only one result is printed: the preview in a dry run, and otherwise that of the reload.
+    if !change_options.json {
         preview.print();
-    } else if acting.dry_run {
-        say(&json.to_string());
+    } else if change_options.dry_run {
+        say(&raw_response.to_string());
     }
 
-    // With `--json` nothing has been printed yet, so even a reload without changes is submitted.
-    if acting.dry_run || (preview.difference.is_empty() && !acting.json) {
+    // Without changes the work is done, except with `--json`, which has not printed its result yet.
+    let has_reported_no_changes = preview.changes.is_empty() && !change_options.json;
+    if change_options.dry_run || has_reported_no_changes {
         return Outcome::Done;
     }
-    if !confirmation::prompt() {
+
+    if !confirmation::operator_confirms() {
         return Outcome::Usage;
     }
-    submit_and_wait(api, &[request], &acting).await
+    submit_and_wait(api, &[request], &change_options).await
 }
 
 /// Submits a reload as a dry run. Returns the response both as it was received and parsed.

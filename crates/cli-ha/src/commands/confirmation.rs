@@ -27,12 +27,12 @@ fn require_terminal(hint: &str) -> Result<(), Outcome> {
 async fn confirm_and_submit(
     api: &Api,
     request: CommandRequest,
-    asking: ConfirmOptions,
+    confirm_options: ConfirmOptions,
     hint: &str,
     prompt: impl Fn() -> bool,
 ) -> Outcome {
-    match preview_and_prompt(api, &request, &asking, hint, prompt).await {
-        Ok(()) => submit_and_wait(api, &[request], &asking.acting).await,
+    match preview_and_prompt(api, &request, &confirm_options, hint, prompt).await {
+        Ok(()) => submit_and_wait(api, &[request], &confirm_options.acting).await,
         Err(outcome) => outcome,
     }
 }
@@ -40,20 +40,22 @@ async fn confirm_and_submit(
 async fn preview_and_prompt(
     api: &Api,
     request: &CommandRequest,
-    asking: &ConfirmOptions,
+    confirm_options: &ConfirmOptions,
     hint: &str,
     prompt: impl Fn() -> bool,
 ) -> Result<(), Outcome> {
-    if asking.yes || asking.acting.dry_run {
+    if confirm_options.yes || confirm_options.acting.dry_run {
         return Ok(());
     }
     require_terminal(hint)?;
 
-    let consequences = submit_dry_run(api, request, &asking.acting).await?.consequences;
+    let consequences = submit_dry_run(api, request, &confirm_options.acting).await?.consequences;
     if consequences.is_empty() {
-        print_notice(&asking.acting, "would change nothing");
+        print_notice(&confirm_options.acting, "would change nothing");
     }
-    consequences.iter().for_each(|line| print_notice(&asking.acting, &format!("would: {}", one_line(line))));
+    consequences
+        .iter()
+        .for_each(|line| print_notice(&confirm_options.acting, &format!("would: {}", one_line(line))));
 
     if prompt() { Ok(()) } else { Err(Outcome::Usage) }
 }
@@ -62,14 +64,18 @@ async fn preview_and_prompt(
 pub(crate) async fn require_confirmation(
     api: &Api,
     request: &CommandRequest,
-    asking: &ConfirmOptions,
+    confirm_options: &ConfirmOptions,
 ) -> Result<(), Outcome> {
-    preview_and_prompt(api, request, asking, YES_HINT, prompt_to_continue).await
+    preview_and_prompt(api, request, confirm_options, YES_HINT, prompt_to_continue).await
 }
 
 /// Like [`require_confirmation`], and then submits the command.
-pub(crate) async fn confirm(api: &Api, request: CommandRequest, asking: ConfirmOptions) -> Outcome {
-    confirm_and_submit(api, request, asking, YES_HINT, prompt_to_continue).await
+pub(crate) async fn prompt_and_submit(
+    api: &Api,
+    request: CommandRequest,
+    confirm_options: ConfirmOptions,
+) -> Outcome {
+    confirm_and_submit(api, request, confirm_options, YES_HINT, prompt_to_continue).await
 }
 
 /// Prompts with `question` and returns whether the reply is in `accepted`. Prints `otherwise` if it is not.
@@ -93,15 +99,17 @@ fn prompt_to_continue() -> bool {
 }
 
 /// Prompts for confirmation. Returns false if there is no terminal.
-pub(crate) fn prompt() -> bool {
+pub(crate) fn operator_confirms() -> bool {
     require_terminal(YES_HINT).is_ok() && prompt_to_continue()
 }
 
 /// Runs `ha confirm-off`, with which the operator vouches that a host is powered off.
-pub(crate) async fn confirm_off(api: &Api, host: &str, asking: ConfirmOptions) -> Outcome {
+pub(crate) async fn confirm_off(api: &Api, host: &str, confirm_options: ConfirmOptions) -> Outcome {
     let hint = "if you have verified that the host is off, pass --yes-it-is-off";
-    confirm_and_submit(api, CommandRequest::host(host, "confirm_off"), asking, hint, || prompt_for_name(host))
-        .await
+    confirm_and_submit(api, CommandRequest::host(host, "confirm_off"), confirm_options, hint, || {
+        prompt_for_name(host)
+    })
+    .await
 }
 
 /// Warns about the risk of `confirm-off`, and returns whether the operator then types the host's name.
@@ -119,9 +127,15 @@ fn prompt_for_name(host: &str) -> bool {
 }
 
 /// Runs `ha takeover`: prompts, and makes this manager take control of all agents.
-pub(crate) async fn takeover(api: &Api, asking: ConfirmOptions) -> Outcome {
-    confirm_and_submit(api, CommandRequest::at("takeover", "cluster"), asking, YES_HINT, prompt_for_takeover)
-        .await
+pub(crate) async fn takeover(api: &Api, confirm_options: ConfirmOptions) -> Outcome {
+    confirm_and_submit(
+        api,
+        CommandRequest::at("takeover", "cluster"),
+        confirm_options,
+        YES_HINT,
+        prompt_for_takeover,
+    )
+    .await
 }
 
 fn prompt_for_takeover() -> bool {
@@ -135,9 +149,9 @@ fn prompt_for_takeover() -> bool {
 
 /// Runs `ha etcd detach` or `ha etcd attach` after a prompt.
 pub(crate) async fn etcd(api: &Api, command: EtcdCommand) -> Outcome {
-    let (path, asking) = match command {
-        EtcdCommand::Detach(asking) => ("etcd/detach", asking),
-        EtcdCommand::Attach(asking) => ("etcd/attach", asking),
+    let (path, confirm_options) = match command {
+        EtcdCommand::Detach(confirm_options) => ("etcd/detach", confirm_options),
+        EtcdCommand::Attach(confirm_options) => ("etcd/attach", confirm_options),
     };
-    confirm(api, CommandRequest::at(path, "cluster"), asking).await
+    prompt_and_submit(api, CommandRequest::at(path, "cluster"), confirm_options).await
 }

@@ -35,6 +35,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
         return Outcome::usage(format!("invalid host name {name:?}: it must not start with '-'"));
     }
 
+    // An `ldev.conf` on this host adds targets and failover hosts to those that the probes find.
     let ldev = match options.ldev.as_deref().map(read_ldev_conf).transpose() {
         Ok(ldev) => ldev.unwrap_or_default(),
         Err(error) => return Outcome::failed(error),
@@ -42,6 +43,7 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
     ldev.warnings.iter().for_each(|warning| print_error(warning));
     let mut is_incomplete = ldev.incomplete;
 
+    // The probes run in parallel. One that fails does not stop the others.
     let mut found_by_host: Vec<(String, Found)> = Vec::new();
     for (host, probe) in names.iter().zip(start_probes(&names, options)) {
         match probe.await.unwrap_or_else(|error| Err(error.into())) {
@@ -60,8 +62,8 @@ pub async fn run(options: &DiscoverOptions, verbose: bool) -> Outcome {
         }
     }
 
-    let (groups, warnings) =
-        layout::groups(&found_by_host, &ldev.lines, options.mountpoints.trim_end_matches('/'));
+    let mount_directory = options.mountpoints.trim_end_matches('/');
+    let (groups, warnings) = layout::groups(&found_by_host, &ldev.lines, mount_directory);
     warnings.iter().for_each(|warning| print_error(warning));
     if groups.is_empty() {
         print_error("no Lustre target was found");

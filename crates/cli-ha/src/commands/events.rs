@@ -31,13 +31,13 @@ pub async fn run(api: &Api, options: &EventsOptions) -> Outcome {
     // The manager returns the events that are later than `since`.
     let since = options.since.map(|time| now().saturating_sub(nanoseconds(time)));
     let object = options.object.as_deref();
-    let mut last = since.unwrap_or_else(now);
+    let mut last_event_ns = since.unwrap_or_else(now);
 
     match api.get::<Vec<Event>>(&path(object, since, options.limit)).await {
         Ok(events) => {
             for event in &events {
                 print_event(event, options.json);
-                last = last.max(event.at);
+                last_event_ns = last_event_ns.max(event.at);
             }
         }
         Err(error) => return Outcome::failed(error),
@@ -46,25 +46,25 @@ pub async fn run(api: &Api, options: &EventsOptions) -> Outcome {
     if !options.follow {
         return Outcome::Done;
     }
-    follow(api, object, last, options.json).await
+    follow(api, object, last_event_ns, options.json).await
 }
 
 fn nanoseconds(time: Duration) -> i64 {
     i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Prints the events after the time `last` as they occur, and reconnects if the manager restarts. With
+/// Prints the events after `last_event_ns` as they occur, and reconnects if the manager restarts. With
 /// `object`, prints only the events that concern it. Returns only after an error other than a lost
 /// connection.
-async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> Outcome {
+async fn follow(api: &Api, object: Option<&str>, mut last_event_ns: i64, json: bool) -> Outcome {
     let mut has_warned = false;
     loop {
         // A new stream starts after the last event that was received, so that no event is lost.
-        let path = format!("/api/v1/ha/events/stream?since={last}");
+        let path = format!("/api/v1/ha/events/stream?since={last_event_ns}");
         let stream = api.follow(&path, |data| {
             let event: Event =
                 serde_json::from_str(data).map_err(|error| ApiError::Strange(error.to_string()))?;
-            last = last.max(event.at);
+            last_event_ns = last_event_ns.max(event.at);
             has_warned = false;
             if object.is_none_or(|object| concerns(&event, object)) {
                 print_event(&event, json);
@@ -73,10 +73,12 @@ async fn follow(api: &Api, object: Option<&str>, mut last: i64, json: bool) -> O
         });
 
         match stream.await {
+            // The manager has stopped or is restarting.
             Ok(()) | Err(ApiError::Lost(_) | ApiError::NoManager { .. }) => {}
             Err(error) => return Outcome::failed(error),
         }
 
+        // Warn once per outage, not for each attempt. An event ends the outage.
         if !has_warned {
             print_error("lost the connection to the HA manager; reconnecting");
             has_warned = true;

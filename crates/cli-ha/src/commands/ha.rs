@@ -9,7 +9,6 @@ use coordinatool_cli_common::console::{print, program_name};
 use coordinatool_cli_common::text;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::status::Status;
-use serde_json::{Map, Value};
 
 use super::{cert, config, events, fs, import, job, param, status, storage};
 use crate::commands::submit::{CommandRequest, submit_and_wait, wait_for};
@@ -24,61 +23,68 @@ use crate::outcome::Outcome;
 pub type CompletionScript = fn(clap_complete::Shell, &str) -> String;
 
 /// Runs a verb of `ctool ha`.
-pub fn run(Options { socket, remote, command }: Options, script: CompletionScript) -> ExitCode {
+pub fn run(Options { socket, remote, command }: Options, completion_script: CompletionScript) -> ExitCode {
     WithManager { socket, remote, command }
-        .run(async |api, command| run_subcommand(api, command, script).await)
+        .run(async |api, command| run_subcommand(api, command, completion_script).await)
 }
 
-/// Runs one verb of `ctool ha`. `script` generates a shell's completion script, and is used only by
-/// `completion`.
-async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -> Outcome {
+/// Runs one verb of `ctool ha`. `completion_script` generates a shell's completion script, and is used only
+/// by `completion`.
+async fn run_subcommand(api: &Api, command: Command, completion_script: CompletionScript) -> Outcome {
     match command {
         // Queries.
         Command::Status(options) => status::run(api, &options).await,
         Command::Hastat => status::hastat(api).await,
         Command::Events(options) => match &options.clear {
-            Some(EventsCommand::Clear(acting)) => {
-                submit_and_wait(api, &[CommandRequest::at("clear_events", "events")], acting).await
+            Some(EventsCommand::Clear(change_options)) => {
+                submit_and_wait(api, &[CommandRequest::at("clear_events", "events")], change_options).await
             }
             None => events::run(api, &options).await,
         },
         Command::History { object, json } => events::history(api, &object, json).await,
 
         // Commands for hosts.
-        Command::Activate(hosts) => on_hosts(api, hosts, "activate", None).await,
+        Command::Activate(hosts) => on_hosts(api, hosts, "activate").await,
         Command::Deactivate { hosts, force } => {
-            on_hosts(api, hosts, "deactivate", Some(("force", force.into()))).await
+            on_hosts_with(api, hosts, "deactivate", |request| request.with("force", force)).await
         }
-        Command::Leave(hosts) => on_hosts(api, hosts, "leave", None).await,
-        Command::Failback { onto, acting } => {
-            submit_and_wait(api, &[CommandRequest::host(&onto, "failback")], &acting).await
+        Command::Leave(hosts) => on_hosts(api, hosts, "leave").await,
+        Command::Failback { onto, acting: change_options } => {
+            submit_and_wait(api, &[CommandRequest::host(&onto, "failback")], &change_options).await
         }
-        Command::Fence { hosts, force } => on_hosts(api, hosts, "fence", Some(("force", force.into()))).await,
-        Command::Reset(hosts) => on_hosts(api, hosts, "reset", None).await,
+        Command::Fence { hosts, force } => {
+            on_hosts_with(api, hosts, "fence", |request| request.with("force", force)).await
+        }
+        Command::Reset(hosts) => on_hosts(api, hosts, "reset").await,
         Command::Power { action, hosts } => {
-            on_hosts(api, hosts, "power", Some(("action", action.word().into()))).await
+            on_hosts_with(api, hosts, "power", |request| request.with("action", action.word())).await
         }
-        Command::ConfirmOff { host, yes_it_is_off, acting } => {
-            confirmation::confirm_off(api, &host, ConfirmOptions { acting, yes: yes_it_is_off }).await
+        Command::ConfirmOff { host, yes_it_is_off, acting: change_options } => {
+            confirmation::confirm_off(
+                api,
+                &host,
+                ConfirmOptions { acting: change_options, yes: yes_it_is_off },
+            )
+            .await
         }
 
         // Commands for groups and resources.
         Command::Manage(groups) => on_groups(api, groups, "manage").await,
         Command::Unmanage(groups) => on_groups(api, groups, "unmanage").await,
-        Command::Move { group, to, acting } => {
+        Command::Move { group, to, acting: change_options } => {
             let request = CommandRequest::group(&group, "move").with_some("to", to);
-            submit_and_wait(api, &[request], &acting).await
+            submit_and_wait(api, &[request], &change_options).await
         }
         Command::Start(target) => on_target(api, target, "start").await,
         Command::Stop(target) => on_target(api, target, "stop").await,
-        Command::Clear(OptionalTarget { target, acting }) => {
+        Command::Clear(OptionalTarget { target, acting: change_options }) => {
             let request = CommandRequest::at("clear", "all").with_some("target", target);
-            submit_and_wait(api, &[request], &acting).await
+            submit_and_wait(api, &[request], &change_options).await
         }
         // With `--end` there is no time, and a duration of 0 ends the maintenance.
-        Command::Maintenance { object, time, end: _, acting } => {
+        Command::Maintenance { object, time, end: _, acting: change_options } => {
             match maintenance_request(api, object.as_deref(), time.unwrap_or_default()).await {
-                Ok(request) => submit_and_wait(api, &[request], &acting).await,
+                Ok(request) => submit_and_wait(api, &[request], &change_options).await,
                 Err(error) => Outcome::failed(error),
             }
         }
@@ -96,39 +102,49 @@ async fn run_subcommand(api: &Api, command: Command, script: CompletionScript) -
         Command::Command(options) => job::run(api, options).await,
         Command::Fs(command) => fs::run(api, command).await,
         Command::Site(command) => fs::changes::site(api, command).await,
-        Command::Discover(options) => fs::drafts::discover(api, &options, None).await,
+        Command::Discover(options) => {
+            // Only `ctool fs discover` has the options for ZFS.
+            let zfs_layout = None;
+            fs::drafts::discover(api, &options, zfs_layout).await
+        }
         Command::Param(options) => param::run(api, options).await,
         Command::Storage(options) => storage::run(api, options).await,
         Command::Ca(command) => cert::run(&command),
         Command::Completion { shell, halo } => {
-            print(&script(shell, if halo { "halo" } else { program_name() }));
+            print(&completion_script(shell, if halo { "halo" } else { program_name() }));
             Outcome::Done
         }
     }
 }
 
-async fn on_groups(api: &Api, Groups { groups, acting }: Groups, verb: &str) -> Outcome {
+async fn on_groups(api: &Api, Groups { groups, acting: change_options }: Groups, verb: &str) -> Outcome {
     let requests: Vec<_> = groups.iter().map(|group| CommandRequest::group(group, verb)).collect();
-    submit_and_wait(api, &requests, &acting).await
+    submit_and_wait(api, &requests, &change_options).await
 }
 
-async fn on_target(api: &Api, Target { target, acting }: Target, verb: &str) -> Outcome {
+async fn on_target(api: &Api, Target { target, acting: change_options }: Target, verb: &str) -> Outcome {
     let request = CommandRequest::at(verb, &target).with("target", target);
-    submit_and_wait(api, &[request], &acting).await
+    submit_and_wait(api, &[request], &change_options).await
 }
 
-/// Submits the same command, with an optional parameter, for each host.
-async fn on_hosts(api: &Api, hosts: Hosts, verb: &str, parameter: Option<(&str, Value)>) -> Outcome {
+async fn on_hosts(api: &Api, hosts: Hosts, verb: &str) -> Outcome {
+    on_hosts_with(api, hosts, verb, |request| request).await
+}
+
+/// Submits the same command for each host.
+async fn on_hosts_with(
+    api: &Api,
+    hosts: Hosts,
+    verb: &str,
+    add_parameters: impl Fn(CommandRequest) -> CommandRequest,
+) -> Outcome {
     let names = match text::hosts(&hosts.hosts) {
         Ok(names) => names,
         Err(error) => return Outcome::usage(&error),
     };
 
-    let body: Map<_, _> = parameter.map(|(key, value)| (key.to_owned(), value)).into_iter().collect();
-    let requests: Vec<_> = names
-        .iter()
-        .map(|name| CommandRequest { body: body.clone(), ..CommandRequest::host(name, verb) })
-        .collect();
+    let requests: Vec<_> =
+        names.iter().map(|name| add_parameters(CommandRequest::host(name, verb))).collect();
     submit_and_wait(api, &requests, &hosts.acting).await
 }
 

@@ -27,7 +27,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
         Err(error) => return Outcome::usage(error),
     };
 
-    // The configuration needs absolute paths.
+    // Passwords go into separate files, to which the configuration refers by their absolute paths.
     let mut secrets = match options.secrets.as_deref().map(std::path::absolute).transpose() {
         Ok(directory) => Secrets::new(directory.as_deref()),
         Err(error) => return Outcome::failed(format!("cannot resolve the directory of --secrets: {error}")),
@@ -53,7 +53,7 @@ pub fn run(options: &ImportOptions) -> Outcome {
 
     // On a terminal the errors come last, where they stay visible. In the file they come first.
     report.warnings.iter().chain(&report.errors).for_each(|message| print_error(message));
-    draft.notes.extend(heading(&report));
+    draft.notes.extend(header_comments(&report));
     let text = draft::render(&draft);
     print(&text);
 
@@ -77,7 +77,7 @@ fn add_hosts(draft: &mut Draft, names: &[String], report: &mut Report) {
 }
 
 /// Returns the comments at the top of the result.
-fn heading(report: &Report) -> Vec<String> {
+fn header_comments(report: &Report) -> Vec<String> {
     let mut lines = vec![
         "Written by `ctool ha import`. Review this file, then check it with `ctool ha validate`.".to_owned(),
     ];
@@ -88,35 +88,40 @@ fn heading(report: &Report) -> Vec<String> {
     lines
 }
 
-/// Returns the name and the text of each file.
-fn read_files(paths: &[PathBuf]) -> Result<Vec<(String, String)>> {
+struct InputFile {
+    name: String,
+    text: String,
+}
+
+fn read_files(paths: &[PathBuf]) -> Result<Vec<InputFile>> {
     let mut files = Vec::new();
     for path in paths {
         let name = path.display().to_string();
         let text = content(path).with_context(|| format!("cannot read {name}"))?;
-        files.push((name, text));
+        files.push(InputFile { name, text });
     }
     Ok(files)
 }
 
-/// Translates and merges all files. Fails if one of them cannot be translated at all. Each element of `files`
-/// is a name and a content.
+/// Translates and merges all files. Fails if one of them cannot be translated at all.
+///
+/// OpenMosix::HA has two files: a `cltab` defines groups of processes, and a `hactl` sets their run levels.
 fn translate_all(
-    mut files: Vec<(String, String)>,
+    mut files: Vec<InputFile>,
     mountpoints: &str,
     secrets: &mut Secrets,
     report: &mut Report,
 ) -> Result<Draft, ImportError> {
-    // A hactl file is not translated by itself, but supplies the levels for a cltab. Any file with two words
-    // per line looks like one, so it is recognized only next to a cltab.
+    // Any file with two words per line looks like a hactl, so one is recognized only next to a cltab.
     let mut hactls = Vec::new();
-    if files.iter().any(|(_, text)| openmosix::is_cltab(text)) {
-        hactls = files.iter().filter_map(|(_, text)| openmosix::hactl(text)).collect();
-        files.retain(|(_, text)| openmosix::hactl(text).is_none());
+    if files.iter().any(|file| openmosix::is_cltab(&file.text)) {
+        hactls = files.iter().filter_map(|file| openmosix::hactl(&file.text)).collect();
+        files.retain(|file| openmosix::hactl(&file.text).is_none());
     }
 
     let mut merged = Draft::default();
-    for (file, text) in files {
+    for InputFile { name: file, text } in files {
+        // A separate report lets each message get the name of its file.
         let mut file_report = Report::default();
         let draft = if openmosix::is_cltab(&text) {
             match hactls.as_slice() {
@@ -140,7 +145,7 @@ fn content(path: &Path) -> Result<String> {
     let bytes = if path == Path::new("-") {
         read_limited(std::io::stdin(), validate::MAX_FILE)?
     } else {
-        validate::content(path)?
+        validate::read_file(path)?
     };
     let text = String::from_utf8(bytes)?;
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))

@@ -35,5 +35,5 @@ pub(crate) async fn run(api: &Api, options: StorageOptions) -> Outcome {
         .with("component", options.component)
         .with("arguments", Value::from_iter(options.arguments))
         .with("secrets", secrets);
-    confirmation::confirm(api, request, options.asking).await
+    confirmation::prompt_and_submit(api, request, options.asking).await
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::options::ChangeOptions;
 use crate::outcome::{Completion, Outcome, is_unreachable};
-use crate::output::progress::{Reporter, reporter};
+use crate::output::progress::{Reporter, reporter_for_one, reporter_for_several};
 
 /// How long the manager may hold a long poll for progress. This is short, because a change between two polls
 /// is seen only when the next poll returns.
@@ -89,8 +89,12 @@ impl CommandRequest {
 }
 
 /// Submits `requests` and waits until they complete, unless `--no-wait` or `--dry-run` is set.
-pub async fn submit_and_wait(api: &Api, requests: &[CommandRequest], acting: &ChangeOptions) -> Outcome {
-    submit_and_wait_for(api, requests, acting, None).await
+pub async fn submit_and_wait(
+    api: &Api,
+    requests: &[CommandRequest],
+    change_options: &ChangeOptions,
+) -> Outcome {
+    submit_and_wait_for(api, requests, change_options, None).await
 }
 
 /// Submits `request` as a dry run, and prints the error if the manager rejects it.
@@ -100,28 +104,33 @@ pub async fn submit_and_wait(api: &Api, requests: &[CommandRequest], acting: &Ch
 pub(crate) async fn submit_dry_run(
     api: &Api,
     request: &CommandRequest,
-    acting: &ChangeOptions,
+    change_options: &ChangeOptions,
 ) -> Result<Accepted, Outcome> {
-    let trial = request.clone().with_some("reason", acting.reason.clone()).with("dry_run", true);
+    let trial = request.clone().with_some("reason", change_options.reason.clone()).with("dry_run", true);
     trial.post(api).await.map_err(|failure| {
-        reporter(acting.json, false).failed(&request.about, &failure.error);
+        reporter_for_one(change_options.json).failed(&request.about, &failure.error);
         Outcome::of_failure(&failure)
     })
 }
 
-/// Like [`submit_and_wait`], but if `other` is given, reports and waits for that command in place of the
-/// commands that the requests create. Used to resume or retry that command.
+/// Like [`submit_and_wait`], for requests that may resume or retry an earlier command. If `resumed_command`
+/// is given, it is reported and waited for, in place of the commands that the requests create.
 pub(crate) async fn submit_and_wait_for(
     api: &Api,
     requests: &[CommandRequest],
-    acting: &ChangeOptions,
-    other: Option<CommandId>,
+    change_options: &ChangeOptions,
+    resumed_command: Option<CommandId>,
 ) -> Outcome {
-    let mut batch =
-        Batch { api, acting, reporter: reporter(acting.json, requests.len() > 1), pending: VecDeque::new() };
+    let reporter = if requests.len() > 1 {
+        reporter_for_several(change_options.json)
+    } else {
+        reporter_for_one(change_options.json)
+    };
+    let mut batch = Batch { api, change_options, reporter, pending: VecDeque::new() };
+
     let work = async {
-        let outcome = batch.submit(requests, other).await;
-        if acting.no_wait {
+        let outcome = batch.submit(requests, resumed_command).await;
+        if change_options.no_wait {
             return outcome;
         }
         let all_succeeded = batch.wait().await;
@@ -149,30 +158,39 @@ pub(crate) async fn submit_and_wait_for(
 /// The commands that one command line submits.
 struct Batch<'a> {
     api: &'a Api,
-    acting: &'a ChangeOptions,
+    change_options: &'a ChangeOptions,
     reporter: Box<dyn Reporter>,
     /// The accepted commands whose result has not been reported, each with the name of its object.
     pending: VecDeque<(&'a str, CommandId)>,
 }
 
 impl<'a> Batch<'a> {
-    /// Submits the requests, and adds the accepted commands to `pending`, or `other` in their place if it is
-    /// given. One rejection does not stop the others, but an unreachable manager does. Returns
-    /// [`Outcome::Done`] if the manager has accepted all.
-    async fn submit(&mut self, requests: &'a [CommandRequest], other: Option<CommandId>) -> Outcome {
-        let ChangeOptions { reason, dry_run, .. } = self.acting;
+    /// Submits the requests, and adds the accepted commands to `pending`. A request that resumes or retries
+    /// `resumed_command` adds that one instead. One rejection does not stop the others, but an unreachable
+    /// manager does. Returns [`Outcome::Done`] if the manager has accepted all.
+    async fn submit(
+        &mut self,
+        requests: &'a [CommandRequest],
+        resumed_command: Option<CommandId>,
+    ) -> Outcome {
+        let ChangeOptions { reason, dry_run, .. } = self.change_options;
         let mut outcome = Outcome::Done;
         for request in requests {
-            let complete = request.clone().with_some("reason", reason.clone()).with_flag("dry_run", *dry_run);
+            // `about` is the name of the object that the request affects.
+            let object = request.about.as_str();
+            let with_options =
+                request.clone().with_some("reason", reason.clone()).with_flag("dry_run", *dry_run);
 
-            match complete.post::<Accepted>(self.api).await {
+            match with_options.post::<Accepted>(self.api).await {
                 Ok(mut accepted) => {
-                    accepted.command = accepted.command.map(|own| other.unwrap_or(own));
-                    self.reporter.accepted(&request.about, &accepted, self.acting);
-                    self.pending.extend(accepted.command.map(|id| (request.about.as_str(), id)));
+                    // A dry run creates no command, so it leaves nothing to wait for.
+                    accepted.command = accepted.command.map(|own| resumed_command.unwrap_or(own));
+                    self.reporter.accepted(object, &accepted, self.change_options);
+                    self.pending.extend(accepted.command.map(|id| (object, id)));
                 }
                 Err(failure) => {
-                    self.reporter.failed(&request.about, &failure.error);
+                    self.reporter.failed(object, &failure.error);
+                    // An invalid configuration has its own exit code, which a later failure must not replace.
                     if outcome != Outcome::BadConfiguration {
                         outcome = Outcome::of_failure(&failure);
                     }
@@ -205,7 +223,7 @@ impl<'a> Batch<'a> {
 
 /// Waits for a command that was submitted earlier.
 pub async fn wait_for(api: &Api, id: CommandId, json: bool) -> Outcome {
-    let mut reporter = reporter(json, false);
+    let mut reporter = reporter_for_one(json);
     // The wait below tolerates a manager restart. Fail immediately if no manager is running to begin with.
     if let Err(error) = api.get::<CommandStatus>(&format!("/api/v1/ha/commands/{id}")).await {
         reporter.failed("", &error);
@@ -271,7 +289,7 @@ async fn show_bar(api: &Api, id: CommandId) -> Infallible {
 }
 
 /// Waits until a command completes. Calls `on_progress` with each new activity of the command, and with
-/// `None` several times per second.
+/// `None` several times per second, so that it can animate a display.
 ///
 /// # Errors
 /// Fails if the command does not exist, or if the manager is unreachable for longer than a restart takes.
@@ -290,7 +308,8 @@ pub async fn wait(
         }
         let poll = api.get_waiting::<CommandStatus>(&path, LONG_POLL_TIMEOUT);
 
-        let activity = match with_ticks(poll, || on_progress(None)).await.map(|status| status.progress) {
+        let status = with_ticks(poll, || on_progress(None)).await;
+        let activity = match status.map(|status| status.progress) {
             Ok(Progress::Done { result }) => return Ok(Completion::Done(result)),
             Ok(Progress::Failed { reason }) => return Ok(Completion::Failed(reason)),
             Ok(Progress::Running { doing }) => {
@@ -311,6 +330,8 @@ pub async fn wait(
             on_progress(Some(&activity));
             last_activity = Some(activity);
         }
+
+        // A long poll paces this loop, but a failed connection returns at once.
         if unreachable_since.is_some() {
             sleep(RECONNECT_DELAY).await;
         }

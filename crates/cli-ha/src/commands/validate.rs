@@ -48,12 +48,15 @@ pub async fn run(options: &ValidateOptions) -> Outcome {
 /// Like [`run`], but queries the manager `api` for service nodes. Warnings do not change the outcome.
 /// Problems that `--host-checks` finds are a failure.
 pub(crate) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
-    let Some(path) = options.file.clone().or_else(usual_file) else {
+    let Some(path) = options.file.clone().or_else(default_file) else {
         return report_missing_file(options.json);
     };
+
+    // A file in `ha.d` can be checked only together with its main file.
     let path = main_file_of(path);
     let mut report = check(&path);
 
+    // Clients look for a target only on its service nodes, which the manager has read from the MGS.
     let mut skipped_service_nodes = false;
     if let Some(loaded) = &report.loaded {
         match check_service_nodes(api, loaded).await {
@@ -71,6 +74,7 @@ pub(crate) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
         }
     }
 
+    // `report.loaded` is the configuration, if it is valid.
     if options.host_checks
         && let Some(loaded) = &report.loaded
     {
@@ -84,6 +88,7 @@ pub(crate) async fn run_with(api: &Api, options: &ValidateOptions) -> Outcome {
     if options.json {
         say(&format!("{:#}", report.json(&path)));
     }
+
     match (&report.loaded, &report.host_problems) {
         (None, _) => Outcome::BadConfiguration,
         (Some(_), Some(problems)) if !problems.is_empty() => Outcome::Failed,
@@ -153,15 +158,15 @@ fn main_file_of(path: PathBuf) -> PathBuf {
 }
 
 /// Returns the configuration file to use if none is given.
-pub(crate) fn usual_file() -> Option<PathBuf> {
+pub(crate) fn default_file() -> Option<PathBuf> {
     let from_environment = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
     from_environment.or_else(|| DEFAULT_FILES.iter().map(PathBuf::from).find(|path| path.exists()))
 }
 
 /// Loads the default configuration. Returns `None` if it is missing or invalid.
 pub fn usual() -> Option<Config> {
-    let path = usual_file()?;
-    let text = String::from_utf8(content(&path).ok()?).ok()?;
+    let path = default_file()?;
+    let text = String::from_utf8(read_file(&path).ok()?).ok()?;
     load(&text, &path).ok().map(|loaded| loaded.config)
 }
 
@@ -174,7 +179,7 @@ pub fn file(path: &Path) -> Outcome {
 
 fn check(path: &Path) -> Report {
     let name = path.display().to_string();
-    let text = content(path).map_err(|error| error.to_string()).and_then(|bytes| {
+    let text = read_file(path).map_err(|error| error.to_string()).and_then(|bytes| {
         String::from_utf8(bytes)
             .map_err(|error| format!("invalid UTF-8 at byte {}", error.utf8_error().valid_up_to()))
     });
@@ -193,7 +198,7 @@ fn check(path: &Path) -> Report {
 }
 
 /// Reads a file of at most [`MAX_FILE`] bytes.
-pub(crate) fn content(path: &Path) -> Result<Vec<u8>> {
+pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>> {
     Ok(read_whole(path, MAX_FILE)?)
 }
 
@@ -271,7 +276,7 @@ async fn unique_parameters(config: &Config, ocf_root: &Path) -> BTreeMap<String,
 /// read counts as empty.
 async fn check_mounts_at_boot(config: &Config, host: &HostId) -> Vec<Problem> {
     let fstab = std::fs::read_to_string("/etc/fstab").unwrap_or_default();
-    let zpool_cache = content(Path::new("/etc/zfs/zpool.cache")).unwrap_or_default();
+    let zpool_cache = read_file(Path::new("/etc/zfs/zpool.cache")).unwrap_or_default();
     let zfs_import_scan = is_enabled("zfs-import-scan.service").await;
     let mut ldev = String::new();
     if is_enabled("lustre.service").await {

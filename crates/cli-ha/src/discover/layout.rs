@@ -14,15 +14,15 @@ struct Target {
     zfs: bool,
     mountpoint: Option<String>,
     /// Hosts that have the target mounted.
-    mounted: BTreeSet<String>,
+    mounted_on: BTreeSet<String>,
     /// Hosts on which the device is visible.
-    seen: BTreeSet<String>,
+    visible_on: BTreeSet<String>,
     /// The device name on each host.
     device_names: BTreeMap<String, String>,
     /// The home host in `ldev.conf`.
-    local: Option<String>,
+    ldev_home: Option<String>,
     /// The failover host in `ldev.conf`.
-    foreign: Option<String>,
+    ldev_failover: Option<String>,
 }
 
 impl Target {
@@ -31,12 +31,12 @@ impl Target {
     }
 
     fn known_hosts(&self) -> impl Iterator<Item = &String> {
-        self.seen.iter().chain(&self.local).chain(&self.foreign)
+        self.visible_on.iter().chain(&self.ldev_home).chain(&self.ldev_failover)
     }
 
     /// Records that `host` sees the target's device under this name.
-    fn add_view(&mut self, host: &str, device: &str) {
-        self.seen.insert(host.to_owned());
+    fn add_device_name(&mut self, host: &str, device: &str) {
+        self.visible_on.insert(host.to_owned());
         self.device_names.entry(host.to_owned()).or_insert_with(|| device.to_owned());
     }
 
@@ -60,41 +60,58 @@ impl Target {
     }
 }
 
-/// Builds groups from the host inventories and from the lines of an additional `ldev.conf`. Also returns
+/// Builds one resource group for each ZFS pool, and one for each target outside a pool. Also returns
 /// warnings.
 ///
+/// `inventories` has what was found on each host, and `ldev` the lines of an additional `ldev.conf`.
 /// `mountpoints` is the parent directory for targets whose mount point is unknown.
-pub fn groups(found: &[(String, Found)], ldev: &[LdevLine], mountpoints: &str) -> (Vec<Group>, Vec<String>) {
-    let targets = targets(found, ldev);
+pub fn groups(
+    inventories: &[(String, Found)],
+    ldev: &[LdevLine],
+    mountpoints: &str,
+) -> (Vec<Group>, Vec<String>) {
+    let targets = targets(inventories, ldev);
     let names = resource_names(&targets);
 
-    // Make one group for each pool and one for each target outside a pool, ordered by target label.
+    let mut groups = Vec::new();
+    for members in members_of_each_group(&targets, &names) {
+        groups.push(group(&members, inventories, mountpoints));
+    }
+    rename_duplicate_roots(&mut groups);
+    groups.iter_mut().for_each(Group::depend_on_root);
+
+    (groups, host_warnings(inventories, &targets))
+}
+
+/// Returns the targets of each group, each with its resource name. The targets of one pool share a group. The
+/// groups are in the order of their first targets.
+fn members_of_each_group<'a>(targets: &'a [Target], names: &'a [String]) -> Vec<Vec<(&'a Target, &'a str)>> {
     let mut members_by_first_index: BTreeMap<usize, Vec<(&Target, &str)>> = BTreeMap::new();
     let mut first_index_by_pool: BTreeMap<(&str, usize), usize> = BTreeMap::new();
-    for (index, (target, name)) in targets.iter().zip(&names).enumerate() {
+    for (index, (target, name)) in targets.iter().zip(names).enumerate() {
         let first_index = match target.pool() {
             Some(pool) => {
                 // The name alone does not identify a pool, because different hosts may use the same name.
-                *first_index_by_pool.entry((pool, pool_identity(&targets, pool, target))).or_insert(index)
+                *first_index_by_pool.entry((pool, pool_identity(targets, pool, target))).or_insert(index)
             }
             None => index,
         };
         members_by_first_index.entry(first_index).or_default().push((target, name));
     }
-    let mut groups: Vec<Group> =
-        members_by_first_index.values().map(|members| group(members, found, mountpoints)).collect();
-    rename_duplicate_roots(&mut groups);
-    groups.iter_mut().for_each(Group::depend_on_root);
+    members_by_first_index.into_values().collect()
+}
 
+/// Returns the warnings of each host's probe, and one for each pool without a target.
+fn host_warnings(inventories: &[(String, Found)], targets: &[Target]) -> Vec<String> {
     let used_pools: BTreeSet<&str> = targets.iter().filter_map(Target::pool).collect();
     let mut warnings = Vec::new();
-    for (host, found) in found {
-        for pool in found.pools.iter().filter(|pool| !used_pools.contains(pool.as_str())) {
+    for (host, inventory) in inventories {
+        for pool in inventory.pools.iter().filter(|pool| !used_pools.contains(pool.as_str())) {
             warnings.push(format!("pool {pool} on {host} has no Lustre target and was skipped"));
         }
-        warnings.extend(found.warnings.iter().map(|warning| format!("{host}: {warning}")));
+        warnings.extend(inventory.warnings.iter().map(|warning| format!("{host}: {warning}")));
     }
-    (groups, warnings)
+    warnings
 }
 
 /// Identifies the pool of `target` by the index of the first target in that pool. Pools with the same name on
@@ -116,26 +133,27 @@ type Key = (String, String);
 struct Targets(BTreeMap<Key, Target>);
 
 impl Targets {
-    fn add_host(&mut self, host: &str, found: &Found) {
+    fn add_host(&mut self, host: &str, inventory: &Found) {
         // A mount shows the device name and the mount point that are really in use.
-        for Mount { device, mountpoint, label } in &found.mounts {
+        for Mount { device, mountpoint, label } in &inventory.mounts {
             let is_dataset = !device.starts_with('/');
-            let target = self.entry(label, device, is_dataset, mgs_uuid(found, device, label));
-            target.add_view(host, device);
+            let target = self.entry(label, device, is_dataset, mgs_uuid(inventory, device, label));
+            target.add_device_name(host, device);
             target.device.clone_from(device);
             target.mountpoint = Some(mountpoint.clone());
-            target.mounted.insert(host.to_owned());
+            target.mounted_on.insert(host.to_owned());
         }
 
-        for (dataset, label) in &found.datasets {
-            self.entry(label, dataset, true, "").add_view(host, dataset);
+        for (dataset, label) in &inventory.datasets {
+            self.entry(label, dataset, true, "").add_device_name(host, dataset);
         }
 
         // Prefer the device path of a mount, because blkid may show only one path of a multipath device.
-        for Disk { device, label, .. } in &found.devices {
-            let mut mounts = found.mounts.iter().filter(|mount| mount.label == *label);
+        for Disk { device, label, .. } in &inventory.devices {
+            let mut mounts = inventory.mounts.iter().filter(|mount| mount.label == *label);
             if !mounts.any(|mount| !is_mgs(label) || mount.device == *device) {
-                self.entry(label, device, false, mgs_uuid(found, device, label)).add_view(host, device);
+                self.entry(label, device, false, mgs_uuid(inventory, device, label))
+                    .add_device_name(host, device);
             }
         }
     }
@@ -149,9 +167,9 @@ impl Targets {
                 self.entry(&line.label, &line.device, line.zfs, discriminator)
             }
         };
-        target.local.get_or_insert_with(|| line.local.clone());
-        if target.foreign.is_none() {
-            target.foreign.clone_from(&line.foreign);
+        target.ldev_home.get_or_insert_with(|| line.local.clone());
+        if target.ldev_failover.is_none() {
+            target.ldev_failover.clone_from(&line.foreign);
         }
     }
 
@@ -183,32 +201,32 @@ impl Targets {
         let with_same_device = all_mgs.iter().find(|(_, target)| target.device == line.device);
         let on_same_hosts = all_mgs.iter().find(|(_, target)| {
             let mut hosts = [&line.local].into_iter().chain(&line.foreign);
-            !target.zfs && !line.zfs && hosts.any(|host| target.seen.contains(host))
+            !target.zfs && !line.zfs && hosts.any(|host| target.visible_on.contains(host))
         });
         with_same_device.or(on_same_hosts).map(|(key, _)| (*key).clone())
     }
 }
 
 /// Combines what the hosts and the `ldev.conf` files report about each target.
-fn targets(found: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
+fn targets(inventories: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
     let mut targets = Targets::default();
-    for (host, found) in found {
-        targets.add_host(host, found);
+    for (host, inventory) in inventories {
+        targets.add_host(host, inventory);
     }
 
     // The lines come last, so that a device name that was seen on a host takes precedence.
-    for line in found.iter().flat_map(|(_, found)| &found.ldev).chain(ldev) {
+    for line in inventories.iter().flat_map(|(_, inventory)| &inventory.ldev).chain(ldev) {
         targets.add_ldev_line(line);
     }
     targets.0.into_values().collect()
 }
 
 /// Returns the UUID that distinguishes an MGS from others with the same label, or nothing for other targets.
-fn mgs_uuid<'a>(found: &'a Found, device: &str, label: &str) -> &'a str {
+fn mgs_uuid<'a>(inventory: &'a Found, device: &str, label: &str) -> &'a str {
     if !is_mgs(label) {
         return "";
     }
-    let disk = found.devices.iter().find(|disk| disk.device == device);
+    let disk = inventory.devices.iter().find(|disk| disk.device == device);
     disk.and_then(|disk| disk.uuid.as_deref()).unwrap_or_default()
 }
 
@@ -227,19 +245,20 @@ fn resource_names(targets: &[Target]) -> Vec<String> {
 
 /// Builds the group of one pool's targets, or of one target on a block device. Each target comes with the
 /// name of its resource.
-fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &str) -> Group {
+fn group(members: &[(&Target, &str)], inventories: &[(String, Found)], mountpoints: &str) -> Group {
     let targets: Vec<&Target> = members.iter().map(|(target, _)| *target).collect();
     let pool = targets.first().and_then(|target| target.pool());
-    let home = home_host(&targets, pool, found).cloned().unwrap_or_default();
+    let home = home_host(&targets, pool, inventories).cloned().unwrap_or_default();
     let failover = failover_hosts(&targets, &home);
 
+    // The notes become comments in the file, for the administrator who reviews it.
     let mut notes = Vec::new();
     for (target, name) in members {
         // Without probed hosts, nothing is known about mounts.
-        if !found.is_empty() {
+        if !inventories.is_empty() {
             notes.extend(mount_note(target, name, &home));
         }
-        if let Some(other) = &target.local
+        if let Some(other) = &target.ldev_home
             && *other != home
         {
             notes.push(format!("ldev.conf lists {other} as the home host of {name}"));
@@ -247,7 +266,7 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
     }
     notes.extend(members.iter().filter_map(|(target, name)| target.device_name_warning(name)));
 
-    // The first resource is the root: the pool if there is one.
+    // The first resource is the root, which starts before the others: the pool if there is one.
     let mut resources = Vec::new();
     if let Some(pool) = pool {
         resources.push(Resource::new(pool, "heartbeat/ZFS", &[("pool", pool)]));
@@ -270,21 +289,22 @@ fn group(members: &[(&Target, &str)], found: &[(String, Found)], mountpoints: &s
 fn home_host<'a>(
     targets: &[&'a Target],
     pool: Option<&str>,
-    found: &'a [(String, Found)],
+    inventories: &'a [(String, Found)],
 ) -> Option<&'a String> {
-    let in_ldev_conf = targets.iter().find_map(|target| target.local.as_ref());
-    let with_mount = targets.iter().find_map(|target| target.mounted.first());
-    let with_pool =
-        found.iter().find(|(_, found)| found.pools.iter().any(|other| Some(other.as_str()) == pool));
-    let with_device = targets.iter().find_map(|target| target.seen.first());
+    let in_ldev_conf = targets.iter().find_map(|target| target.ldev_home.as_ref());
+    let with_mount = targets.iter().find_map(|target| target.mounted_on.first());
+    let with_pool = inventories
+        .iter()
+        .find(|(_, inventory)| inventory.pools.iter().any(|other| Some(other.as_str()) == pool));
+    let with_device = targets.iter().find_map(|target| target.visible_on.first());
     in_ldev_conf.or(with_mount).or(with_pool.map(|(host, _)| host)).or(with_device)
 }
 
 /// Returns the failover hosts in `ldev.conf`, and the other hosts that see a block device. A dataset is
 /// visible only where its pool is imported.
 fn failover_hosts(targets: &[&Target], home: &str) -> Vec<String> {
-    let in_ldev_conf = targets.iter().filter_map(|target| target.foreign.as_ref());
-    let with_device = targets.iter().filter(|target| !target.zfs).flat_map(|target| &target.seen);
+    let in_ldev_conf = targets.iter().filter_map(|target| target.ldev_failover.as_ref());
+    let with_device = targets.iter().filter(|target| !target.zfs).flat_map(|target| &target.visible_on);
 
     let mut hosts = Vec::new();
     for host in in_ldev_conf.chain(with_device) {
@@ -297,7 +317,7 @@ fn failover_hosts(targets: &[&Target], home: &str) -> Vec<String> {
 
 /// Returns a note unless the target is mounted on its home host and nowhere else.
 fn mount_note(target: &Target, name: &str, home: &str) -> Option<String> {
-    let hosts: Vec<&str> = target.mounted.iter().map(String::as_str).collect();
+    let hosts: Vec<&str> = target.mounted_on.iter().map(String::as_str).collect();
     match hosts[..] {
         [] => Some(format!("{name} was not mounted on any of the probed hosts")),
         [host] if host == home => None,

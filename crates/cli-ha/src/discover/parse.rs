@@ -96,6 +96,7 @@ pub fn output(text: &str) -> Result<Found, String> {
         // The script starts each section with `=====NAME`, and ends with the section `end`.
         if let Some(name) = line.strip_prefix("=====") {
             section = name;
+            // After a program has failed, the script prints `=====failed PROGRAM`.
             if let Some(program) = name.strip_prefix("failed ") {
                 found.mark_incomplete(format!("{program} failed, so targets may be missing"));
             }
@@ -103,6 +104,7 @@ pub fn output(text: &str) -> Result<Found, String> {
         }
 
         match section {
+            // This section has the uid.
             "user" if line.trim() != "0" => found.mark_incomplete(
                 "the probe did not run as root, so unmounted targets may be missing; log in as root"
                     .to_owned(),
@@ -265,7 +267,8 @@ pub(crate) fn parse_ldev_conf(text: &str, prefix: &str) -> Ldev {
     ldev
 }
 
-/// Parses one line. Also returns the features that the line uses and that are not supported.
+/// Parses `HOME FAILOVER|- LABEL [md:|zfs:]DEVICE [JOURNAL|-]`, where `-` means none. Also returns
+/// the features that the line uses and that are not supported.
 fn ldev_line(line: &str) -> Result<(LdevLine, Vec<LdevProblem>), LdevProblem> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [local, foreign, label, device, ..] = fields[..] else { return Err(LdevProblem::TooFewFields) };
@@ -273,12 +276,15 @@ fn ldev_line(line: &str) -> Result<(LdevLine, Vec<LdevProblem>), LdevProblem> {
         return Err(LdevProblem::InvalidLabel);
     }
 
+    // Any other colon is part of the device's path.
     let (backend, device) = match device.split_once(':') {
-        Some((backend @ ("zfs" | "md"), device)) => (backend, device),
-        _ => ("", device),
+        Some((backend @ ("zfs" | "md"), device)) => (Some(backend), device),
+        _ => (None, device),
     };
+
+    // The target needs its array or its journal to be mounted, but no resource is generated for them.
     let mut unsupported = Vec::new();
-    if backend == "md" {
+    if backend == Some("md") {
         unsupported.push(LdevProblem::MdArray);
     }
     if fields.get(4).is_some_and(|journal| *journal != "-") {
@@ -290,7 +296,7 @@ fn ldev_line(line: &str) -> Result<(LdevLine, Vec<LdevProblem>), LdevProblem> {
         foreign: if foreign == "-" { None } else { Some(foreign.to_owned()) },
         label: normalize_label(label),
         device: device.to_owned(),
-        zfs: backend == "zfs",
+        zfs: backend == Some("zfs"),
     };
     Ok((parsed, unsupported))
 }

@@ -23,7 +23,7 @@ fn string_mapping(pairs: &[(String, String)]) -> String {
     mapping(pairs.iter().map(|(key, value)| (key.as_str(), scalar(value))))
 }
 
-fn settings(pairs: &[(&'static str, String)]) -> String {
+fn settings_mapping(pairs: &[(&'static str, String)]) -> String {
     mapping(pairs.iter().map(|(key, value)| (*key, setting(value))))
 }
 
@@ -33,12 +33,14 @@ fn list(names: &[String]) -> String {
 
 /// Builds the YAML text line by line.
 #[derive(Default)]
-struct YamlWriter(String);
+struct YamlWriter {
+    text: String,
+}
 
 impl YamlWriter {
     fn line(&mut self, text: &str) {
         // Writing to a String does not fail.
-        let _ = writeln!(self.0, "{text}");
+        let _ = writeln!(self.text, "{text}");
     }
 
     fn comment(&mut self, indent: &str, text: &str) {
@@ -123,7 +125,7 @@ impl YamlWriter {
         self.settings(&indent, &device.settings);
     }
 
-    fn processes(&mut self, group: &ProcessGroup) {
+    fn process_group(&mut self, group: &ProcessGroup) {
         self.line(&format!(
             "  - name: {}\n    hosts: any\n    level: {}",
             scalar(&group.name),
@@ -165,10 +167,10 @@ impl YamlWriter {
             self.line("    operations:");
         }
         for (operation, times) in &resource.operations {
-            self.line(&format!("      {operation}: {}", settings(times)));
+            self.line(&format!("      {operation}: {}", settings_mapping(times)));
         }
         if !resource.failures.is_empty() {
-            self.line(&format!("    failures: {}", settings(&resource.failures)));
+            self.line(&format!("    failures: {}", settings_mapping(&resource.failures)));
         }
     }
 }
@@ -190,6 +192,7 @@ pub fn render(draft: &Draft) -> String {
         file.host(host);
     }
 
+    // The length only decides whether the list is empty. Each group and each clone has a resource.
     file.start_list("resources", draft.groups.len() + draft.clones.len());
     for resource in draft.resources() {
         file.resource(resource);
@@ -197,7 +200,7 @@ pub fn render(draft: &Draft) -> String {
 
     file.start_list("resource_groups", draft.groups.len() + draft.processes.len());
     for group in &draft.processes {
-        file.processes(group);
+        file.process_group(group);
     }
     for group in &draft.groups {
         file.group(group);
@@ -207,10 +210,11 @@ pub fn render(draft: &Draft) -> String {
         file.line("clones:");
     }
     for clone in &draft.clones {
+        // A clone is named after its first resource.
         let root = clone.resources.first().map_or("", |root| &root.name);
         file.line(&format!("  - {{root: {}, hosts: {}}}", scalar(root), list(&clone.hosts)));
     }
-    file.0
+    file.text
 }
 
 /// Returns the hosts that groups name but the draft does not list, each once.

@@ -11,7 +11,8 @@ const KNOWN_FIELDS: usize = 5;
 /// Translates an `ldev.conf`. Returns `None` if the text has no valid `ldev.conf` line. `mountpoints` is the
 /// parent directory of the targets' mount points.
 pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Option<Draft> {
-    let ldev = parse::parse_ldev_conf(text, "line ");
+    let warning_prefix = "line ";
+    let ldev = parse::parse_ldev_conf(text, warning_prefix);
     if ldev.lines.is_empty() {
         return None;
     }
@@ -23,12 +24,15 @@ pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Opti
     }
     warn_about_unused_fields(text, report);
 
-    // No host was probed, so there are no inventories.
-    let (groups, warnings) = layout::groups(&[], &ldev.lines, mountpoints.trim_end_matches('/'));
+    let no_probed_hosts = &[];
+    let (groups, warnings) = layout::groups(no_probed_hosts, &ldev.lines, mountpoints.trim_end_matches('/'));
     warnings.into_iter().for_each(|warning| report.warn(warning));
 
     // Lines with the same label or pool were merged, which can change the device or the hosts of one of them.
-    for line in ldev.lines.iter().filter(|line| !groups.iter().any(|group| implements(group, line))) {
+    for line in &ldev.lines {
+        if groups.iter().any(|group| matches_device_and_hosts(group, line)) {
+            continue;
+        }
         report.error(format!(
             "target {} on {}: another line has the same label or pool, but a different device or different \
              hosts; correct the lines and import again",
@@ -48,7 +52,7 @@ fn warn_about_unused_fields(text: &str, report: &mut Report) {
 }
 
 /// Returns whether the group mounts the device of `line`, and only on the hosts of that line.
-fn implements(group: &Group, line: &LdevLine) -> bool {
+fn matches_device_and_hosts(group: &Group, line: &LdevLine) -> bool {
     let mut parameters = group.resources.iter().flat_map(|resource| &resource.parameters);
     parameters.any(|(name, value)| name == "target" && *value == line.device)
         && group.hosts().all(|host| *host == line.local || Some(host) == line.foreign.as_ref())

@@ -38,10 +38,14 @@ pub fn hactl(text: &str) -> Option<Levels> {
     Some(levels)
 }
 
-/// Parses a `cltab` and sets each group to its level in `requested`. Returns the groups, and an error message
-/// for each entry that was not imported. A group that `requested` does not name gets the level `stop`.
+/// Parses a `cltab`, the process table of OpenMosix::HA. Each line defines one process: its group, its unique
+/// tag, the run levels at which it runs, its mode and its command.
+///
+/// Each group gets its level from `requested`, or else the level `stop`. Returns the groups, and an error
+/// message for each entry that was not imported.
 pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>) {
-    let group_names: BTreeSet<&str> = lines(text).filter_map(|(_, line)| Some(fields(line)?[0])).collect();
+    let group_names: BTreeSet<&str> =
+        lines(text).filter_map(|(_, line)| fields(line)).map(|[group, ..]| group).collect();
     let mut groups: BTreeMap<&str, ProcessGroup> = BTreeMap::new();
     let mut tags = BTreeSet::new();
     let mut errors = Vec::new();
@@ -51,7 +55,7 @@ pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>)
             errors.push(format!("line {number}: invalid syntax: expected GROUP:TAG:LEVELS:MODE:COMMAND"));
             continue;
         };
-        // Lines without a group set the paths of Cluster::Init's own files.
+        // Lines without a group set the paths of the old program's own files, which are not needed.
         if group.is_empty() {
             continue;
         }
@@ -73,7 +77,7 @@ pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>)
         group.processes.push(Process {
             // Groups and processes share one namespace in the HA configuration.
             name: if group_names.contains(tag) { format!("{tag}.process") } else { tag.to_owned() },
-            levels: levels(levels_field, level),
+            levels: parse_levels(levels_field, level),
             mode: mode.to_owned(),
             command: command.to_owned(),
         });
@@ -89,7 +93,7 @@ pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>)
 ///
 /// Without a comma the field is ambiguous: it can be one level name, or a list of one-character levels. The
 /// requested level and the standard level names decide which reading is used.
-fn levels(field: &str, requested: &str) -> Vec<String> {
+fn parse_levels(field: &str, requested: &str) -> Vec<String> {
     let letters: Vec<String> = field.chars().map(String::from).collect();
     let is_name = field == requested || ["plan", "test", "start", "stop"].contains(&field);
     let are_letters =
@@ -125,7 +129,7 @@ mod tests {
             ("long1,long2,5", "5", "long1 long2 5"),
             ("night", "start", "night"),
         ] {
-            assert_eq!(levels(field, requested).join(" "), expected, "{field} in {requested}");
+            assert_eq!(parse_levels(field, requested).join(" "), expected, "{field} in {requested}");
         }
     }
 

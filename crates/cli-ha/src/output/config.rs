@@ -36,8 +36,9 @@ pub(crate) fn print_difference(FilesDifference { version, host, file, changes, u
 /// The manager's response to a dry run of `reload`.
 #[derive(Debug, Deserialize)]
 pub(crate) struct ReloadPreview {
-    #[serde(default)]
-    pub difference: Vec<String>,
+    /// One line for each change that the reload would make.
+    #[serde(default, rename = "difference")]
+    pub changes: Vec<String>,
     #[serde(default)]
     warnings: Vec<String>,
     #[serde(flatten)]
@@ -50,10 +51,10 @@ impl ReloadPreview {
             print_error(&format!("warning: {warning}"));
         }
 
-        for line in &self.difference {
+        for line in &self.changes {
             say(&one_line(line));
         }
-        if self.difference.is_empty() {
+        if self.changes.is_empty() {
             say("the configuration is unchanged");
         }
 

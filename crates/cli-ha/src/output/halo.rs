@@ -1,6 +1,7 @@
 //! Prints messages in HALO's wording.
 
 use coordinatool_ha_model::command::DeniedOperation;
+use hyper::StatusCode;
 
 use crate::outcome::Outcome;
 
@@ -17,14 +18,12 @@ pub(crate) fn fail(message: &str) -> Outcome {
 }
 
 /// Formats a rejection as HALO's error sentence.
-pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) -> String {
-    if not_found && !matches!(verb, "manage" | "unmanage") {
+pub(crate) fn refusal(verb: &str, subject: &str, status: StatusCode, reason: &str) -> String {
+    if status == StatusCode::NOT_FOUND && !matches!(verb, "manage" | "unmanage") {
         return format!("{}: host not found.", could_not(verb, subject));
     }
 
-    // A manager of an earlier release sends HALO's whole sentence without `denied_operation`. Its first
-    // words, which are part of HALO's interface, are then the only sign of that.
-    if reason.starts_with("Could not ") || reason.starts_with("Will not ") {
+    if is_whole_refusal_of_released_manager(reason) {
         return reason.to_owned();
     }
 
@@ -33,6 +32,12 @@ pub(crate) fn refusal(verb: &str, subject: &str, not_found: bool, reason: &str) 
     } else {
         format!("{}: {reason}", could_not(verb, subject))
     }
+}
+
+/// Decodes the frozen text of released managers. They send HALO's whole sentence without `denied_operation`,
+/// so its first words, which HALO defines, are the only sign of that.
+fn is_whole_refusal_of_released_manager(text: &str) -> bool {
+    text.starts_with("Could not ") || text.starts_with("Will not ")
 }
 
 /// Formats the reason why a host was not fenced.
@@ -54,30 +59,40 @@ mod tests {
 
     #[test]
     fn rejections_use_halos_wording() {
-        for (verb, not_found, reason, wanted) in [
+        for (verb, status, reason, wanted) in [
             (
                 "fence",
-                false,
+                StatusCode::CONFLICT,
                 "Host has already been fenced.",
                 "Will not fence 'h1': Host has already been fenced.",
             ),
             (
                 "fence",
-                false,
+                StatusCode::CONFLICT,
                 "Will not fence 'h1': Partner is deactivated.",
                 "Will not fence 'h1': Partner is deactivated.",
             ),
-            ("fence", true, "Host 'h1' not found.", "Could not fence 'h1': host not found."),
-            ("reset", false, "Host has not been fenced.", "Could not reset 'h1': Host has not been fenced."),
+            ("fence", StatusCode::NOT_FOUND, "Host 'h1' not found.", "Could not fence 'h1': host not found."),
+            (
+                "reset",
+                StatusCode::CONFLICT,
+                "Host has not been fenced.",
+                "Could not reset 'h1': Host has not been fenced.",
+            ),
             (
                 "failback",
-                false,
+                StatusCode::CONFLICT,
                 "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
                 "Could not perform failback onto 'h1': Host is deactivated. Please activate it before running resources on it.",
             ),
-            ("manage", true, "Resource group not found.", "Could not update 'h1': Resource group not found."),
+            (
+                "manage",
+                StatusCode::NOT_FOUND,
+                "Resource group not found.",
+                "Could not update 'h1': Resource group not found.",
+            ),
         ] {
-            assert_eq!(refusal(verb, "h1", not_found, reason), wanted);
+            assert_eq!(refusal(verb, "h1", status, reason), wanted);
         }
     }
 }

@@ -17,15 +17,17 @@ pub(crate) fn tree(status: &JobsStatus, now: i64) -> String {
         Progress::Done { .. } => "done".to_owned(),
         Progress::Failed { reason } => format!("failed: {reason}"),
     };
-    let given = format!("submitted {} by {}{reason}", moment(command.at), command.by);
-    let mut text = [format!("Command {}: {}", command.id, command.what), given, progress]
+    let submission = format!("submitted {} by {}{reason}", moment(command.at), command.by);
+    let mut text = [format!("Command {}: {}", command.id, command.what), submission, progress]
         .map(|line| one_line(&line) + "\n")
         .concat();
 
     let mut table = Table::new(&["JOB", "STATE", "HOST", "STARTED", "DURATION", "DESCRIPTION"]);
     for job in &status.jobs {
-        let what = if job.detail.is_empty() { &job.what } else { &job.detail };
-        table.row([&job.object, &job.state.to_string(), "", "", "", what].map(one_line).to_vec());
+        // `detail` is the job's current activity or the reason for its failure, and `what` is its task.
+        let description = if job.detail.is_empty() { &job.what } else { &job.detail };
+        // Only steps have a host and times.
+        table.row([&job.object, &job.state.to_string(), "", "", "", description].map(one_line).to_vec());
         job.steps.iter().for_each(|step| table.row(step_row(step, now)));
     }
     if !table.is_empty() {

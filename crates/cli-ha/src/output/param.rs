@@ -60,12 +60,15 @@ pub(crate) fn details(parameter: &ParameterStatus, columns: usize) -> String {
     if let Some(description) = &parameter.description {
         lines.extend(description_lines(description));
     }
+
+    // The values that are stored on the MGS. A setting made with `lctl conf_param` has its own form of the
+    // name.
     for setting in &parameter.settings {
         let name = setting.conf_param.as_ref().unwrap_or(&setting.name);
         lines.push(labeled("MGS", &format!("{name}={}", setting.value)));
     }
 
-    // Hosts with the same value share a line.
+    // The values in effect on the servers. Hosts with the same value share a line.
     let mut hosts_by_value: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
     for LiveValue { host, name, value } in &parameter.values {
         hosts_by_value.entry((name, value)).or_default().push(host.as_str());
@@ -74,6 +77,7 @@ pub(crate) fn details(parameter: &ParameterStatus, columns: usize) -> String {
         lines.push(labeled("live", &format!("{name}={value} on {}", fold(&hosts))));
     }
 
+    // The changes that operators have made through the manager.
     for change in &parameter.changes {
         let name = &change.setting.name;
         let action = match &change.setting.value {

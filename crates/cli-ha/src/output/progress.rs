@@ -12,20 +12,25 @@ use crate::outcome::{Completion, is_unreachable};
 
 /// Prints the progress and results of commands.
 pub(crate) trait Reporter {
-    fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &ChangeOptions);
+    fn accepted(&mut self, about: &str, accepted: &Accepted, change_options: &ChangeOptions);
     /// Reports that a command has started a new activity.
     fn activity(&mut self, _about: &str, _activity: &str) {}
     fn completed(&mut self, about: &str, command: CommandId, completion: &Completion);
     fn failed(&mut self, about: &str, error: &ApiError);
 }
 
-pub(crate) fn reporter(json: bool, several: bool) -> Box<dyn Reporter> {
-    if json { Box::new(JsonReporter) } else { Box::new(TextReporter { several }) }
+pub(crate) fn reporter_for_one(json: bool) -> Box<dyn Reporter> {
+    if json { Box::new(JsonReporter) } else { Box::new(TextReporter { several: false }) }
+}
+
+/// Returns a reporter whose text names the object of each command.
+pub(crate) fn reporter_for_several(json: bool) -> Box<dyn Reporter> {
+    if json { Box::new(JsonReporter) } else { Box::new(TextReporter { several: true }) }
 }
 
 /// Prints an informational line: to standard output, or to standard error with `--json`.
-pub(crate) fn print_notice(acting: &ChangeOptions, text: &str) {
-    if acting.json { print_error(text) } else { say(text) }
+pub(crate) fn print_notice(change_options: &ChangeOptions, text: &str) {
+    if change_options.json { print_error(text) } else { say(text) }
 }
 
 /// Reports as text on standard output.
@@ -42,15 +47,15 @@ impl TextReporter {
 }
 
 impl Reporter for TextReporter {
-    fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &ChangeOptions) {
-        let would = if acting.dry_run { "would: " } else { "" };
+    fn accepted(&mut self, about: &str, accepted: &Accepted, change_options: &ChangeOptions) {
+        let would = if change_options.dry_run { "would: " } else { "" };
         if accepted.consequences.is_empty() && accepted.command.is_none() {
             self.line(about, "would change nothing");
         }
         for consequence in &accepted.consequences {
             self.line(about, &format!("{would}{consequence}"));
         }
-        if acting.no_wait
+        if change_options.no_wait
             && let Some(id) = accepted.command
         {
             self.line(about, &format!("command {id}"));
@@ -86,8 +91,8 @@ impl Reporter for TextReporter {
 struct JsonReporter;
 
 impl Reporter for JsonReporter {
-    fn accepted(&mut self, about: &str, accepted: &Accepted, acting: &ChangeOptions) {
-        if accepted.command.is_none() || acting.no_wait {
+    fn accepted(&mut self, about: &str, accepted: &Accepted, change_options: &ChangeOptions) {
+        if accepted.command.is_none() || change_options.no_wait {
             let Accepted { command, consequences } = accepted;
             say(&json!({"object": about, "command": command, "consequences": consequences}).to_string());
         }

@@ -19,7 +19,7 @@ const MAX_DEPTH_SHOWN: usize = 16;
 /// `--abnormal`, a healthy cluster yields an empty string.
 pub fn render(status: &Status, now: i64, options: &StatusOptions, columns: usize) -> String {
     let mut out = String::new();
-    cluster(status, options, &mut out);
+    append_cluster_summary(status, options, &mut out);
     alerts(status, now, columns, &mut out);
     let tables = [groups, hosts, commands].map(|table| table(status, now, options));
     for table in tables.iter().filter(|table| !table.is_empty()) {
@@ -37,7 +37,7 @@ fn start_section(out: &mut String) {
 
 /// Appends the lines about the whole cluster: its mode, its managers and a maintenance. With `--abnormal`,
 /// only a takeover by another manager and a maintenance are shown.
-fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
+fn append_cluster_summary(status: &Status, options: &StatusOptions, out: &mut String) {
     let mode = if status.superseded {
         "another manager has taken over; this manager only monitors"
     } else if status.managed {
@@ -51,12 +51,17 @@ fn cluster(status: &Status, options: &StatusOptions, out: &mut String) {
     }
 
     if !options.abnormal && !status.managers.is_empty() {
-        let shown = status.managers.iter().map(|one| {
-            let standby =
-                if one.is_unready_standby(&status.alerts) { "standby, not ready" } else { "standby" };
-            format!("{} ({})", one_line(&one.host), if one.leads { "leader" } else { standby })
+        let managers = status.managers.iter().map(|manager| {
+            let role = if manager.leads {
+                "leader"
+            } else if manager.is_unready_standby(&status.alerts) {
+                "standby, not ready"
+            } else {
+                "standby"
+            };
+            format!("{} ({role})", one_line(&manager.host))
         });
-        let _ = writeln!(out, "Managers: {}", shown.collect::<Vec<_>>().join(", "));
+        let _ = writeln!(out, "Managers: {}", managers.collect::<Vec<_>>().join(", "));
     }
 
     if let Some(until) = status.maintenance_until {
@@ -296,10 +301,16 @@ fn host_state(state: HostState) -> &'static str {
     }
 }
 
+/// A row for all hosts that have the same cells.
+struct SharedRow<'a> {
+    host_names: Vec<&'a str>,
+    cells: Vec<String>,
+}
+
 /// Returns the table of hosts. With `--abnormal`, hosts in a normal state are left out.
 fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
     // Hosts with identical cells share a row, at the position of the first such host.
-    let mut rows: Vec<(Vec<&str>, Vec<String>)> = Vec::new();
+    let mut rows: Vec<SharedRow<'_>> = Vec::new();
     let mut row_by_cells: BTreeMap<Vec<String>, usize> = BTreeMap::new();
     for host in &status.hosts {
         if options.abnormal && is_normal_host(host) {
@@ -307,10 +318,10 @@ fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
         }
         let cells = host_cells(host, now, options);
         if let Some(row) = row_by_cells.get(&cells) {
-            rows[*row].0.push(host.id.as_str());
+            rows[*row].host_names.push(host.id.as_str());
         } else {
             row_by_cells.insert(cells.clone(), rows.len());
-            rows.push((vec![host.id.as_str()], cells));
+            rows.push(SharedRow { host_names: vec![host.id.as_str()], cells });
         }
     }
 
@@ -319,8 +330,9 @@ fn hosts(status: &Status, now: i64, options: &StatusOptions) -> Table {
     } else {
         &["HOST", "STATE", "POWER", "NOTES"]
     });
-    for (names, cells) in rows {
-        table.row([vec![fold(&names)], cells].concat());
+    for SharedRow { host_names, cells } in rows {
+        // The names are folded into a node set, such as `oss[1-4]`.
+        table.row([vec![fold(&host_names)], cells].concat());
     }
     table
 }

@@ -50,7 +50,7 @@ impl Report {
     }
 }
 
-fn devices(level: &FenceLevel) -> Vec<&str> {
+fn device_names(level: &FenceLevel) -> Vec<&str> {
     level.devices.iter().map(|device| device.name.as_str()).collect()
 }
 
@@ -83,7 +83,7 @@ fn problems_json(problems: &[Problem]) -> Vec<Value> {
 fn hosts_json(config: &Config) -> Vec<Value> {
     let mut values = Vec::new();
     for host in config.hosts_in_file_order() {
-        let fencing: Vec<_> = host.fencing.iter().map(devices).collect();
+        let fencing: Vec<_> = host.fencing.iter().map(device_names).collect();
         values.push(json!({"host": host.id, "address": host.address, "port": host.port, "fencing": fencing}));
     }
     values
@@ -110,15 +110,18 @@ fn summary(config: &Config) -> String {
 
     let mut table = Table::new(&["HOST", "AGENT", "FENCING"]);
     for host in config.hosts_in_file_order() {
-        let levels: Vec<String> = host.fencing.iter().map(|level| devices(level).join(" + ")).collect();
+        // All devices of a level must succeed, and the levels are tried in order.
+        let levels: Vec<String> = host.fencing.iter().map(|level| device_names(level).join(" + ")).collect();
         let fencing = if levels.is_empty() { "none".to_owned() } else { levels.join(", then ") };
-        table.row(vec![host.id.to_string(), host.listens(), fencing]);
+        let agent_address = host.listens();
+        table.row(vec![host.id.to_string(), agent_address, fencing]);
     }
     table.print(columns(), &mut out);
     out.push('\n');
 
     let mut table = Table::new(&["GROUP", "HOME", "FAILOVER", "RESOURCES"]);
     for group in config.groups_in_file_order() {
+        // A floating group has no home host, and may run on any of its hosts.
         let (home, failover) = if group.rules.floats {
             ("-".to_owned(), format!("any of {} hosts", group.hosts().count()))
         } else {

@@ -43,6 +43,7 @@ pub(crate) fn run(options: &CompletionOptions) -> ExitCode {
 /// Returns everything that `program` completes. Aliases are not offered, but their arguments are completed.
 pub(crate) fn tree_of(program: Program) -> clap::Command {
     let mut tree = tree::command(program);
+    // `build` adds the global and generated options to each subcommand.
     tree.build();
     let mut old_verbs = aliases::Options::command();
     old_verbs.build();
@@ -52,11 +53,14 @@ pub(crate) fn tree_of(program: Program) -> clap::Command {
         Some(hsm_status) if program == Program::Client && noun.get_name() == "status" => hsm_status.clone(),
         _ => noun.clone(),
     });
+
+    // A noun takes precedence over an older verb of the same name.
     let hsm_aliases =
         old_verbs.get_subcommands().filter(|verb| tree.find_subcommand(verb.get_name()).is_none());
     let ha_aliases =
         aliases::HA_VERBS.iter().filter_map(|verb| tree.find_subcommand("ha")?.find_subcommand(verb));
 
+    // The copied commands and options already include the help and the version, so clap must not add them.
     let root = clap::Command::new(program.name())
         .subcommands(nouns)
         .subcommands(hsm_aliases.chain(ha_aliases).map(|alias| alias.clone().hide(true)))
@@ -66,11 +70,11 @@ pub(crate) fn tree_of(program: Program) -> clap::Command {
         Program::Ctool => {
             root.args(tree.get_arguments()).version(coordinatool_base::VERSION).disable_version_flag(true)
         }
-        Program::Client => root.args(c_options()),
+        Program::Client => root.args(c_compatible_options()),
     }
 }
 
-fn c_options() -> impl Iterator<Item = Arg> {
+fn c_compatible_options() -> impl Iterator<Item = Arg> {
     args::long_options().map(|(long, short, value)| {
         let arg = Arg::new(long).long(long).short(short).help(help::about(long));
         match value {

@@ -31,8 +31,9 @@ pub fn names(kind: Kind, given: &Given) -> Vec<String> {
 
 async fn movers(given: &Given) -> Option<BTreeSet<String>> {
     let path = |name: &str| given.get(name).map(PathBuf::from);
-    let place = LocalDaemon { socket: path("socket"), fs: given.get("fs").cloned(), config: path("config") };
-    let api = which_daemon::api(&place, None, &[]).ok()?.with_takeover_timeout(Duration::ZERO);
+    let local_daemon =
+        LocalDaemon { socket: path("socket"), fs: given.get("fs").cloned(), config: path("config") };
+    let api = which_daemon::api(&local_daemon, None, &[]).ok()?.with_takeover_timeout(Duration::ZERO);
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await.ok()?;
     Some(movers.into_iter().filter(|mover| mover.is_mover).map(|mover| mover.id).collect())
 }

@@ -18,14 +18,14 @@ fn takes_value(arg: &Arg) -> bool {
     arg.get_num_args().is_some_and(|range| range.takes_values())
 }
 
-fn long<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+fn find_long_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command
         .get_arguments()
         .find(|arg| arg.get_long_and_visible_aliases().is_some_and(|all| all.contains(&name)))
 }
 
 /// Returns the option in a cluster such as `-vn` that takes the next word as its value.
-fn short<'a>(command: &'a Command, letters: &str) -> Option<&'a Arg> {
+fn short_option_awaiting_value<'a>(command: &'a Command, letters: &str) -> Option<&'a Arg> {
     let of = |letter| command.get_arguments().find(|arg| arg.get_short() == Some(letter));
     let (at, arg) = letters
         .char_indices()
@@ -44,23 +44,27 @@ pub fn next(program: Command, words: &[String]) -> Next {
     }
 
     // The word is the value of an option, written as `--name VALUE` or as `--name=VALUE`.
-    if let Some(option) = line.awaits_value {
-        return values(option, if partial == "=" { "" } else { partial }, "", &line.given);
+    if let Some(option) = line.option_awaiting_value {
+        let typed = if partial == "=" { "" } else { partial };
+        return matching_values(option, typed, &line.option_values);
     }
     if let Some((name, value)) = partial.strip_prefix("--").and_then(|option| option.split_once('=')) {
-        return match long(line.command, name) {
-            Some(option) => values(option, value, &format!("--{name}="), &line.given),
+        return match find_long_option(line.command, name) {
+            Some(option) => {
+                with_prefix(&format!("--{name}="), matching_values(option, value, &line.option_values))
+            }
             None => Next::Words(Vec::new()),
         };
     }
 
     if partial.starts_with('-') && !line.options_have_ended {
-        return Next::Words(options(line.command, partial));
+        return Next::Words(matching_options(line.command, partial));
     }
 
+    // The word is a subcommand or a positional argument.
     // A script cannot offer file names together with words, so subcommands take precedence.
     let mut found = line.subcommands(partial);
-    match line.next_positional().map(|arg| values(arg, partial, "", &line.given)) {
+    match line.next_positional().map(|arg| matching_values(arg, partial, &line.option_values)) {
         Some(Next::Words(more)) => found.extend(more),
         Some(Next::Files) if found.is_empty() => return Next::Files,
         _ => {}
@@ -75,22 +79,29 @@ struct TypedLine<'a> {
     /// The number of positional arguments of `command`.
     positionals: usize,
     /// The option whose value comes next.
-    awaits_value: Option<&'a Arg>,
+    option_awaiting_value: Option<&'a Arg>,
     /// Whether `--` was typed.
     options_have_ended: bool,
-    given: Given,
+    /// The values of the options so far. They can select the server from which names are fetched.
+    option_values: Given,
 }
 
 impl<'a> TypedLine<'a> {
     fn new(command: &'a Command) -> Self {
-        Self { command, positionals: 0, awaits_value: None, options_have_ended: false, given: Given::new() }
+        Self {
+            command,
+            positionals: 0,
+            option_awaiting_value: None,
+            options_have_ended: false,
+            option_values: Given::new(),
+        }
     }
 
     fn add(&mut self, word: &str) {
-        if let Some(option) = self.awaits_value {
+        if let Some(option) = self.option_awaiting_value {
             if word != "=" {
-                self.given.insert(option.get_id().to_string(), word.to_owned());
-                self.awaits_value = None;
+                self.option_values.insert(option.get_id().to_string(), word.to_owned());
+                self.option_awaiting_value = None;
             }
         } else if word.starts_with('-') && !self.options_have_ended {
             self.add_option(word);
@@ -104,16 +115,18 @@ impl<'a> TypedLine<'a> {
 
     fn add_option(&mut self, word: &str) {
         let Some(text) = word.strip_prefix("--") else {
-            self.awaits_value = short(self.command, &word[1..]);
+            self.option_awaiting_value = short_option_awaiting_value(self.command, &word[1..]);
             return;
         };
         self.options_have_ended = text.is_empty();
 
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
-        let Some(option) = long(self.command, name).filter(|option| takes_value(option)) else { return };
+        let Some(option) = find_long_option(self.command, name).filter(|option| takes_value(option)) else {
+            return;
+        };
         match value {
-            Some(value) => drop(self.given.insert(option.get_id().to_string(), value.to_owned())),
-            None => self.awaits_value = Some(option),
+            Some(value) => drop(self.option_values.insert(option.get_id().to_string(), value.to_owned())),
+            None => self.option_awaiting_value = Some(option),
         }
     }
 
@@ -145,7 +158,7 @@ fn first_line(text: Option<&clap::builder::StyledStr>) -> String {
 
 /// Returns the options that start with `typed`. An option is offered by its short name only if it has no long
 /// name.
-fn options(command: &Command, typed: &str) -> Vec<(String, String)> {
+fn matching_options(command: &Command, typed: &str) -> Vec<(String, String)> {
     let shown = command.get_arguments().filter(|arg| !arg.is_positional() && !arg.is_hide_set());
     let name = |arg: &Arg| match arg.get_long() {
         Some(long) => Some(format!("--{long}")),
@@ -155,8 +168,8 @@ fn options(command: &Command, typed: &str) -> Vec<(String, String)> {
     all.filter(|(name, _)| name.starts_with(typed)).collect()
 }
 
-/// Returns the values of `arg` that start with `typed`, each prefixed with `before`.
-fn values(arg: &Arg, typed: &str, before: &str, given: &Given) -> Next {
+/// Returns the values of `arg` that start with `typed`.
+fn matching_values(arg: &Arg, typed: &str, given: &Given) -> Next {
     let possible = arg.get_possible_values();
     let name = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
     let all: Vec<(String, String)> = if !possible.is_empty() {
@@ -172,9 +185,12 @@ fn values(arg: &Arg, typed: &str, before: &str, given: &Given) -> Next {
 
     // Names come from the server. Drop those with control characters, which a terminal would interpret.
     let fits = |(word, _): &(String, String)| word.starts_with(typed) && !word.chars().any(char::is_control);
-    Next::Words(
-        all.into_iter().filter(fits).map(|(word, about)| (format!("{before}{word}"), about)).collect(),
-    )
+    Next::Words(all.into_iter().filter(fits).collect())
+}
+
+fn with_prefix(prefix: &str, candidates: Next) -> Next {
+    let Next::Words(words) = candidates else { return candidates };
+    Next::Words(words.into_iter().map(|(word, about)| (format!("{prefix}{word}"), about)).collect())
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ async fn examine(options: &DoctorOptions) -> Result<Exit> {
 
     let mut interrupted = false;
     if let Some(directory) = &options.round_trip {
-        let outcome = round_trip::supervise(directory, options).await;
+        let outcome = round_trip::run_in_child(directory, options).await;
         interrupted = outcome.interrupted;
         let round_trip_findings = checks::round_trip::findings(&outcome);
         if !options.json {

@@ -142,14 +142,14 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn about(mut self, subject: impl Into<String>) -> Self {
+    pub(super) fn with_subject(mut self, subject: impl Into<String>) -> Self {
         self.subjects.push(subject.into());
         self
     }
 }
 
 /// Joins findings that differ only in their subjects, so that a hundred healthy hosts take one line.
-pub(super) fn merged(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
+pub(super) fn merge_equal_findings(findings: impl IntoIterator<Item = Finding>) -> Vec<Finding> {
     let mut merged: Vec<Finding> = Vec::new();
     for finding in findings {
         let key = (finding.check, finding.status, &finding.detail, &finding.fix);
@@ -269,10 +269,10 @@ mod tests {
 
     #[test]
     fn equal_findings_share_one_printable_line() {
-        let findings = merged([
-            Check::Agents.ok("connected").about("oss1"),
-            Check::Agents.failed("lost\n\x1b[31m", "boot it").about("oss2"),
-            Check::Agents.ok("connected").about("oss3"),
+        let findings = merge_equal_findings([
+            Check::Agents.ok("connected").with_subject("oss1"),
+            Check::Agents.failed("lost\n\x1b[31m", "boot it").with_subject("oss2"),
+            Check::Agents.ok("connected").with_subject("oss3"),
             Check::Store.not_checked("no daemon", "run it there"),
         ]);
         let expected = [

@@ -21,7 +21,7 @@ use crate::options::doctor::DoctorOptions;
 pub(super) struct Outcome {
     pub path: PathBuf,
     /// The last step that was started.
-    pub step: Step,
+    pub last_step: Step,
     pub result: Result<u32, StepError>,
     /// The time until the steps finished or were stopped.
     pub elapsed: Duration,
@@ -31,10 +31,10 @@ pub(super) struct Outcome {
 }
 
 /// Runs a round trip in `directory`. Returns in bounded time, even if Lustre does not respond.
-pub(super) async fn supervise(directory: &Path, options: &DoctorOptions) -> Outcome {
+pub(super) async fn run_in_child(directory: &Path, options: &DoctorOptions) -> Outcome {
     let mut outcome = Outcome {
         path: directory.join(unique_name()),
-        step: Step::Create,
+        last_step: Step::Create,
         result: Err(StepError::Stopped),
         elapsed: Duration::ZERO,
         interrupted: false,
@@ -53,8 +53,8 @@ async fn follow_child(options: &DoctorOptions, outcome: &mut Outcome) -> io::Res
     let mut supervisor = Supervisor::start(plan)?;
     let started = Instant::now();
 
-    supervisor.show_progress(outcome.step.operation());
-    if supervisor.follow(pin!(sleep(options.timeout)), outcome).await == Milestone::ChildDone {
+    supervisor.show_progress(outcome.last_step.operation());
+    if supervisor.record_events(pin!(sleep(options.timeout)), outcome).await == Milestone::ChildDone {
         return Ok(());
     }
     outcome.elapsed = started.elapsed();
@@ -65,11 +65,11 @@ async fn follow_child(options: &DoctorOptions, outcome: &mut Outcome) -> io::Res
     supervisor.worker.request_stop();
     let mut deadline = pin!(sleep((2 * COMPLETION_GRACE).saturating_add(options.probe_timeout)));
     // A child that was stopped reports the end of its steps first.
-    while supervisor.follow(deadline.as_mut(), outcome).await == Milestone::StepsFinished {}
+    while supervisor.record_events(deadline.as_mut(), outcome).await == Milestone::StepsFinished {}
     Ok(())
 }
 
-/// The reason why [`Supervisor::follow`] returned.
+/// The reason why [`Supervisor::record_events`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Milestone {
     StepsFinished,
@@ -102,8 +102,9 @@ impl Supervisor {
 
     /// Records the child's events in `outcome`, until the steps have finished, the child has cleaned up or
     /// exited, the deadline has passed, or a signal has arrived. It does not stop the child.
-    async fn follow(&mut self, mut deadline: Pin<&mut Sleep>, outcome: &mut Outcome) -> Milestone {
+    async fn record_events(&mut self, mut deadline: Pin<&mut Sleep>, outcome: &mut Outcome) -> Milestone {
         loop {
+            // The futures below borrow these fields separately.
             let Self { interrupt, terminate, worker, .. } = self;
             let signal = async { tokio::select!(_ = interrupt.recv() => (), _ = terminate.recv() => ()) };
             let event = tokio::select! {
@@ -117,7 +118,7 @@ impl Supervisor {
 
             match event {
                 Some(Event::Started(step)) => {
-                    outcome.step = step;
+                    outcome.last_step = step;
                     self.show_progress(step.operation());
                 }
                 Some(Event::Finished(result)) => {
@@ -128,6 +129,7 @@ impl Supervisor {
                     outcome.leftovers = Some(leftovers);
                     return Milestone::ChildDone;
                 }
+                // The child's output has ended before its last message.
                 None => {
                     outcome.result =
                         Err(StepError::Other("the child process exited unexpectedly".to_owned()));

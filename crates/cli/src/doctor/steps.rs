@@ -90,6 +90,12 @@ impl StopRequest {
     }
 }
 
+/// Reports a step to the doctor. Fails if the doctor has requested a stop.
+fn start_step(step: Step, stop: &StopRequest) -> Result<(), StepError> {
+    send(&Event::Started(step));
+    stop.sleep(Duration::ZERO)
+}
+
 /// A file that this process has created.
 struct ScratchFile<'a> {
     path: &'a Path,
@@ -143,6 +149,13 @@ impl<'a> ScratchFile<'a> {
     }
 }
 
+/// The request that still runs while the cleanup continues.
+#[derive(PartialEq, Eq)]
+enum PendingRequest {
+    None,
+    Remove,
+}
+
 struct RoundTrip<'a> {
     scratch: &'a ScratchFile<'a>,
     fid: Fid,
@@ -151,7 +164,7 @@ struct RoundTrip<'a> {
     /// The most recent state that could be read.
     state: HsmFile,
     /// The action (`HUA_*`) of a request that the MDT has accepted and that was not seen to succeed.
-    unfinished: Option<u32>,
+    unfinished_action: Option<u32>,
 }
 
 impl<'a> RoundTrip<'a> {
@@ -159,39 +172,35 @@ impl<'a> RoundTrip<'a> {
         let state = scratch.state()?;
         let mut mounts = Mounts::default();
         let mount = mounts.of(scratch.path, &state).map_err(StepError::other)?;
-        Ok(Self { scratch, fid: state.fid, mounts, mount, state, unfinished: None })
+        Ok(Self { scratch, fid: state.fid, mounts, mount, state, unfinished_action: None })
     }
 
     /// Archives, releases and restores the scratch file, compares it with `data`, and removes its archive
     /// copy. Ends at the first error, without cleaning up. Returns the id of the archive that stored the
     /// copy.
     fn run(&mut self, data: &[u8], archive_id: u32, stop: &StopRequest) -> Result<u32, StepError> {
-        let start = |step| {
-            send(&Event::Started(step));
-            // This does not wait. It fails if a stop has been requested.
-            stop.sleep(Duration::ZERO)
-        };
-        start(Step::Archive)?;
+        start_step(Step::Archive, stop)?;
         self.submit(HUA_ARCHIVE, archive_id)?;
-        self.wait(stop, |flags| flags & HS_ARCHIVED != 0)?;
+        self.wait_for_flags(stop, |flags| flags & HS_ARCHIVED != 0)?;
+        // The requested id may be 0, which selects the MDT's default. The later steps need the real one.
         let archive_id = self.state.archive_id;
 
-        start(Step::Release)?;
+        start_step(Step::Release, stop)?;
         self.submit(HUA_RELEASE, archive_id)?;
-        self.wait(stop, |flags| flags & HS_RELEASED != 0)?;
+        self.wait_for_flags(stop, |flags| flags & HS_RELEASED != 0)?;
 
-        start(Step::Restore)?;
+        start_step(Step::Restore, stop)?;
         self.submit(HUA_RESTORE, archive_id)?;
-        self.wait(stop, |flags| flags & HS_RELEASED == 0)?;
+        self.wait_for_flags(stop, |flags| flags & HS_RELEASED == 0)?;
 
-        start(Step::Compare)?;
+        start_step(Step::Compare, stop)?;
         if fs::read(self.scratch.path).map_err(StepError::other)? != data {
             return Err(StepError::DataDiffers);
         }
 
-        start(Step::Remove)?;
+        start_step(Step::Remove, stop)?;
         self.submit(HUA_REMOVE, archive_id)?;
-        self.wait(stop, |flags| flags & (HS_ARCHIVED | HS_EXISTS) == 0)?;
+        self.wait_for_flags(stop, |flags| flags & (HS_ARCHIVED | HS_EXISTS) == 0)?;
         Ok(archive_id)
     }
 
@@ -199,7 +208,7 @@ impl<'a> RoundTrip<'a> {
         self.request(action, archive_id).map_err(|error| {
             error.raw_os_error().map_or_else(|| StepError::other(&error), StepError::Rejected)
         })?;
-        self.unfinished = Some(action);
+        self.unfinished_action = Some(action);
         Ok(())
     }
 
@@ -211,7 +220,7 @@ impl<'a> RoundTrip<'a> {
 
     /// Waits until the MDT has completed the request, and fails unless the file's flags then satisfy
     /// `succeeded`.
-    fn wait(&mut self, stop: &StopRequest, succeeded: fn(u32) -> bool) -> Result<(), StepError> {
+    fn wait_for_flags(&mut self, stop: &StopRequest, succeeded: fn(u32) -> bool) -> Result<(), StepError> {
         loop {
             // The MDT sets the flags before it completes the request (`mdt_hsm_update_request_state`,
             // mdt/mdt_coordinator.c), so they must be read second.
@@ -220,7 +229,7 @@ impl<'a> RoundTrip<'a> {
             if is_pending {
                 stop.sleep(POLL_INTERVAL)?;
             } else if succeeded(self.state.flags) {
-                self.unfinished = None;
+                self.unfinished_action = None;
                 return Ok(());
             } else {
                 return Err(StepError::RequestFailed);
@@ -231,13 +240,9 @@ impl<'a> RoundTrip<'a> {
     /// Deletes the scratch file, cancels its request and has its archive copy removed, as far as each is
     /// needed. Returns what may be left behind.
     fn clean_up(mut self) -> Vec<Leftover> {
-        // `unfinished` is the action of a request that the MDT has accepted and that was not seen to succeed.
-        let is_pending = self.unfinished.is_some() && !self.completes_within(COMPLETION_GRACE);
-        let is_removing = is_pending && self.unfinished == Some(HUA_REMOVE);
-        if is_pending && !is_removing {
-            // Without the cancel, the request fails later because its file is gone.
-            let _ = self.request(HUA_CANCEL, 0);
-        }
+        let was_already_removing = self.end_unfinished_request() == PendingRequest::Remove;
+
+        // If the state cannot be read any more, the last known one must do.
         self.state = self.scratch.state().unwrap_or(self.state);
         let HsmFile { flags, archive_id, .. } = self.state;
 
@@ -245,19 +250,24 @@ impl<'a> RoundTrip<'a> {
         // mdt/mdt_coordinator.c), and only root may request a removal for a deleted file
         // (`mdt_hsm_register_hal`, mdt/mdt_hsm_cdt_client.c). The request is therefore tried both before and
         // after the deletion. A removal that has just failed is not repeated.
-        let needs_removal = flags & HS_ARCHIVED != 0 && self.unfinished != Some(HUA_REMOVE);
-        let remove = || needs_removal && self.request(HUA_REMOVE, archive_id).is_ok();
-        let removed_early = remove();
-        let is_copy_gone = removed_early
+        let needs_removal = flags & HS_ARCHIVED != 0 && self.unfinished_action != Some(HUA_REMOVE);
+        let was_accepted_before_deletion = needs_removal && self.request(HUA_REMOVE, archive_id).is_ok();
+        let is_copy_gone = was_accepted_before_deletion
             && self.completes_within(COMPLETION_GRACE)
             && self.scratch.state().is_ok_and(|state| state.flags & HS_EXISTS == 0);
-        let mut leftovers: Vec<Leftover> = self.scratch.delete().err().into_iter().collect();
 
-        let fid = self.fid.to_string();
+        let mut leftovers: Vec<Leftover> = self.scratch.delete().err().into_iter().collect();
         if is_copy_gone {
             return leftovers;
         }
-        if is_removing || removed_early || remove() {
+
+        let mut is_removal_pending = was_already_removing || was_accepted_before_deletion;
+        if needs_removal && !is_removal_pending {
+            is_removal_pending = self.request(HUA_REMOVE, archive_id).is_ok();
+        }
+
+        let fid = self.fid.to_string();
+        if is_removal_pending {
             leftovers.push(Leftover::RemovalPending { fid, archive_id });
         } else if flags & HS_EXISTS != 0 {
             // The MDT sets this flag when it sends the archive request to the daemon (`mdt_hsm_add_hsr`,
@@ -265,6 +275,21 @@ impl<'a> RoundTrip<'a> {
             leftovers.push(Leftover::PossibleCopy { fid, archive_id });
         }
         leftovers
+    }
+
+    /// Waits a short time for the request of a step that did not finish, and then cancels it. A remove
+    /// request is not cancelled, because the cleanup needs its result.
+    fn end_unfinished_request(&self) -> PendingRequest {
+        if self.unfinished_action.is_none() || self.completes_within(COMPLETION_GRACE) {
+            return PendingRequest::None;
+        }
+        if self.unfinished_action == Some(HUA_REMOVE) {
+            return PendingRequest::Remove;
+        }
+
+        // Without the cancel, the request fails later because its file is gone.
+        let _ = self.request(HUA_CANCEL, 0);
+        PendingRequest::None
     }
 
     /// Returns whether the file has no pending request, waiting up to `limit` for that.

@@ -16,8 +16,8 @@ use crate::output::tables;
 /// Short, because the result only improves a message.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-fn report(place: &LocalDaemon, path: &Path, fid: Fid) -> Option<FileReport> {
-    let api = which_daemon::api(place, None, &[path.to_str()?.to_owned()])
+fn report(local_daemon: &LocalDaemon, path: &Path, fid: Fid) -> Option<FileReport> {
+    let api = which_daemon::api(local_daemon, None, &[path.to_str()?.to_owned()])
         .ok()?
         .with_takeover_timeout(Duration::ZERO);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
@@ -26,15 +26,15 @@ fn report(place: &LocalDaemon, path: &Path, fid: Fid) -> Option<FileReport> {
 }
 
 /// Returns the first reason why the file's request is still queued.
-pub(super) fn why_waits(place: &LocalDaemon, path: &Path, fid: Fid) -> Option<String> {
-    let report = report(place, path, fid)?;
+pub(super) fn why_waits(local_daemon: &LocalDaemon, path: &Path, fid: Fid) -> Option<String> {
+    let report = report(local_daemon, path, fid)?;
     let reasons = report.requests.iter().flat_map(|request| &request.reasons).map(|reason| &reason.text);
     let obstacles = report.at_mdt.iter().flat_map(|at| &at.obstacles);
     reasons.chain(obstacles).next().map(|text| one_line(text))
 }
 
 /// Returns the error with which the file's last request failed.
-pub(super) fn why_failed(place: &LocalDaemon, path: &Path, fid: Fid) -> Option<String> {
-    let ended = report(place, path, fid)?.history.into_iter().next()?;
+pub(super) fn why_failed(local_daemon: &LocalDaemon, path: &Path, fid: Fid) -> Option<String> {
+    let ended = report(local_daemon, path, fid)?.history.into_iter().next()?;
     if ended.status == 0 { None } else { Some(tables::errno(ended.status)) }
 }

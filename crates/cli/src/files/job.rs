@@ -14,29 +14,37 @@ use crate::options::files::{FileAction, WaitTimes};
 
 /// One action to apply to a set of files.
 #[derive(Debug)]
-pub(super) struct Job<'a> {
+pub(super) struct FileJob<'a> {
     pub action: FileAction,
     pub archive_id: u32,
     pub data: &'a [u8],
     /// Archive files that have an up-to-date copy, too.
     pub force: bool,
     /// Whether to submit requests. False for `wait`, which waits for requests from someone else.
-    pub submits: bool,
+    pub submits_requests: bool,
     /// `None` returns without waiting for completion.
     pub wait: Option<WaitTimes>,
-    pub place: &'a LocalDaemon,
+    pub local_daemon: &'a LocalDaemon,
 }
 
-impl<'a> Job<'a> {
+impl<'a> FileJob<'a> {
     /// Returns a job that submits requests without data, and does not wait for them.
-    pub(super) fn new(action: FileAction, place: &'a LocalDaemon) -> Self {
-        Self { action, archive_id: 0, data: &[], force: false, submits: true, wait: None, place }
+    pub(super) fn new(action: FileAction, local_daemon: &'a LocalDaemon) -> Self {
+        Self {
+            action,
+            archive_id: 0,
+            data: &[],
+            force: false,
+            submits_requests: true,
+            wait: None,
+            local_daemon,
+        }
     }
 }
 
 /// A file that has not reached the target state yet.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingFile {
     pub path: PathBuf,
     pub fid: Fid,
     pub size: u64,
@@ -62,11 +70,11 @@ pub(super) struct Failure {
 #[derive(Debug, Default)]
 pub(super) struct Report {
     /// Files that were already in the target state.
-    pub already: u64,
+    pub already_done: u64,
     /// Files that reached the target state during this run.
     pub done: Amount,
     /// List entries that are not regular files, such as directories and comments.
-    pub left_out: u64,
+    pub skipped: u64,
     pub failures: Vec<Failure>,
 }
 

@@ -22,37 +22,41 @@ use coordinatool_cli_common::text::{count, size, span};
 use coordinatool_hsm_api::EXPLICIT_HINT;
 use coordinatool_lustre::file::{Mounts, most_files};
 
-use self::job::{Job, Report};
+use self::job::{FileJob, Report};
 use crate::hsm::queries;
 use crate::hsm::which_daemon::selected_api;
 use crate::options::common::DaemonOptions;
-use crate::options::files::{ArchiveOptions, FileAction, FileCommand, FileSelection, SubmitOptions};
+use crate::options::files::{
+    ArchiveOptions, FileAction, FileCommand, FileSelection, ReleaseOptions, SubmitOptions, WaitOptions,
+};
 use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
 
 /// Runs a verb of `ctool file`.
 pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult {
-    let place = &daemon.place;
+    let local_daemon = &daemon.place;
     match command {
-        FileCommand::Archive(ArchiveOptions { ask, archive, force }) => {
-            submit(Job { archive_id: archive, force, ..Job::new(FileAction::Archive, place) }, &ask)
+        FileCommand::Archive(ArchiveOptions { ask: options, archive: archive_id, force }) => {
+            submit(FileJob { archive_id, force, ..FileJob::new(FileAction::Archive, local_daemon) }, &options)
         }
         FileCommand::Restore(mut options) => {
-            // The daemon treats a restore without data as a read, and would prefetch other files.
+            // The daemon takes a restore without `--data` for a process that reads the file, and would also
+            // restore its neighbors. This hint marks the restore as requested on purpose.
             if options.data.is_empty() {
                 EXPLICIT_HINT.clone_into(&mut options.data);
             }
-            submit(Job::new(FileAction::Restore, place), &options)
+            submit(FileJob::new(FileAction::Restore, local_daemon), &options)
         }
-        FileCommand::Remove(options) => submit(Job::new(FileAction::Remove, place), &options),
+        FileCommand::Remove(options) => submit(FileJob::new(FileAction::Remove, local_daemon), &options),
         // A release is complete when Lustre returns, so it has no options for waiting.
-        FileCommand::Release(options) => {
-            Job::new(FileAction::Release, place).run(&options.which, options.plain.json)
+        FileCommand::Release(ReleaseOptions { which: files, plain: output, .. }) => {
+            FileJob::new(FileAction::Release, local_daemon).run(&files, output.json)
         }
 
-        // `aim` is the action whose result is awaited, and `patience` has the times for waiting.
-        FileCommand::Wait(options) => {
-            let job = Job { submits: false, wait: Some(options.patience), ..Job::new(options.aim, place) };
-            job.run(&options.which, options.plain.json)
+        // `wait` only waits for the requests that someone else has submitted.
+        FileCommand::Wait(WaitOptions { aim: action, patience: times, which: files, plain: output }) => {
+            let job =
+                FileJob { submits_requests: false, wait: Some(times), ..FileJob::new(action, local_daemon) };
+            job.run(&files, output.json)
         }
         FileCommand::Explain(options) => {
             block_on(queries::explain(&selected_api(daemon, &options.files)?, &options))
@@ -61,14 +65,14 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
 }
 
 /// Runs `job` with the options that `archive`, `restore` and `remove` share.
-fn submit(mut job: Job<'_>, options: &SubmitOptions) -> CommandResult {
+fn submit(mut job: FileJob<'_>, options: &SubmitOptions) -> CommandResult {
     if options.wait || options.patience.timeout.is_some() {
         job.wait = Some(options.patience);
     }
-    Job { data: options.data.as_bytes(), ..job }.run(&options.which, options.plain.json)
+    FileJob { data: options.data.as_bytes(), ..job }.run(&options.which, options.plain.json)
 }
 
-impl Job<'_> {
+impl FileJob<'_> {
     /// Selects the files, submits their requests and waits for them, as far as the job asks for each, and
     /// prints a summary. A file that fails does not stop the others, and takes precedence over a timeout in
     /// the outcome.
@@ -86,15 +90,15 @@ impl Job<'_> {
         let mut report = Report::default();
         let mut mounts = Mounts::default();
         let mut pending = self.select(selection, &mut mounts, &mut report)?;
-        if self.submits {
-            self.request(&mounts, batch_size, &mut pending, &mut report);
+        if self.submits_requests {
+            self.submit_requests(&mounts, batch_size, &mut pending, &mut report);
         }
         let submitted = pending.len() as u64;
 
         // Only a timeout leaves files pending after a wait.
         let mut unfinished = 0;
         if let Some(times) = self.wait {
-            self.wait(&times, started, &mounts, batch_size, &mut pending, &mut report);
+            self.wait_for_files(&times, started, &mounts, batch_size, &mut pending, &mut report);
             unfinished = pending.len() as u64;
         }
 
@@ -120,15 +124,14 @@ impl Job<'_> {
         unfinished: u64,
         took: Duration,
     ) -> serde_json::Value {
-        let (verb, _) = self.action.words();
         serde_json::json!({
-            "action": verb,
-            "already": report.already,
+            "action": self.action.verb(),
+            "already": report.already_done,
             "requested": submitted,
             "done": report.done.files,
             "bytes": report.done.bytes,
             "left": unfinished,
-            "left_out": report.left_out,
+            "left_out": report.skipped,
             "failed": report.failures,
             "seconds": took.as_secs_f64(),
         })
@@ -137,7 +140,10 @@ impl Job<'_> {
     /// Returns the summary line. `submitted` is shown only if the command did not wait and is not a release.
     /// `unfinished` counts the files that were still pending at the timeout.
     fn summary(&self, report: &Report, submitted: u64, unfinished: u64, took: Duration) -> String {
-        let (verb, done) = self.action.words();
+        let verb = self.action.verb();
+        let done = self.action.past_participle();
+
+        // The result is known only after a wait, or for a release, which is complete when Lustre returns.
         let mut parts = Vec::new();
         if self.wait.is_some() {
             let files = count(report.done.files, "file");
@@ -150,10 +156,10 @@ impl Job<'_> {
 
         let already = if self.action == FileAction::Restore { "already online" } else { "already done" };
         for (number, label) in [
-            (report.already, already),
+            (report.already_done, already),
             (report.failures.len() as u64, "failed"),
             (unfinished, "still in progress"),
-            (report.left_out, "skipped (not regular files)"),
+            (report.skipped, "skipped (not regular files)"),
         ] {
             if number > 0 {
                 parts.push(format!("{number} {label}"));

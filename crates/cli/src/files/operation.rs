@@ -20,13 +20,21 @@ impl FileAction {
         }
     }
 
-    /// Returns the action's verb and its past participle, for messages.
-    pub fn words(self) -> (&'static str, &'static str) {
+    pub(crate) fn verb(self) -> &'static str {
         match self {
-            Self::Archive => ("archive", "archived"),
-            Self::Restore => ("restore", "restored"),
-            Self::Release => ("release", "released"),
-            Self::Remove => ("remove", "removed from the archive"),
+            Self::Archive => "archive",
+            Self::Restore => "restore",
+            Self::Release => "release",
+            Self::Remove => "remove",
+        }
+    }
+
+    pub(crate) fn past_participle(self) -> &'static str {
+        match self {
+            Self::Archive => "archived",
+            Self::Restore => "restored",
+            Self::Release => "released",
+            Self::Remove => "removed from the archive",
         }
     }
 
@@ -45,9 +53,11 @@ impl FileAction {
     /// `mdt_hsm_release` (mdt/mdt_open.c). `archive_id` is the archive that the user has asked for. The text
     /// continues a sentence that starts with the file's name.
     pub fn obstacle(self, file: &HsmFile, archive_id: u32) -> Option<String> {
-        let is = |flags: u32| file.flags & flags != 0;
-        // The archive id 0 stands for the archive of the existing copy.
-        if self == Self::Archive && is(HS_EXISTS) && archive_id != 0 && archive_id != file.archive_id {
+        let has_flag = |flags: u32| file.flags & flags != 0;
+
+        // A file can have a copy in only one archive. The id 0 means that the user has not chosen one.
+        let wants_other_archive = archive_id != 0 && archive_id != file.archive_id;
+        if self == Self::Archive && has_flag(HS_EXISTS) && wants_other_archive {
             return Some(format!(
                 "already has a copy in archive {}; remove that copy first",
                 file.archive_id
@@ -55,25 +65,26 @@ impl FileAction {
         }
 
         let text = match self {
-            Self::Archive if is(HS_RELEASED) && is(HS_LOST) => {
+            Self::Archive if has_flag(HS_RELEASED) && has_flag(HS_LOST) => {
                 "is lost: its copy is missing from the archive, and Lustre has no data to archive again"
             }
-            Self::Archive if is(HS_RELEASED) => "is released: restore it before archiving it again",
-            Self::Archive if is(HS_NOARCHIVE) => {
+            Self::Archive if has_flag(HS_RELEASED) => "is released: restore it before archiving it again",
+            Self::Archive if has_flag(HS_NOARCHIVE) => {
                 "has the noarchive flag; clear it with `lfs hsm_clear --noarchive`"
             }
 
-            Self::Restore if is(HS_LOST) => "is lost: its copy is missing from the archive",
-            Self::Restore if !is(HS_ARCHIVED) => "is released, but has no complete copy in the archive",
+            Self::Restore if has_flag(HS_LOST) => "is lost: its copy is missing from the archive",
+            // The caller does not restore a file that is online, so this file is released.
+            Self::Restore if !has_flag(HS_ARCHIVED) => "is released, but has no complete copy in the archive",
 
-            Self::Release if is(HS_NORELEASE) => {
+            Self::Release if has_flag(HS_NORELEASE) => {
                 "has the norelease flag; clear it with `lfs hsm_clear --norelease`"
             }
-            Self::Release if is(HS_LOST) => "has lost its copy in the archive: archive it again",
-            Self::Release if !is(HS_ARCHIVED) => "is not archived",
-            Self::Release if is(HS_DIRTY) => "was changed after it was archived: archive it again",
+            Self::Release if has_flag(HS_LOST) => "has lost its copy in the archive: archive it again",
+            Self::Release if !has_flag(HS_ARCHIVED) => "is not archived",
+            Self::Release if has_flag(HS_DIRTY) => "was changed after it was archived: archive it again",
 
-            Self::Remove if is(HS_RELEASED) => {
+            Self::Remove if has_flag(HS_RELEASED) => {
                 "is released, so the copy in the archive is its only data; restore it first"
             }
             _ => return None,
@@ -96,8 +107,8 @@ impl FileAction {
                      mdt.*.hsm.user_request_mask, group_request_mask and other_request_mask"
             }
 
-            // The flags were checked before, which leaves the comparison of data versions in
-            // `mdt_hsm_release`.
+            // `obstacle` has ruled out the HSM flags as the cause. That leaves the comparison of data
+            // versions in `mdt_hsm_release` (mdt/mdt_open.c).
             (libc::EPERM, Self::Release) => {
                 "cannot be released: its data version changed after it was archived, for example \
                      by `lfs mirror extend` or `split`. Run `ctool file archive --force` on it, then \

@@ -80,7 +80,7 @@ impl Progress {
 
     fn line(&self, done: Amount, copied_bytes: u64, failed: usize, reason: Option<&str>) -> String {
         let mut line =
-            format!("{} of {} {}", done.files, count(self.all.files, "file"), self.action.words().1);
+            format!("{} of {} {}", done.files, count(self.all.files, "file"), self.action.past_participle());
         if self.all.bytes > 0 {
             line +=
                 &format!(", {} of {}", size(done.bytes.saturating_add(copied_bytes)), size(self.all.bytes));

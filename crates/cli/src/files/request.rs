@@ -7,7 +7,7 @@ use coordinatool_lustre::file::{Mounts, mark_dirty, text};
 use lustreapi_sys::abi::EXTENT_EOF;
 use lustreapi_sys::request::UserRequest;
 
-use super::job::{Job, Pending, Report};
+use super::job::{FileJob, PendingFile, Report};
 use crate::options::files::FileAction;
 
 /// The reason why a file's request was not submitted.
@@ -17,6 +17,13 @@ enum RequestError {
     Rejected(io::Error),
     /// The file could not be marked dirty, so Lustre would ignore the request.
     MarkDirty(io::Error),
+}
+
+#[derive(PartialEq, Eq)]
+enum FileState {
+    Pending,
+    /// The action has succeeded or failed.
+    Finished,
 }
 
 type RequestResult = Result<(), RequestError>;
@@ -39,48 +46,62 @@ impl RequestError {
     }
 }
 
-impl Job<'_> {
+impl FileJob<'_> {
     /// Submits a request for every file in `pending` that has none, in batches of `batch_size`.
     ///
     /// Rejected files move from `pending` to `report`. When waiting, files that were rejected because the
     /// MDT's coordinator is stopped stay pending for a retry.
-    pub(super) fn request(
+    pub(super) fn submit_requests(
         &self,
         mounts: &Mounts,
         batch_size: usize,
-        pending: &mut Vec<Pending>,
+        pending: &mut Vec<PendingFile>,
         report: &mut Report,
     ) {
-        let mut results = self.submit_all(mounts, batch_size, pending).into_iter();
-        pending.retain_mut(|file| match results.next().flatten() {
-            // The file already had a request.
-            None => true,
-
-            // A release is complete when Lustre returns.
-            Some(Ok(())) if self.action == FileAction::Release => {
-                report.done.add(file.size);
-                false
+        let mut results = self.submit_in_batches(mounts, batch_size, pending).into_iter();
+        pending.retain_mut(|file| {
+            // A file that already had a request has no result.
+            if let Some(result) = results.next().flatten() {
+                return self.record_submission(file, result, report) == FileState::Pending;
             }
-            Some(Ok(())) => {
-                file.submitted = true;
-                true
-            }
-
-            Some(Err(error)) if error.is_coordinator_stopped() && self.wait.is_some() => true,
-            Some(Err(error)) => {
-                report.fail(&file.path, error.explain(self.action));
-                false
-            }
+            true
         });
+    }
+
+    /// Records the result of a file's submission, in the file if it stays pending, and otherwise in `report`.
+    fn record_submission(
+        &self,
+        file: &mut PendingFile,
+        result: RequestResult,
+        report: &mut Report,
+    ) -> FileState {
+        match result {
+            // A release is complete when Lustre returns.
+            Ok(()) if self.action == FileAction::Release => {
+                report.done.add(file.size);
+                FileState::Finished
+            }
+            Ok(()) => {
+                file.submitted = true;
+                FileState::Pending
+            }
+
+            // The wait submits the request again.
+            Err(error) if error.is_coordinator_stopped() && self.wait.is_some() => FileState::Pending,
+            Err(error) => {
+                report.fail(&file.path, error.explain(self.action));
+                FileState::Finished
+            }
+        }
     }
 
     /// Submits the requests of the files in `pending` that have none, several batches in parallel. Returns
     /// one element per file, in the order of `pending`: its result, or `None` if it already had a request.
-    fn submit_all(
+    fn submit_in_batches(
         &self,
         mounts: &Mounts,
         batch_size: usize,
-        pending: &[Pending],
+        pending: &[PendingFile],
     ) -> Vec<Option<RequestResult>> {
         // A release is synchronous, and the kernel handles one file at a time anyway (`ll_dir_ioctl`,
         // llite/dir.c).
@@ -96,10 +117,11 @@ impl Job<'_> {
             .collect();
 
         let by_batch = parallel_map(&batches, |batch| {
-            let files: Vec<&Pending> = batch.iter().map(|index| &pending[*index]).collect();
+            let files: Vec<&PendingFile> = batch.iter().map(|index| &pending[*index]).collect();
             self.submit_batch(mounts, &files)
         });
 
+        // The batches cover `unsubmitted` in order, so the results can be put back by its indexes.
         let mut results: Vec<Option<RequestResult>> = pending.iter().map(|_| None).collect();
         for (index, result) in unsubmitted.iter().zip(by_batch.into_iter().flatten()) {
             results[*index] = Some(result);
@@ -108,7 +130,7 @@ impl Job<'_> {
     }
 
     /// Submits requests for several files on the same mount, and returns the result for each file.
-    fn submit_batch(&self, mounts: &Mounts, files: &[&Pending]) -> Vec<RequestResult> {
+    fn submit_batch(&self, mounts: &Mounts, files: &[&PendingFile]) -> Vec<RequestResult> {
         // If Lustre rejects the batch, submit each file separately to find the cause. Resubmitting a file
         // that Lustre already accepted is not an error.
         let mut results: Vec<RequestResult> = match self.send(mounts, files) {
@@ -131,7 +153,7 @@ impl Job<'_> {
     }
 
     /// Sends one request for the whole content of `files`, which are on the same mount.
-    fn send(&self, mounts: &Mounts, files: &[&Pending]) -> RequestResult {
+    fn send(&self, mounts: &Mounts, files: &[&PendingFile]) -> RequestResult {
         let extents: Vec<_> = files.iter().map(|file| (file.fid, 0, EXTENT_EOF)).collect();
         let request = UserRequest {
             action: self.action.hua(),

@@ -13,30 +13,30 @@ use coordinatool_lustre::path::by_fid_directory;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::job::{Job, Pending, Report};
+use super::job::{FileJob, PendingFile, Report};
 use super::list::{self, Entry, NamedPath};
 use crate::options::files::{FileAction, FileSelection};
 use crate::outcome::CommandError;
 
 /// Sorts files into three kinds: needs a request, already done, and failed.
 struct Selection<'a> {
-    job: &'a Job<'a>,
+    job: &'a FileJob<'a>,
     mounts: &'a mut Mounts,
     report: &'a mut Report,
     /// The mount and FID of each file so far. Lists can repeat names, and a file can have several hard links.
     seen: HashSet<(usize, Fid)>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingFile>,
 }
 
-impl Job<'_> {
+impl FileJob<'_> {
     /// Returns the files that need a request, and records all others in `report`.
     pub(super) fn select(
         &self,
         which: &FileSelection,
         mounts: &mut Mounts,
         report: &mut Report,
-    ) -> Result<Vec<Pending>, CommandError> {
-        let named = which.paths(self.place.fs.as_deref(), report)?;
+    ) -> Result<Vec<PendingFile>, CommandError> {
+        let named = which.paths(self.local_daemon.fs.as_deref(), report)?;
         let mut selection =
             Selection { job: self, mounts, report, seen: HashSet::new(), pending: Vec::new() };
 
@@ -68,7 +68,7 @@ impl FileSelection {
                     report.fail(Path::new(&fid.to_string()), format!("cannot look up this FID: {error}"))
                 }
             },
-            Entry::Comment => report.left_out += 1,
+            Entry::Comment => report.skipped += 1,
             Entry::Refused { line, text, cause } => {
                 let list = list.filter(|list| !is_stdin(list)).map_or("standard input".to_owned(), shown);
                 report.fail(&text, format!("{cause} (line {line} of {list})"));
@@ -79,30 +79,33 @@ impl FileSelection {
 
     /// Calls `each` with every entry and the list that contains it, and then with every argument and `None`.
     fn for_each_entry(&self, mut each: impl FnMut(Entry, Option<&Path>)) -> Result<(), CommandError> {
-        let (dashes, words): (Vec<&PathBuf>, Vec<&PathBuf>) =
-            self.files.iter().partition(|word| is_stdin(word));
-        let lists: Vec<&PathBuf> = self.from_file.iter().chain(dashes).collect();
+        // The argument `-` stands for a list on standard input.
+        let (stdin_arguments, names): (Vec<&PathBuf>, Vec<&PathBuf>) =
+            self.files.iter().partition(|name| is_stdin(name));
+        let lists: Vec<&PathBuf> = self.from_file.iter().chain(stdin_arguments).collect();
         if lists.iter().filter(|list| is_stdin(list)).count() > 1 {
             return Err(CommandError::Usage("standard input (`-`) can be given only once".to_owned()));
         }
-        if words.is_empty() && lists.is_empty() {
+        if names.is_empty() && lists.is_empty() {
             let text = "no files given; pass paths or FIDs, or a list with --from-file";
             return Err(CommandError::Usage(text.to_owned()));
         }
 
+        // With `-0`, NULs separate the names in a list.
+        let is_nul_separated = self.null;
         for list in lists {
-            let entries =
-                list::entries(list, self.null).map_err(|error| CommandError::Failed(error.to_string()))?;
+            let entries = list::entries(list, is_nul_separated)
+                .map_err(|error| CommandError::Failed(error.to_string()))?;
             for entry in entries {
                 each(entry, Some(list));
             }
         }
 
         // A word that looks like a FID is a path if a file has that name.
-        for word in words {
-            match word.to_str().and_then(|word| word.parse().ok()) {
-                Some(fid) if !list::may_exist(word) => each(Entry::Fid(fid), None),
-                _ => each(Entry::Path(word.clone()), None),
+        for name in names {
+            match name.to_str().and_then(|name| name.parse().ok()) {
+                Some(fid) if !list::may_exist(name) => each(Entry::Fid(fid), None),
+                _ => each(Entry::Path(name.clone()), None),
             }
         }
         Ok(())
@@ -120,9 +123,9 @@ impl Selection<'_> {
         let mut directories = Vec::new();
         for (named, state) in named.into_iter().zip(states) {
             match state {
-                Ok(found) => self.add_file(named.path, &found),
+                Ok(state) => self.add_file(named.path, &state),
                 Err(LookError::Directory) => directories.push(named),
-                Err(LookError::Special) if named.listed => self.report.left_out += 1,
+                Err(LookError::Special) if named.listed => self.report.skipped += 1,
                 Err(error) => self.add_unusable(&named, &error),
             }
         }
@@ -130,41 +133,43 @@ impl Selection<'_> {
     }
 
     /// Adds a file to `pending` if it needs the action. Otherwise counts it in the report as already done or
-    /// as failed. A file that was added before, even under another path, is ignored. `found` is the file's
-    /// current HSM state.
-    fn add_file(&mut self, path: PathBuf, found: &HsmFile) {
-        let Job { action, archive_id, force, submits, .. } = *self.job;
-        let mount = self.mounts.of(&path, found);
+    /// as failed. A file that was added before, even under another path, is ignored.
+    fn add_file(&mut self, path: PathBuf, state: &HsmFile) {
+        let FileJob { action, archive_id, force, submits_requests, .. } = *self.job;
+
+        // A FID is unique only within its mount. An unknown mount matters only if the file needs a request.
+        let mount = self.mounts.of(&path, state);
         if let Ok(mount) = mount {
-            let is_new = self.seen.insert((mount, found.fid));
+            let is_new = self.seen.insert((mount, state.fid));
             if !is_new {
                 return;
             }
         }
 
         // A copy in another archive does not satisfy `--archive`. `obstacle` then explains the conflict.
-        let wants_other_archive = archive_id != 0 && archive_id != found.archive_id;
-        if action.is_reached(found.flags) && !force && !wants_other_archive {
-            self.report.already += 1;
+        let wants_other_archive = archive_id != 0 && archive_id != state.archive_id;
+        let is_in_target_state = action.is_reached(state.flags);
+        if is_in_target_state && !force && !wants_other_archive {
+            self.report.already_done += 1;
             return;
         }
-        if let Some(obstacle) = action.obstacle(found, archive_id) {
+        if let Some(obstacle) = action.obstacle(state, archive_id) {
             return self.report.fail(&path, obstacle);
         }
 
         // Lustre ignores an archive request for a file that seems up to date, until the file is marked dirty.
         // That includes a lost copy: `hsm_action_is_needed` (mdt/mdt_hsm_cdt_client.c, 2.15.8) does not test
         // HS_LOST.
-        let seems_up_to_date = found.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
+        let seems_up_to_date = state.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
         match mount {
-            Ok(mount) => self.pending.push(Pending {
+            Ok(mount) => self.pending.push(PendingFile {
                 path,
-                fid: found.fid,
-                size: found.size,
+                fid: state.fid,
+                size: state.size,
                 mount,
                 needs_dirty_flag: action == FileAction::Archive && seems_up_to_date,
                 // `ctool file wait` submits nothing, and assumes that someone else has.
-                submitted: !submits,
+                submitted: !submits_requests,
                 copied_bytes: 0,
                 last_checked: None,
             }),
@@ -181,7 +186,7 @@ impl Selection<'_> {
         let dangling = format!("is a dangling symbolic link to {}", shown(&target));
         if *listed {
             print_error(&format!("{}: skipped: {dangling}", shown(path)));
-            self.report.left_out += 1;
+            self.report.skipped += 1;
         } else {
             self.report.fail(path, dangling);
         }
@@ -196,7 +201,7 @@ impl Selection<'_> {
         for directory in typed {
             self.report.fail(&directory.path, format!("is a directory: {HINT}"));
         }
-        self.report.left_out += listed.len() as u64;
+        self.report.skipped += listed.len() as u64;
         match listed[..] {
             [] => {}
             [only] => print_error(&format!("{}: skipped: is a directory; {HINT}", shown(&only.path))),

@@ -12,7 +12,7 @@ use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
 use lustreapi_sys::abi::HS_DIRTY;
 
 use super::daemon;
-use super::job::{Job, Pending, Report};
+use super::job::{FileJob, PendingFile, Report};
 use super::progress::{Amount, Progress};
 use crate::options::files::{FileAction, WaitTimes};
 
@@ -41,17 +41,17 @@ enum WaitError {
     SizeChanged { restored: u64, released: u64 },
 }
 
-impl Job<'_> {
+impl FileJob<'_> {
     /// Waits until `pending` is empty or the timeout, which counts from `started`, expires. Files that
     /// complete or fail move to `report`. Also prints the progress, and retries the requests that were
     /// rejected because the coordinator of their MDT was stopped.
-    pub(super) fn wait(
+    pub(super) fn wait_for_files(
         &self,
         times: &WaitTimes,
         started: Instant,
         mounts: &Mounts,
         batch_size: usize,
-        pending: &mut Vec<Pending>,
+        pending: &mut Vec<PendingFile>,
         report: &mut Report,
     ) {
         let deadline = times.timeout.and_then(|timeout| started.checked_add(timeout));
@@ -64,23 +64,24 @@ impl Job<'_> {
 
         while !pending.is_empty() {
             let round_started = Instant::now();
-            self.check_states(deadline, pending, report);
-            self.check_requests(pending, report);
+            self.collect_finished_files(deadline, pending, report);
+            self.fail_files_without_request(pending, report);
             // A file has no request yet if the coordinator of its MDT was stopped.
-            if self.submits && pending.iter().any(|file| !file.submitted) {
-                self.request(mounts, batch_size, pending, report);
+            if self.submits_requests && pending.iter().any(|file| !file.submitted) {
+                self.submit_requests(mounts, batch_size, pending, report);
             }
             if pending.is_empty() {
                 break;
             }
 
             if progress.is_due() {
-                let reason = self.reason(pending);
+                let reason = self.why_pending(pending);
                 let copied_bytes = pending.iter().map(|file| file.copied_bytes).sum();
                 let failures = report.failures.len() - earlier_failures;
                 progress.report(report.done, copied_bytes, failures, reason.as_deref());
             }
 
+            // The pause grows with the cost of a round, to limit the load on the servers.
             let time_left =
                 deadline.map_or(MAX_PAUSE, |deadline| deadline.saturating_duration_since(Instant::now()));
             if time_left.is_zero() {
@@ -91,17 +92,22 @@ impl Job<'_> {
     }
 
     /// Returns why the first pending file has not completed.
-    fn reason(&self, pending: &[Pending]) -> Option<String> {
+    fn why_pending(&self, pending: &[PendingFile]) -> Option<String> {
         let first = pending.first()?;
         if !first.submitted {
             return Some(self.action.refusal(libc::EAGAIN));
         }
-        daemon::why_waits(self.place, &first.path, first.fid)
+        daemon::why_waits(self.local_daemon, &first.path, first.fid)
     }
 
     /// Queries the state of the pending files, and moves those that completed or failed to `report`. Skips
     /// the remaining queries after the deadline.
-    fn check_states(&self, deadline: Option<Instant>, pending: &mut Vec<Pending>, report: &mut Report) {
+    fn collect_finished_files(
+        &self,
+        deadline: Option<Instant>,
+        pending: &mut Vec<PendingFile>,
+        report: &mut Report,
+    ) {
         let states = parallel_map(pending, |file| {
             let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
             if is_late { None } else { Some(file::look(&file.path)) }
@@ -119,7 +125,11 @@ impl Job<'_> {
     }
 
     /// Returns the result for a file in its current state, or `None` if it is still pending.
-    fn outcome(&self, file: &Pending, state: Result<HsmFile, LookError>) -> Option<Result<(), WaitError>> {
+    fn outcome(
+        &self,
+        file: &PendingFile,
+        state: Result<HsmFile, LookError>,
+    ) -> Option<Result<(), WaitError>> {
         let found = match state {
             Ok(found) => found,
             Err(error) => return permanent_error(error).map(Err),
@@ -147,7 +157,7 @@ impl Job<'_> {
     ///
     /// A file that has no request and is not in the target state has failed, because the MDT updates the
     /// state before it drops the request.
-    fn check_requests(&self, pending: &mut Vec<Pending>, report: &mut Report) {
+    fn fail_files_without_request(&self, pending: &mut Vec<PendingFile>, report: &mut Report) {
         let started = Instant::now();
         let mut order: Vec<usize> = (0..pending.len()).filter(|index| pending[*index].submitted).collect();
         order.sort_by_key(|index| pending[*index].last_checked);
@@ -156,14 +166,16 @@ impl Job<'_> {
         for index in order {
             let file = &mut pending[index];
             file.last_checked = Some(Instant::now());
+            // This asks the MDT for the file's request, and returns its progress if there is one.
             match file::under_way(&file.path) {
                 Ok(Some(copied_bytes)) => file.copied_bytes = copied_bytes.min(file.size),
-                // Read the state again, because the request may have succeeded since `check_states`.
+                // Read the state again, because the request may have succeeded since
+                // `collect_finished_files`.
                 Ok(None) => {
                     let state = file::look(&file.path);
                     has_failed[index] = state.is_ok_and(|found| !self.action.is_reached(found.flags));
                 }
-                // `check_states` reports an error that lasts.
+                // `collect_finished_files` reports an error that lasts.
                 Err(_) => {}
             }
             if started.elapsed() > REQUEST_QUERY_BUDGET {
@@ -171,6 +183,7 @@ impl Job<'_> {
             }
         }
 
+        // `retain` visits the files in order, so the flags stay in step with them.
         let mut has_failed = has_failed.into_iter();
         pending.retain(|file| {
             if has_failed.next() != Some(true) {
@@ -181,11 +194,11 @@ impl Job<'_> {
         });
     }
 
-    fn explain_missing_request(&self, file: &Pending) -> String {
-        let cause = daemon::why_failed(self.place, &file.path, file.fid);
+    fn explain_missing_request(&self, file: &PendingFile) -> String {
+        let cause = daemon::why_failed(self.local_daemon, &file.path, file.fid);
         let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-        let (verb, _) = self.action.words();
-        if self.submits {
+        let verb = self.action.verb();
+        if self.submits_requests {
             format!("the {verb} failed or was cancelled{cause}")
         } else {
             format!("the MDT has no {verb} request for this file: none was submitted, or it failed{cause}")

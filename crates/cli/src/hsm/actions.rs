@@ -13,7 +13,7 @@ use coordinatool_http_client::address::segment;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::selection::query;
+use super::selection::url_query;
 use crate::options::common::JsonOption;
 use crate::options::hsm::{
     CancelOptions, DrainOptions, FailedRequestsOptions, LimitOptions, MoverOptions, ResumeOptions,
@@ -390,7 +390,7 @@ async fn list_failed_requests(
     select: &Select,
     parameters: &[(&str, String)],
 ) -> Result<Vec<DeadLetter>, ApiError> {
-    api.get(&format!("/api/v1/hsm/dead-letters{}", query(select, parameters))).await
+    api.get(&format!("/api/v1/hsm/dead-letters{}", url_query(select, parameters))).await
 }
 
 /// Waits until each of the requests in `before` has succeeded or failed again, and returns the latter. There

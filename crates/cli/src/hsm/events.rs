@@ -1,6 +1,5 @@
 //! `ctool hsm events`: streams the daemon's events.
 
-use std::num::NonZeroU64;
 use std::time::Duration;
 
 use coordinatool_cli_common::api::{Api, ApiError};
@@ -8,7 +7,7 @@ use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::table::{columns, folded};
 use coordinatool_hsm_api::{Event, EventKind, Select};
 
-use super::selection::{file, query};
+use super::selection::{resolve_fid, url_query};
 use crate::options::hsm::EventsOptions;
 use crate::outcome::{CommandError, CommandResult};
 use crate::output::events::line;
@@ -22,27 +21,29 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// exits the process. It returns only with an error.
 pub async fn events(api: &Api, options: &EventsOptions) -> CommandResult {
     let path = stream_path(options)?;
-    let mut remaining = options.count.map_or(u64::MAX, NonZeroU64::get);
+    let mut printed_count: u64 = 0;
     let mut stream = StreamState::NeverConnected;
     loop {
         let following = api.follow(&path, |data| {
             print_event(data, options)?;
             stream = StreamState::Receiving;
-            remaining -= 1;
-            // Only an error can end `follow` early.
-            if remaining == 0 {
+            printed_count += 1;
+            // The callback can end `follow` only with an error, so exit here.
+            if options.count.is_some_and(|count| printed_count == count.get()) {
                 std::process::exit(0);
             }
             Ok(())
         });
 
         match following.await {
+            // The stream has ended or broken.
             Ok(()) | Err(ApiError::Lost(_)) => {}
             // The daemon was reachable earlier, so it is probably restarting, or a standby is taking over.
             Err(error) if stream != StreamState::NeverConnected && error.is_temporary() => {}
             Err(error) => return Err(error.into()),
         }
 
+        // Warn once per outage.
         if stream != StreamState::Reconnecting {
             stream = StreamState::Reconnecting;
             print_error("lost the connection to the HSM daemon; reconnecting");
@@ -65,13 +66,13 @@ fn stream_path(options: &EventsOptions) -> Result<String, CommandError> {
         parameters.push(("kind", options.kind.join(",")));
     }
     if let Some(word) = &options.file {
-        parameters.push(("fid", file(word)?.to_string()));
+        parameters.push(("fid", resolve_fid(word)?.to_string()));
     }
     parameters.extend(options.mover.clone().map(|mover| ("mover", mover)));
     if options.failed {
         parameters.push(("failed", "true".to_owned()));
     }
-    Ok(format!("/api/v1/hsm/events{}", query(&Select::default(), &parameters)))
+    Ok(format!("/api/v1/hsm/events{}", url_query(&Select::default(), &parameters)))
 }
 
 fn print_event(json: &str, options: &EventsOptions) -> Result<(), ApiError> {

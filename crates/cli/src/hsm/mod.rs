@@ -14,42 +14,61 @@ pub mod record;
 pub mod selection;
 pub mod which_daemon;
 
+use coordinatool_cli_common::api::Api;
 use coordinatool_hsm_api::Lock;
 
 use self::which_daemon::selected_api;
 use crate::options::common::DaemonOptions;
+use crate::options::hsm::{HistoryOptions, RequestFilters};
 use crate::options::hsm_verbs::{DaemonCommand, MoverCommand, RequestCommand};
 use crate::outcome::{CommandError, CommandResult, block_on};
 pub use crate::output::tables as render;
 
 /// Runs a verb of `ctool request`.
 pub(crate) fn run_request_verb(command: RequestCommand, daemon: &DaemonOptions) -> CommandResult {
+    // Paths among a command's arguments can select the daemon, by the file system that contains them.
     match command {
         RequestCommand::List(options) => {
-            block_on(queries::requests(&selected_api(daemon, &options.which.files)?, &options))
+            let api = daemon_for_filters(daemon, &options.which)?;
+            block_on(queries::requests(&api, &options))
         }
-        RequestCommand::Failed(plain) => {
-            block_on(queries::failed_requests(&selected_api(daemon, &[])?, plain))
+        RequestCommand::Failed(output) => {
+            let no_paths = &[];
+            block_on(queries::failed_requests(&selected_api(daemon, no_paths)?, output))
         }
-
-        RequestCommand::History(options) if !options.wants_record() => {
-            block_on(queries::history(&selected_api(daemon, options.file.as_slice())?, &options))
-        }
-        RequestCommand::History(_) if daemon.remote.server.is_some() => Err(CommandError::Usage(
-            "cannot search the record files with --server; run this command on the daemon's host".to_owned(),
-        )),
-        RequestCommand::History(options) => record::history(&daemon.place, &options),
+        RequestCommand::History(options) => history(daemon, &options),
 
         RequestCommand::Cancel(options) => {
-            block_on(actions::cancel(&selected_api(daemon, &options.which.files)?, options))
+            let api = daemon_for_filters(daemon, &options.which)?;
+            block_on(actions::cancel(&api, options))
         }
         RequestCommand::Retry(options) => {
-            block_on(actions::retry(&selected_api(daemon, &options.letters.which.files)?, options))
+            let failed_requests = &options.letters;
+            let api = daemon_for_filters(daemon, &failed_requests.which)?;
+            block_on(actions::retry(&api, options))
         }
         RequestCommand::Forget(options) => {
-            block_on(actions::forget(&selected_api(daemon, &options.which.files)?, options))
+            let api = daemon_for_filters(daemon, &options.which)?;
+            block_on(actions::forget(&api, options))
         }
     }
+}
+
+fn daemon_for_filters(daemon: &DaemonOptions, filters: &RequestFilters) -> Result<Api, CommandError> {
+    selected_api(daemon, &filters.files)
+}
+
+/// Runs `ctool request history`: on the daemon's memory, unless an option needs the record files on its disk.
+fn history(daemon: &DaemonOptions, options: &HistoryOptions) -> CommandResult {
+    if !options.wants_record() {
+        return block_on(queries::history(&selected_api(daemon, options.file.as_slice())?, options));
+    }
+    if daemon.remote.server.is_some() {
+        return Err(CommandError::Usage(
+            "cannot search the record files with --server; run this command on the daemon's host".to_owned(),
+        ));
+    }
+    record::history(&daemon.place, options)
 }
 
 /// Runs a verb of `ctool mover`.

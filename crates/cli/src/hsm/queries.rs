@@ -9,39 +9,38 @@ use coordinatool_http_client::address::segment;
 use serde_json::Value;
 
 use super::record::DEFAULT_LIMIT;
-use super::selection::{file, query};
+use super::selection::{resolve_fid, url_query};
 use crate::options::common::JsonOption;
 use crate::options::hsm::{ExplainOptions, HistoryOptions, RequestsOptions};
 use crate::outcome::{CommandError, CommandResult, Outcome, print_json};
 use crate::output::tables;
 
-/// Reports an empty result. The message is omitted with `--json`.
-fn report_empty(json: bool, text: &str) -> Outcome {
-    if !json {
-        print(&format!("{text}\n"));
-    }
+fn report_empty(text: &str) -> Outcome {
+    print(&format!("{text}\n"));
     Outcome::Nothing
 }
 
 /// Runs `ctool file explain`. The exit code is 3 if no file has a request, either in the daemon or on its
 /// MDT.
 pub async fn explain(api: &Api, options: &ExplainOptions) -> CommandResult {
-    let mut found = false;
+    let mut has_request = false;
     let mut reports: Vec<Value> = Vec::new();
     for name in &options.files {
-        let fid = file(name)?;
+        let fid = resolve_fid(name)?;
         let cookie = options.cookie.as_deref().map(|cookie| format!("&cookie={}", segment(cookie)));
         let path =
             format!("/api/v1/hsm/explain?fid={}{}", segment(&fid.to_string()), cookie.unwrap_or_default());
 
+        // `at_mdt` is a request that the MDT has, but has not sent to the daemon. With `--json`, the response
+        // stays untyped, so that it is printed unchanged.
         if options.plain.json {
             let report: Value = api.get(&path).await?;
-            found |= report["requests"].as_array().is_some_and(|requests| !requests.is_empty());
-            found |= !report["at_mdt"].is_null();
+            has_request |= report["requests"].as_array().is_some_and(|requests| !requests.is_empty());
+            has_request |= !report["at_mdt"].is_null();
             reports.push(report);
         } else {
             let report: FileReport = api.get(&path).await?;
-            found |= !report.requests.is_empty() || report.at_mdt.is_some();
+            has_request |= !report.requests.is_empty() || report.at_mdt.is_some();
             print(&page(&tables::report(&report, name), columns()));
         }
     }
@@ -49,35 +48,38 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> CommandResult {
     if options.plain.json {
         print_json(&reports)?;
     }
-    Ok(if found { Outcome::Done } else { Outcome::Nothing })
+    Ok(if has_request { Outcome::Done } else { Outcome::Nothing })
 }
 
 /// Runs `ctool request history` on the daemon's in-memory history.
 pub async fn history(api: &Api, options: &HistoryOptions) -> CommandResult {
     let mut parameters = vec![("limit", options.limit.unwrap_or(DEFAULT_LIMIT).to_string())];
     if let Some(word) = &options.file {
-        parameters.push(("fid", file(word)?.to_string()));
+        parameters.push(("fid", resolve_fid(word)?.to_string()));
     }
     parameters.extend(options.mover.clone().map(|mover| ("mover", mover)));
     parameters.extend(options.status.map(|status| ("status", status.to_string())));
     if options.failed {
         parameters.push(("failed", "true".to_owned()));
     }
-    let path = format!("/api/v1/hsm/history{}", query(&Select::default(), &parameters));
+    let path = format!("/api/v1/hsm/history{}", url_query(&Select::default(), &parameters));
 
     if options.plain.json {
         return list_as_json(api, &path).await;
     }
 
-    let all: Vec<Ended> = api.get(&path).await?;
+    let completed: Vec<Ended> = api.get(&path).await?;
     let status: Status = api.get("/api/v1/hsm/status").await?;
-    if all.is_empty() {
-        report_empty(false, "no matching completed requests in the daemon's history");
+    if completed.is_empty() {
+        print("no matching completed requests in the daemon's history\n");
     } else {
-        print(&tables::history(&all, columns()));
+        print(&tables::history(&completed, columns()));
     }
-    print(&page(&tables::remembered(status.history, status.started), columns()));
-    Ok(if all.is_empty() { Outcome::Nothing } else { Outcome::Done })
+
+    // The history is limited and starts empty, so a footer shows how much it covers.
+    let footer = tables::remembered(status.history, status.started);
+    print(&page(&footer, columns()));
+    Ok(if completed.is_empty() { Outcome::Nothing } else { Outcome::Done })
 }
 
 /// Prints a list from the API unchanged. The exit code is 3 if it is empty.
@@ -96,26 +98,62 @@ pub async fn requests(api: &Api, options: &RequestsOptions) -> CommandResult {
     let mut parameters = Vec::new();
     parameters.extend(options.state.clone().map(|state| ("state", state)));
     parameters.extend(options.limit.map(|limit| ("limit", limit.to_string())));
-    let path = format!("/api/v1/hsm/requests{}", query(&select, &parameters));
+    let path = format!("/api/v1/hsm/requests{}", url_query(&select, &parameters));
 
     let mut printer = RequestPrinter::new(options.json);
-    api.lines(&path, &mut |line| printer.add_line(line.trim())).await?;
+    let end = for_each_listed_request(api, &path, |json| printer.add_request(json)).await?;
     printer.flush();
+    end.require_complete()?;
 
-    if !printer.is_complete {
-        return Err(CommandError::Failed(
-            "the daemon's response was truncated, so the list is incomplete".to_owned(),
-        ));
-    }
-    Ok(if printer.count == 0 { report_empty(options.json, "no matching requests") } else { Outcome::Done })
+    Ok(match printer.count {
+        0 if options.json => Outcome::Nothing,
+        0 => report_empty("no matching requests"),
+        _ => Outcome::Done,
+    })
 }
 
-/// Prints the lines of a streamed list of requests.
+/// How a streamed list of requests has ended.
+#[must_use]
+pub(super) enum ListEnd {
+    Complete,
+    Truncated,
+}
+
+impl ListEnd {
+    pub(super) fn require_complete(self) -> Result<(), CommandError> {
+        match self {
+            Self::Complete => Ok(()),
+            Self::Truncated => Err(CommandError::Failed(
+                "the daemon's response was truncated, so the list is incomplete".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Calls `each` with the JSON text of each request in the list at `path`, as it arrives.
+pub(super) async fn for_each_listed_request(
+    api: &Api,
+    path: &str,
+    mut each: impl FnMut(&str) -> Result<(), ApiError>,
+) -> Result<ListEnd, ApiError> {
+    let mut end = ListEnd::Truncated;
+    // The daemon sends one request per line, between the envelope's opening and closing lines.
+    let mut on_line = |line: &str| match line.trim() {
+        line if line.is_empty() || line.starts_with("{\"errors\"") => Ok(()),
+        line if line.starts_with(']') => {
+            end = ListEnd::Complete;
+            Ok(())
+        }
+        line => each(line.strip_suffix(',').unwrap_or(line)),
+    };
+    api.lines(path, &mut on_line).await?;
+    Ok(end)
+}
+
+/// Prints a streamed list of requests.
 struct RequestPrinter {
     format: ListFormat,
     count: u64,
-    /// Whether the line that closes the list has arrived.
-    is_complete: bool,
 }
 
 enum ListFormat {
@@ -136,22 +174,11 @@ impl RequestPrinter {
             usize::MAX => ListFormat::FixedWidths,
             columns => ListFormat::Tables { columns, rows: Vec::new() },
         };
-        Self { format, count: 0, is_complete: false }
+        Self { format, count: 0 }
     }
 
-    /// Handles one line of the daemon's response. Prints its request at once, or in a table when
-    /// `ROWS_PER_TABLE` rows have been collected.
-    fn add_line(&mut self, line: &str) -> Result<(), ApiError> {
-        // The daemon sends one request per line, between the envelope's opening and closing lines.
-        if line.starts_with("{\"errors\"") || line.is_empty() {
-            return Ok(());
-        }
-        if line.starts_with(']') {
-            self.is_complete = true;
-            return Ok(());
-        }
-        let json = line.strip_suffix(',').unwrap_or(line);
-
+    /// Prints a request at once, or in a table when `ROWS_PER_TABLE` rows have been collected.
+    fn add_request(&mut self, json: &str) -> Result<(), ApiError> {
         match &mut self.format {
             ListFormat::Json => print(&format!("{json}\n")),
             ListFormat::FixedWidths => {
@@ -182,7 +209,7 @@ impl RequestPrinter {
     }
 }
 
-fn parse_request(json: &str) -> Result<Request, ApiError> {
+pub(super) fn parse_request(json: &str) -> Result<Request, ApiError> {
     serde_json::from_str(json).map_err(|error| ApiError::Strange(error.to_string()))
 }
 
@@ -196,7 +223,7 @@ pub async fn movers(api: &Api, plain: JsonOption) -> CommandResult {
     // The list also has clients that connected to the mover port only to query the status.
     let shown: Vec<Mover> = all.into_iter().filter(|mover| mover.is_mover).collect();
     if shown.is_empty() {
-        return Ok(report_empty(false, "no movers are connected or expected to reconnect"));
+        return Ok(report_empty("no movers are connected or expected to reconnect"));
     }
     print(&tables::movers(&shown, now(), columns()));
     Ok(Outcome::Done)
@@ -210,7 +237,7 @@ pub async fn failed_requests(api: &Api, plain: JsonOption) -> CommandResult {
     }
     let all: Vec<DeadLetter> = api.get(path).await?;
     if all.is_empty() {
-        return Ok(report_empty(false, "no failed requests"));
+        return Ok(report_empty("no failed requests"));
     }
     print(&tables::failed_requests(&all, now(), columns()));
     Ok(Outcome::Done)

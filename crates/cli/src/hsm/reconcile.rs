@@ -16,7 +16,7 @@ use hyper::body::Bytes;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::selection::query;
+use super::selection::url_query;
 use crate::options::hsm::ReconcileOptions;
 use crate::outcome::{CommandError, CommandResult, Outcome, parse_response, print_json};
 use crate::output::reports;
@@ -29,7 +29,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Runs `ctool hsm reconcile`. The outcome is a failure if an MDT could not be queried about a difference.
 pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> CommandResult {
-    let value = match run_configured_source(api, options).await? {
+    let value = match reconcile_without_input(api, options).await? {
         Some(value) => value,
         None => upload(api, options).await?,
     };
@@ -42,11 +42,14 @@ pub async fn reconcile(api: &Api, options: &ReconcileOptions) -> CommandResult {
     Ok(if found.undecided > 0 { Outcome::Failed } else { Outcome::Done })
 }
 
-/// If the command has no input, lets the daemon reconcile from its configured source and returns the report.
+/// If the command has no input, lets the daemon fetch the MDTs' listings itself, and returns its report.
 /// Returns `None` if the caller must upload the input as a listing instead. Blocks until a piped input has
 /// data or ends.
-async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<Option<Value>, CommandError> {
-    // These arguments apply only to an uploaded listing.
+async fn reconcile_without_input(
+    api: &Api,
+    options: &ReconcileOptions,
+) -> Result<Option<Value>, CommandError> {
+    // `-`, standard input, is the default. A file and these options apply only to an uploaded listing.
     if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {
         return Ok(None);
     }
@@ -61,7 +64,8 @@ async fn run_configured_source(api: &Api, options: &ReconcileOptions) -> Result<
     let body = json!({"wait": true});
     match api.request(Method::POST, "/api/v1/hsm/reconcile/run", Some(&body), RUN_TIMEOUT).await {
         Ok(report) => Ok(Some(report)),
-        // Without a source, an empty input is an empty listing: `cat` prints nothing for an idle MDT.
+        // The daemon has no way to fetch listings (`Conflict`), or is too old for that (`UnknownPath`). An
+        // empty pipe is then an empty listing: `cat` prints nothing for an idle MDT.
         Err(failure)
             if !is_terminal && matches!(failure.kind, Some(ErrorKind::Conflict | ErrorKind::UnknownPath)) =>
         {
@@ -90,7 +94,7 @@ async fn upload(api: &Api, options: &ReconcileOptions) -> Result<Value, CommandE
     let (send, parts) = mpsc::channel(4);
     // Read on a separate thread, because reading from a pipe can block indefinitely.
     std::thread::spawn(move || read(input, &send));
-    let path = format!("/api/v1/hsm/reconcile{}", query(&Select::default(), &parameters));
+    let path = format!("/api/v1/hsm/reconcile{}", url_query(&Select::default(), &parameters));
     Ok(api.post_text(&path, parts).await?)
 }
 

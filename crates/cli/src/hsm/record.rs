@@ -14,13 +14,13 @@ use coordinatool_hsm_api::record::{LOST, RecordFile, select};
 use coordinatool_hsm_api::{Ended, FidText};
 use memchr::memmem::Finder;
 
-use super::selection::{file, user};
+use super::selection::{resolve_fid, resolve_uid};
 use super::which_daemon;
 use crate::options::common::LocalDaemon;
 use crate::options::hsm::HistoryOptions;
 use crate::outcome::{CommandError, CommandResult, Outcome};
 use crate::output::tables;
-use crate::settings::System;
+use crate::settings::HostEnvironment;
 
 /// The default number of completed requests to show.
 pub const DEFAULT_LIMIT: usize = 50;
@@ -55,7 +55,7 @@ impl Filter<'_> {
 
 /// What a search does with each match.
 #[derive(Debug, Clone, Copy)]
-enum Matches {
+enum MatchHandling {
     /// Print its line at once, so that a search of any size needs little memory.
     Stream,
     /// Keep the newest matches, up to this number.
@@ -64,23 +64,23 @@ enum Matches {
 
 /// The results of a search.
 #[derive(Default)]
-struct Found {
+struct SearchResult {
     /// The newest matches. Empty if the matches are streamed instead.
-    last: VecDeque<Ended>,
+    newest: VecDeque<Ended>,
     count: u64,
     /// The number of completed requests that the daemon failed to record.
-    lost: u64,
+    unrecorded_count: u64,
     /// The number of lines that could not be parsed.
-    broken: u64,
+    unreadable_lines: u64,
 }
 
 /// An open record file, with its decompression process if the file is compressed.
-struct Source {
+struct OpenRecordFile {
     reader: Box<dyn BufRead>,
     decompressor: Option<Child>,
 }
 
-impl Source {
+impl OpenRecordFile {
     fn open(record_file: &RecordFile) -> io::Result<Self> {
         let Some(extension) = record_file.packed.as_deref() else {
             let reader = BufReader::with_capacity(READ_BUFFER_BYTES, File::open(&record_file.path)?);
@@ -131,11 +131,11 @@ fn start_decompressor(extension: &str, path: &Path) -> io::Result<Child> {
 }
 
 /// Returns the directory of the record files, from `--record-dir` or the daemon's configuration.
-fn directory(place: &LocalDaemon, options: &HistoryOptions) -> Result<PathBuf, CommandError> {
+fn directory(local_daemon: &LocalDaemon, options: &HistoryOptions) -> Result<PathBuf, CommandError> {
     if let Some(directory) = &options.record_dir {
         return Ok(directory.clone());
     }
-    let configured = which_daemon::settings(place, &System)?.record_dir;
+    let configured = which_daemon::settings(local_daemon, &HostEnvironment)?.record_dir;
     configured.map(PathBuf::from).ok_or_else(|| {
         let text = "cannot search the record files: `record_dir` is not configured; pass their directory \
                     with --record-dir";
@@ -144,35 +144,39 @@ fn directory(place: &LocalDaemon, options: &HistoryOptions) -> Result<PathBuf, C
 }
 
 /// Runs `ctool request history` on the record files.
-pub fn history(place: &LocalDaemon, options: &HistoryOptions) -> CommandResult {
-    let directory = directory(place, options)?;
-    let fid = options.file.as_deref().map(file).transpose()?;
+pub fn history(local_daemon: &LocalDaemon, options: &HistoryOptions) -> CommandResult {
+    let directory = directory(local_daemon, options)?;
+
+    // The `Finder` searches a line for the FID's text, which is faster than parsing the line.
+    let fid = options.file.as_deref().map(resolve_fid).transpose()?;
     let filter = Filter {
         options,
         fid: fid.map(|fid| (fid, Finder::new(fid.to_string().as_bytes()).into_owned())),
-        user: options.user.as_deref().map(user).transpose()?,
+        user: options.user.as_deref().map(resolve_uid).transpose()?,
     };
+
+    // `select` keeps the record files of the file system, or of all, oldest first.
     let files = coordinatool_system::files::entries(&directory)
-        .map(|paths| select(paths, place.fs.as_deref()))
+        .map(|paths| select(paths, local_daemon.fs.as_deref()))
         .map_err(|error| {
             CommandError::Failed(format!("cannot list the record files in {}: {error}", directory.display()))
         })?;
 
-    // JSON output is unlimited by default.
-    let matches = match options.limit {
-        None | Some(usize::MAX) if options.plain.json => Matches::Stream,
-        limit => Matches::KeepLast(limit.unwrap_or(DEFAULT_LIMIT)),
+    // JSON output is unlimited by default, and a limit of `usize::MAX` also means none.
+    let handling = match options.limit {
+        None | Some(usize::MAX) if options.plain.json => MatchHandling::Stream,
+        limit => MatchHandling::KeepLast(limit.unwrap_or(DEFAULT_LIMIT)),
     };
 
     // An unreadable file does not hide the matches in the others.
-    let mut found = Found::default();
+    let mut found = SearchResult::default();
     let mut has_failed = false;
     for (index, record_file) in files.iter().enumerate() {
         if !is_in_time_range(record_file, &files[index + 1..], options) {
             continue;
         }
-        let mut add_line = |line: &[u8]| found.add_line(line, &filter, matches);
-        if let Err(error) = Source::open(record_file).and_then(|source| source.lines(&mut add_line)) {
+        let mut add_line = |line: &[u8]| found.add_line(line, &filter, handling);
+        if let Err(error) = OpenRecordFile::open(record_file).and_then(|source| source.lines(&mut add_line)) {
             print_error(&format!("cannot read {}: {error}", record_file.path.display()));
             has_failed = true;
         }
@@ -207,14 +211,14 @@ fn is_in_time_range(record_file: &RecordFile, later_files: &[RecordFile], option
     !is_too_old && !is_too_new
 }
 
-impl Found {
+impl SearchResult {
     /// Processes one line of a record file. A matching request is counted, and is either printed at once or
     /// kept among the newest matches.
-    fn add_line(&mut self, line: &[u8], filter: &Filter<'_>, matches: Matches) {
-        // Such a line has the number of completed requests that the daemon could not record. It is counted
-        // regardless of the filter.
+    fn add_line(&mut self, line: &[u8], filter: &Filter<'_>, handling: MatchHandling) {
+        // When the daemon could not record some requests, it later writes a line with their number. Any of
+        // them could have matched, so the filter does not apply.
         if let Some(rest) = line.strip_prefix(LOST.as_bytes()) {
-            self.lost = self.lost.saturating_add(leading_number(rest));
+            self.unrecorded_count = self.unrecorded_count.saturating_add(leading_number(rest));
             return;
         }
 
@@ -223,7 +227,7 @@ impl Found {
             return;
         }
         let Ok(ended) = serde_json::from_slice::<Ended>(line) else {
-            self.broken += 1;
+            self.unreadable_lines += 1;
             return;
         };
         if !filter.matches(&ended) {
@@ -231,36 +235,36 @@ impl Found {
         }
 
         self.count += 1;
-        match matches {
-            Matches::Stream => print(&format!("{}\n", String::from_utf8_lossy(line))),
-            Matches::KeepLast(limit) => {
-                if self.last.len() >= limit {
-                    self.last.pop_front();
+        match handling {
+            MatchHandling::Stream => print(&format!("{}\n", String::from_utf8_lossy(line))),
+            MatchHandling::KeepLast(limit) => {
+                if self.newest.len() >= limit {
+                    self.newest.pop_front();
                 }
-                self.last.push_back(ended);
+                self.newest.push_back(ended);
             }
         }
     }
 
     /// Warns of the gaps in the record, which may have held matches.
     fn print_warnings(&self) {
-        let Self { lost, broken, .. } = *self;
-        if lost > 0 {
+        let Self { unrecorded_count, unreadable_lines, .. } = *self;
+        if unrecorded_count > 0 {
             print_error(&format!(
-                "{lost} completed requests are missing from the record, because the daemon could not write \
-                 them"
+                "{unrecorded_count} completed requests are missing from the record, because the daemon \
+                 could not write them"
             ));
         }
-        if broken > 0 {
+        if unreadable_lines > 0 {
             print_error(&format!(
-                "skipped {broken} unreadable lines; they were truncated by a crash or not written by the \
-                 daemon"
+                "skipped {unreadable_lines} unreadable lines; they were truncated by a crash or not \
+                 written by the daemon"
             ));
         }
     }
 
     fn print_json_lines(&self) {
-        for ended in &self.last {
+        for ended in &self.newest {
             if let Ok(line) = serde_json::to_string(ended) {
                 print(&(line + "\n"));
             }
@@ -268,18 +272,18 @@ impl Found {
     }
 
     fn print_table(&self, directory: &Path, files: &[RecordFile]) {
-        if self.last.is_empty() {
+        if self.newest.is_empty() {
             print("no matching completed requests in the record\n");
         } else {
             // Newest first, like the in-memory history.
-            let newest_first: Vec<Ended> = self.last.iter().rev().cloned().collect();
+            let newest_first: Vec<Ended> = self.newest.iter().rev().cloned().collect();
             print(&tables::history(&newest_first, columns()));
         }
 
         let since = files.first().map(|first| format!(", since {}", moment(first.begun))).unwrap_or_default();
         print(&format!(
             "({} of {} recorded in {}{since})\n",
-            self.last.len(),
+            self.newest.len(),
             self.count,
             directory.display()
         ));

@@ -13,7 +13,7 @@ use crate::outcome::CommandError;
 ///
 /// # Errors
 /// Fails if the FID is malformed or the path cannot be resolved.
-pub fn file(word: &str) -> Result<FidText, CommandError> {
+pub fn resolve_fid(word: &str) -> Result<FidText, CommandError> {
     if let Ok(fid) = word.parse::<FidText>() {
         return Ok(fid);
     }
@@ -28,7 +28,7 @@ pub fn file(word: &str) -> Result<FidText, CommandError> {
 ///
 /// # Errors
 /// Fails if the name is unknown on this host.
-pub fn user(word: &str) -> Result<u32, CommandError> {
+pub fn resolve_uid(word: &str) -> Result<u32, CommandError> {
     if let Ok(number) = word.parse() {
         return Ok(number);
     }
@@ -49,11 +49,11 @@ impl RequestFilters {
     pub fn resolve(&self) -> Result<Select, CommandError> {
         let cookie = self.cookie.as_deref().map(str::parse).transpose();
         Ok(Select {
-            fids: self.files.iter().map(|word| file(word)).collect::<Result<_, _>>()?,
+            fids: self.files.iter().map(|word| resolve_fid(word)).collect::<Result<_, _>>()?,
             cookie: cookie
                 .map_err(|error: String| CommandError::Usage(format!("invalid --cookie: {error}")))?,
             hint: self.hint.clone(),
-            user: self.user.as_deref().map(user).transpose()?,
+            user: self.user.as_deref().map(resolve_uid).transpose()?,
             mover: self.mover.clone(),
             archive_id: self.archive,
             action: self.action.clone(),
@@ -64,7 +64,7 @@ impl RequestFilters {
 }
 
 /// Encodes a selection and the parameters in `more` as a URL query. A non-empty result starts with `?`.
-pub fn query(select: &Select, more: &[(&str, String)]) -> String {
+pub fn url_query(select: &Select, more: &[(&str, String)]) -> String {
     let mut pairs: Vec<(&str, String)> = Vec::new();
     if !select.fids.is_empty() {
         let fids: Vec<String> = select.fids.iter().map(ToString::to_string).collect();
@@ -89,12 +89,12 @@ mod tests {
 
     #[test]
     fn files_and_users_are_resolved() {
-        assert_eq!(file("0x200000401:0x1:0x0").unwrap().to_string(), "[0x200000401:0x1:0x0]");
-        assert!(matches!(file("[0x200000401:0x1]"), Err(CommandError::Usage(_))));
-        assert!(matches!(file("/etc/hostname.missing"), Err(CommandError::Failed(_))));
-        assert_eq!(user("12").unwrap(), 12);
-        assert_eq!(user("root").unwrap(), 0);
-        assert!(matches!(user("nobody-of-that-name"), Err(CommandError::Usage(_))));
+        assert_eq!(resolve_fid("0x200000401:0x1:0x0").unwrap().to_string(), "[0x200000401:0x1:0x0]");
+        assert!(matches!(resolve_fid("[0x200000401:0x1]"), Err(CommandError::Usage(_))));
+        assert!(matches!(resolve_fid("/etc/hostname.missing"), Err(CommandError::Failed(_))));
+        assert_eq!(resolve_uid("12").unwrap(), 12);
+        assert_eq!(resolve_uid("root").unwrap(), 0);
+        assert!(matches!(resolve_uid("nobody-of-that-name"), Err(CommandError::Usage(_))));
     }
 
     #[test]
@@ -106,7 +106,7 @@ mod tests {
             ..Select::default()
         };
         let want = "?fid=%5B0x1%3A0x2%3A0x3%5D%2C%5B0x1%3A0x2%3A0x4%5D&hint=tag%3Da%20b&running=true&limit=5";
-        assert_eq!(query(&select, &[("limit", "5".into())]), want);
-        assert_eq!(query(&Select::default(), &[]), "");
+        assert_eq!(url_query(&select, &[("limit", "5".into())]), want);
+        assert_eq!(url_query(&Select::default(), &[]), "");
     }
 }

@@ -14,7 +14,7 @@ use crate::local::includes_this_host;
 use crate::options::args::Options as ClientOptions;
 use crate::options::common::{DaemonOptions, LocalDaemon};
 use crate::outcome::CommandError;
-use crate::settings::{Settings, Surroundings, System, daemon_value, file_path, hosts, values};
+use crate::settings::{HostEnvironment, Settings, SettingsSource, config_file, daemon_value, hosts, values};
 
 /// Returns a client for the daemon that the options select. If none does, the file system of `files` selects
 /// it.
@@ -32,63 +32,74 @@ pub(crate) fn selected_api(daemon: &DaemonOptions, files: &[String]) -> Result<A
 /// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration
 /// lists.
 pub(crate) fn api(
-    place: &LocalDaemon,
+    local_daemon: &LocalDaemon,
     certificate: Option<&Path>,
     files: &[String],
 ) -> Result<Api, CommandError> {
-    match socket(place, files) {
-        Ok(socket) => Ok(api_at(socket, place, certificate)),
-        Err(error @ CommandError::Failed(_)) => listed_api(place, certificate).ok_or(error),
+    match socket(local_daemon, files) {
+        Ok(socket) => Ok(api_of_socket_and_peers(socket, local_daemon, certificate)),
+        Err(error @ CommandError::Failed(_)) => {
+            api_of_configured_hosts(local_daemon, certificate).ok_or(error)
+        }
         Err(error) => Err(error),
     }
 }
 
 /// Returns a client for the daemon at `socket` and its peers.
-pub(crate) fn api_at(socket: PathBuf, place: &LocalDaemon, certificate: Option<&Path>) -> Api {
+pub(crate) fn api_of_socket_and_peers(
+    socket: PathBuf,
+    local_daemon: &LocalDaemon,
+    certificate: Option<&Path>,
+) -> Api {
     // A local daemon that is not in the list belongs to another file system.
     let is_listed = |list: &str| !socket.exists() || includes_this_host(list);
-    let peers = listed_daemons(place, certificate, is_listed);
+    let peers = configured_hosts(local_daemon, certificate, is_listed);
     Api::hsm(Some(socket), peers, certificate.map(Path::to_owned))
 }
 
 /// Returns a client for the daemons that the configuration lists, for a host that runs none of them.
-pub(crate) fn listed_api(place: &LocalDaemon, certificate: Option<&Path>) -> Option<Api> {
-    Some(Api::hsm(None, Some(listed_daemons(place, certificate, |_| true)?), None))
+pub(crate) fn api_of_configured_hosts(local_daemon: &LocalDaemon, certificate: Option<&Path>) -> Option<Api> {
+    Some(Api::hsm(None, Some(configured_hosts(local_daemon, certificate, |_| true)?), None))
 }
 
-/// Returns the APIs of the hosts in the setting `host`, if it lists at least two, `accepts` allows that list,
-/// and there is a client certificate. Returns `None` with `--socket` or `--fs`, and after any error.
-fn listed_daemons(
-    place: &LocalDaemon,
+/// Returns the APIs of the hosts in the setting `host`, if it lists at least two, `accepts_host_list` allows
+/// that list, and there is a client certificate. Returns `None` with `--socket` or `--fs`, and after any
+/// error.
+fn configured_hosts(
+    local_daemon: &LocalDaemon,
     certificate: Option<&Path>,
-    accepts: impl Fn(&str) -> bool,
+    accepts_host_list: impl Fn(&str) -> bool,
 ) -> Option<Remote> {
-    if place.socket.is_some() || place.fs.is_some() {
+    // These options select one local daemon, which need not be among the configured hosts.
+    if local_daemon.socket.is_some() || local_daemon.fs.is_some() {
         return None;
     }
 
-    let options = client_options(place).ok()?;
-    let list = settings(place, &System).ok()?.host;
+    // Only a failover group has several hosts.
+    let options = client_options(local_daemon).ok()?;
+    let list = settings(local_daemon, &HostEnvironment).ok()?.host;
     let hosts = hosts(&list);
     if hosts.len() < 2 {
         return None;
     }
 
     // All daemons of a file system are assumed to use the same port.
-    let listen = daemon_value(&options, &System, "api_listen");
+    let listen = daemon_value(&options, &HostEnvironment, "api_listen");
     let port = listen.and_then(|address| address.rsplit_once(':')?.1.parse().ok()).unwrap_or(HSM_PORT);
     let remote =
         RemoteOptions { server: Some(hosts.join(",")), certificate: certificate.map(Path::to_owned) };
-    let remote = remote.open(port).ok()??;
+    // This loads the client certificate, and does not connect yet.
+    let Ok(Some(remote)) = remote.open(port) else { return None };
 
     // The default file does not say which of several file systems it is for.
-    let (_, is_chosen) = file_path(&options, &System).ok()?;
-    let is_unambiguous = is_chosen || client_mount_points().len() <= 1;
-    if is_unambiguous && accepts(&list) { Some(remote) } else { None }
+    let is_default_file = config_file(&options, &HostEnvironment).ok()?.is_default;
+    let is_unambiguous = !is_default_file || client_mount_points().len() <= 1;
+    if is_unambiguous && accepts_host_list(&list) { Some(remote) } else { None }
 }
 
-fn client_options(place: &LocalDaemon) -> Result<ClientOptions, CommandError> {
-    let config = place.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
+fn client_options(local_daemon: &LocalDaemon) -> Result<ClientOptions, CommandError> {
+    let config =
+        local_daemon.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
     let config = config.map_err(|path| CommandError::Usage(format!("--config: {path:?} is not UTF-8")))?;
     Ok(ClientOptions { config, ..ClientOptions::default() })
 }
@@ -98,11 +109,11 @@ fn client_options(place: &LocalDaemon) -> Result<ClientOptions, CommandError> {
 ///
 /// # Errors
 /// Fails if no daemon matches, or if the choice is ambiguous.
-pub fn socket(place: &LocalDaemon, files: &[String]) -> Result<PathBuf, CommandError> {
-    if let Some(socket) = &place.socket {
+pub fn socket(local_daemon: &LocalDaemon, files: &[String]) -> Result<PathBuf, CommandError> {
+    if let Some(socket) = &local_daemon.socket {
         return Ok(socket.clone());
     }
-    if let Some(name) = &place.fs {
+    if let Some(name) = &local_daemon.fs {
         if name.contains('/') {
             return Err(CommandError::Usage(format!(
                 "invalid --fs {name:?}: expected a file system name, not a path"
@@ -110,7 +121,7 @@ pub fn socket(place: &LocalDaemon, files: &[String]) -> Result<PathBuf, CommandE
         }
         return socket_of(Path::new(DIRECTORY), name);
     }
-    if let Some(socket) = configured(place, &System)? {
+    if let Some(socket) = configured(local_daemon, &HostEnvironment)? {
         return Ok(socket);
     }
     // FIDs do not identify a file system, so only paths can match.
@@ -124,21 +135,26 @@ pub fn socket(place: &LocalDaemon, files: &[String]) -> Result<PathBuf, CommandE
 ///
 /// # Errors
 /// Fails if the file cannot be read or has an invalid value.
-pub fn settings(place: &LocalDaemon, surroundings: &dyn Surroundings) -> Result<Settings, CommandError> {
-    let options = client_options(place)?;
+pub fn settings(local_daemon: &LocalDaemon, source: &dyn SettingsSource) -> Result<Settings, CommandError> {
+    let options = client_options(local_daemon)?;
     // Ignore warnings: the callers need only a single key.
-    Settings::resolve(&options, surroundings, &mut Vec::new())
+    Settings::resolve(&options, source, &mut Vec::new())
         .map_err(|problem| CommandError::Failed(problem.to_string()))
 }
 
 /// Returns the values of the `destination` lines in the configuration file.
-pub(crate) fn destinations(place: &LocalDaemon) -> Vec<String> {
-    client_options(place).map(|options| values(&options, &System, "destination")).unwrap_or_default()
+pub(crate) fn destinations(local_daemon: &LocalDaemon) -> Vec<String> {
+    client_options(local_daemon)
+        .map(|options| values(&options, &HostEnvironment, "destination"))
+        .unwrap_or_default()
 }
 
 /// Returns the API socket that the environment or the configuration file sets.
-fn configured(place: &LocalDaemon, surroundings: &dyn Surroundings) -> Result<Option<PathBuf>, CommandError> {
-    match settings(place, surroundings)?.api_socket {
+fn configured(
+    local_daemon: &LocalDaemon,
+    source: &dyn SettingsSource,
+) -> Result<Option<PathBuf>, CommandError> {
+    match settings(local_daemon, source)?.api_socket {
         Some(none) if none.eq_ignore_ascii_case("none") => Err(CommandError::Failed(
             "cannot connect to the HSM daemon: its API is disabled by `api_socket none` in the \
                  configuration"
@@ -215,9 +231,9 @@ mod tests {
         assert!(text(only()).ends_with("`one`, `two` (not running); select one with --fs NAME"));
     }
 
-    struct FakeSurroundings(Option<&'static str>, &'static str);
+    struct FakeSource(Option<&'static str>, &'static str);
 
-    impl Surroundings for FakeSurroundings {
+    impl SettingsSource for FakeSource {
         fn variable(&self, name: &str) -> Option<OsString> {
             if name == "COORDINATOOL_API_SOCKET" { self.0.map(OsString::from) } else { None }
         }
@@ -229,8 +245,8 @@ mod tests {
 
     #[test]
     fn the_environment_wins_over_the_file() {
-        let place = LocalDaemon::default();
-        let socket_of = |variable, file| configured(&place, &FakeSurroundings(variable, file));
+        let local_daemon = LocalDaemon::default();
+        let socket_of = |variable, file| configured(&local_daemon, &FakeSource(variable, file));
         assert_eq!(socket_of(None, "host h\n").unwrap(), None);
         assert_eq!(socket_of(None, "api_socket /a\n").unwrap(), Some("/a".into()));
         assert_eq!(socket_of(Some("/b"), "api_socket /a\n").unwrap(), Some("/b".into()));

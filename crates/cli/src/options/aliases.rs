@@ -89,8 +89,8 @@ pub enum Command {
 
 impl From<Options> for tree::Command {
     /// Translates an older verb to the current command.
-    fn from(Options { place, remote, command }: Options) -> Self {
-        let daemon = DaemonOptions { place, remote };
+    fn from(Options { place: local_daemon, remote, command }: Options) -> Self {
+        let daemon = DaemonOptions { place: local_daemon, remote };
         let file = |command| Self::File(WithDaemon { daemon: daemon.clone(), command });
         let request = |command| Self::Request(WithDaemon { daemon: daemon.clone(), command });
         let mover = |command| Self::Mover(WithDaemon { daemon: daemon.clone(), command });

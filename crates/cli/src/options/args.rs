@@ -320,7 +320,7 @@ impl<I: Iterator<Item = OsString>> Parser<I> {
 }
 
 impl Options {
-    /// Applies one option. Returns a command if the option ends the parsing.
+    /// Applies one option. `value` is empty for a flag. Returns a command if the option ends the parsing.
     fn apply(&mut self, spec: &OptionSpec, value: String) -> Result<Option<Command>, UsageError> {
         match spec.opt {
             Opt::Help => return Ok(Some(Command::Help)),
@@ -340,9 +340,11 @@ impl Options {
             Opt::Unlock => self.mode = Mode::Lock(Lock::Unlocked),
             Opt::LockQuit => self.mode = Mode::Lock(Lock::LockedQuit),
             Opt::Queue => self.mode = Mode::Queue,
+            // As in the C client, these two remove the limit on replies, even one from an earlier `-i`.
             Opt::Recv => (self.mode, self.iterations) = (Mode::Recv, None),
             Opt::Drain => (self.mode, self.iterations) = (Mode::Drain, None),
 
+            // The C client accepts `--fsname` only after `-Q`.
             Opt::Fsname if self.mode == Mode::Queue => self.fsname = Some(value),
             Opt::Fsname => return Err(UsageError::FsnameWithoutQueue),
         }

@@ -30,28 +30,29 @@ pub(crate) fn cancellation(report: &CancelReport, columns: usize) -> String {
 }
 
 /// Renders the counts and some examples of the differences.
-pub(crate) fn reconciliation(found: &Reconciled) -> String {
+pub(crate) fn reconciliation(report: &Reconciled) -> String {
     let mut text =
-        format!("{} listed, {} of them known to the daemon\n", count(found.listed, "request"), found.known);
+        format!("{} listed, {} of them known to the daemon\n", count(report.listed, "request"), report.known);
 
-    let lines = [
-        (found.waiting, "not dispatched by the MDT yet"),
-        (found.elsewhere, "dispatched to another copytool"),
-        (found.other_file_systems, "for other file systems: ignored"),
-        (found.different, "known with a different action or archive id: the daemon's version is kept"),
-        (found.adopted, "unknown to the daemon: adopted"),
-        (found.stale, "unknown to both the daemon and the MDT: already completed"),
-        (found.alive, "missing from the listing, but confirmed by the MDT"),
-        (found.forgotten, "lost by the MDT: resubmitted"),
-        (found.dropped, "already completed on the MDT: dropped"),
-        (found.undecided, "undecided: the MDT could not be queried"),
-        (found.left, "postponed to the next reconciliation"),
+    // Each kind of difference between the MDT's listing and the daemon's requests, with its resolution.
+    let counts = [
+        (report.waiting, "not dispatched by the MDT yet"),
+        (report.elsewhere, "dispatched to another copytool"),
+        (report.other_file_systems, "for other file systems: ignored"),
+        (report.different, "known with a different action or archive id: the daemon's version is kept"),
+        (report.adopted, "unknown to the daemon: adopted"),
+        (report.stale, "unknown to both the daemon and the MDT: already completed"),
+        (report.alive, "missing from the listing, but confirmed by the MDT"),
+        (report.forgotten, "lost by the MDT: resubmitted"),
+        (report.dropped, "already completed on the MDT: dropped"),
+        (report.undecided, "undecided: the MDT could not be queried"),
+        (report.left, "postponed to the next reconciliation"),
     ];
-    for (number, what) in lines.iter().filter(|(number, _)| *number > 0) {
+    for (number, what) in counts.iter().filter(|(number, _)| *number > 0) {
         text.push_str(&format!("  {number} {what}\n"));
     }
 
-    for example in &found.examples {
+    for example in &report.examples {
         text.push_str(&format!("    {}\n", one_line(example)));
     }
     text
@@ -63,7 +64,7 @@ mod tests {
 
     #[test]
     fn only_nonzero_counts_are_shown() {
-        let found = Reconciled {
+        let report = Reconciled {
             listed: 3,
             known: 2,
             adopted: 1,
@@ -71,7 +72,7 @@ mod tests {
             ..Reconciled::default()
         };
         assert_eq!(
-            reconciliation(&found),
+            reconciliation(&report),
             "3 requests listed, 2 of them known to the daemon\n  1 unknown to the daemon: \
                  adopted\n    x y\n"
         );

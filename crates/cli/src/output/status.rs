@@ -44,7 +44,7 @@ pub(crate) fn render_status(status: &Value, columns: usize) -> Result<String, Co
     }
     let alerts: Vec<Alert> = alerts.iter().map(|alert| Alert::from(&alert.common)).collect();
     put_alerts(&alerts, columns, &mut out);
-    daemons(&failover, columns, &mut out);
+    put_daemons(&failover, columns, &mut out);
     out.push('\n');
     let note = format!("requests, movers and other alerts are not shown: {}", one_line(&queue_unavailable));
     out.push_str(&page(&note, columns));
@@ -52,7 +52,7 @@ pub(crate) fn render_status(status: &Value, columns: usize) -> Result<String, Co
 }
 
 /// Appends a table of the active daemon and the standbys.
-fn daemons(failover: &Failover, columns: usize, out: &mut String) {
+fn put_daemons(failover: &Failover, columns: usize, out: &mut String) {
     let mut table = Table::new(&["DAEMON", "ROLE", "HEALTH", "VERSION", "NOTE"]);
     for daemon in &failover.daemons {
         table.row(vec![
@@ -96,7 +96,7 @@ pub fn overview(status: &Status, columns: usize) -> String {
         out.push_str("no alerts\n");
     }
     if let Some(group) = &status.failover {
-        daemons(group, columns, &mut out);
+        put_daemons(group, columns, &mut out);
     }
 
     put_request_counts(status, &mut out);
@@ -104,16 +104,22 @@ pub fn overview(status: &Status, columns: usize) -> String {
     put_notes(status, columns, &mut out);
 
     // The table adds to the totals above only if requests are waiting on an MDT. `top` always shows it.
-    if status.top.mdts.iter().any(|load| load.at_mdt > 0) {
-        mdts(&status.top, columns, &mut out);
+    if has_requests_waiting_on_mdt(&status.top) {
+        put_mdt_table(&status.top, columns, &mut out);
     }
 
+    // The daemon also lists clients that are connected only to query its status.
     let movers: Vec<_> = status.movers.iter().filter(|mover| mover.is_mover).cloned().collect();
     if !movers.is_empty() {
         out.push('\n');
         out.push_str(&tables::movers(&movers, status.now, columns));
     }
     out
+}
+
+/// Returns whether an MDT has requests that it has not sent to the daemon yet.
+fn has_requests_waiting_on_mdt(top: &Top) -> bool {
+    top.mdts.iter().any(|load| load.at_mdt > 0)
 }
 
 fn headline(status: &Status) -> String {
@@ -200,10 +206,13 @@ fn cells(load: &Load) -> Vec<String> {
     ]
 }
 
+/// The indentation of the continuation lines of an obstacle.
+const OBSTACLE_INDENT: usize = 2;
+
 const COLUMNS: [&str; 6] = ["WAITING", "RUNNING", "OLDEST", "DONE", "FAILED", "PER S"];
 
 /// Appends a table with one row per load: its name, its counters and a note.
-fn table<'a>(
+fn put_load_table<'a>(
     first: &str,
     rows: impl Iterator<Item = (String, &'a Load, String)>,
     columns: usize,
@@ -223,7 +232,7 @@ fn table<'a>(
 }
 
 /// Appends a table of request counts by MDT, action and state.
-fn mdts(top: &Top, columns: usize, out: &mut String) {
+fn put_mdt_table(top: &Top, columns: usize, out: &mut String) {
     let states: Vec<String> = STATES.iter().map(|state| state.to_uppercase()).collect();
     let first = ["MDT", "ACTION", "ON MDT"];
     let header: Vec<&str> = first.into_iter().chain(states.iter().map(String::as_str)).collect();
@@ -240,7 +249,7 @@ fn mdts(top: &Top, columns: usize, out: &mut String) {
     }
 }
 
-fn tags(top: &Top, columns: usize, out: &mut String) {
+fn put_batch_table(top: &Top, columns: usize, out: &mut String) {
     let mut table = Table::new(&["BATCH", "ARCHIVE", "WAITING", "RUNNING", "OLDEST", "SLOTS"]);
     for tag in &top.tags {
         table.row(vec![
@@ -273,31 +282,39 @@ fn owner(of: &OwnerLoad) -> String {
     format!("{} {}", of.kind, one_line(&name.unwrap_or_else(|| of.name.clone())))
 }
 
-/// Renders all tables of `top`.
+/// Renders the tables of `ctool hsm top`: the load by action, mover, owner, batch and MDT. Empty tables are
+/// left out.
 pub(crate) fn loads(top: &Top, columns: usize) -> String {
     let mut out = String::new();
+
+    // A class is one action for one archive id.
     let classes = top.classes.iter().map(|class| {
         let name = format!("{} {}", class.action, class.archive_id);
         let note = class.paused.map(|errno| format!("paused: {}", tables::errno(errno)));
         (name, &class.load, note.unwrap_or_default())
     });
-    table("ACTION, ARCHIVE", classes, columns, &mut out);
+    put_load_table("ACTION, ARCHIVE", classes, columns, &mut out);
 
     let movers = top.movers.iter().map(|one| (one_line(&one.name), &one.load, String::new()));
-    table("MOVER", movers, columns, &mut out);
+    put_load_table("MOVER", movers, columns, &mut out);
 
-    table("OWNER", top.owners.iter().map(|one| (owner(one), &one.load, String::new())), columns, &mut out);
+    put_load_table(
+        "OWNER",
+        top.owners.iter().map(|one| (owner(one), &one.load, String::new())),
+        columns,
+        &mut out,
+    );
     if top.more_owners > 0 {
         out.push_str(&format!("and {} more\n", top.more_owners));
     }
 
-    tags(top, columns, &mut out);
+    put_batch_table(top, columns, &mut out);
 
-    mdts(top, columns, &mut out);
+    put_mdt_table(top, columns, &mut out);
     // The obstacles explain why requests wait on an MDT.
-    if top.mdts.iter().any(|load| load.at_mdt > 0) {
+    if has_requests_waiting_on_mdt(top) {
         for obstacle in &top.obstacles {
-            out.push_str(&folded(&one_line(obstacle), 2, columns));
+            out.push_str(&folded(&one_line(obstacle), OBSTACLE_INDENT, columns));
             out.push('\n');
         }
     }

@@ -154,8 +154,7 @@ fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
 
     // What restricts the mover. The column STATE shows only one state, which can hide a drain.
     if let Some(until) = mover.quarantined {
-        // `ago` gives the time from its second argument to its first, here the time that is left.
-        notes.push(format!("quarantine ends in {}", ago(until, now)));
+        notes.push(format!("quarantine ends in {}", time_until(until, now)));
     }
     if mover.drained && mover.state() != "drained" {
         notes.push("drained".to_owned());
@@ -179,6 +178,10 @@ fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
     notes
 }
 
+fn time_until(future: i64, now: i64) -> String {
+    ago(future, now)
+}
+
 fn disconnection_note(mover: &Mover, now: i64) -> Option<String> {
     if mover.connected {
         return None;
@@ -190,7 +193,7 @@ fn disconnection_note(mover: &Mover, now: i64) -> Option<String> {
         && until > now
         && mover.running.sum() > 0
     {
-        note.push_str(&format!(", grace period ends in {}", ago(until, now)));
+        note.push_str(&format!(", grace period ends in {}", time_until(until, now)));
     }
     Some(note)
 }
@@ -223,7 +226,7 @@ fn next_step(request: &DeadLetter, now: i64) -> String {
     } else if request.asking {
         "resubmitting".to_owned()
     } else if let Some(retry) = request.retry {
-        format!("retry in {}", ago(retry, now))
+        format!("retry in {}", time_until(retry, now))
     } else if let Some(refusal) = request.refused {
         format!("rejected by the MDT: {}", errno(refusal))
     } else {

@@ -115,10 +115,12 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 
 /// The modification time, inode and size of a file, which are used to detect changes. `None` if the file does
 /// not exist.
-pub type Stamp = Option<(SystemTime, u64, u64)>;
+pub type FileVersion = Option<(SystemTime, u64, u64)>;
 
-/// Returns the current stamp of a file.
-pub fn stamp(path: &Path) -> Stamp {
+pub use self::{FileVersion as Stamp, file_version as stamp};
+
+/// Returns the current version of a file.
+pub fn file_version(path: &Path) -> FileVersion {
     let found = path.metadata().ok()?;
     Some((found.modified().ok()?, found.ino(), found.len()))
 }

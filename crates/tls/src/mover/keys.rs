@@ -5,20 +5,20 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::client::Credentials;
-use super::files::{self, FileError, Stamp};
+use super::files::{self, FileError, FileVersion};
 
 /// The credential files, and the TLS configuration from their last valid content.
 #[derive(Debug)]
 pub struct Keys {
     credentials: Credentials,
-    stamps: Vec<Stamp>,
+    file_versions: Vec<FileVersion>,
     current: Option<Arc<ClientConfig>>,
 }
 
 impl Keys {
     /// Creates an empty cache. The files are read on first use.
     pub fn new(credentials: Credentials) -> Self {
-        Self { credentials, stamps: Vec::new(), current: None }
+        Self { credentials, file_versions: Vec::new(), current: None }
     }
 
     /// Returns the current TLS configuration, reloading the files if they have changed.
@@ -29,10 +29,12 @@ impl Keys {
     /// # Errors
     /// Fails if the files have never been loaded successfully.
     pub fn fresh(&mut self, on_error: impl FnOnce(&FileError)) -> Result<Arc<ClientConfig>, FileError> {
-        // Take the stamps before reading the files, so that a change in between is detected on the next call.
-        let stamps: Vec<Stamp> = self.credentials.files().into_iter().map(files::stamp).collect();
+        // Take the versions before reading the files, so that a change in between is detected on the next
+        // call.
+        let file_versions: Vec<FileVersion> =
+            self.credentials.files().into_iter().map(files::file_version).collect();
         if let Some(current) = &self.current
-            && stamps == self.stamps
+            && file_versions == self.file_versions
         {
             return Ok(Arc::clone(current));
         }
@@ -40,12 +42,12 @@ impl Keys {
             (Ok(config), _) => {
                 let config = Arc::new(config);
                 self.current = Some(Arc::clone(&config));
-                self.stamps = stamps;
+                self.file_versions = file_versions;
                 Ok(config)
             }
             (Err(error), Some(current)) => {
                 on_error(&error);
-                self.stamps = stamps;
+                self.file_versions = file_versions;
                 Ok(Arc::clone(current))
             }
             (Err(error), None) => Err(error),

@@ -41,7 +41,7 @@ impl Default for ClientSettings {
 
 /// Selects which pre-shared key to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asking {
+pub enum PskChoice {
     /// Use the movers' key, `psk_file`.
     Mover,
     /// Use the most privileged key whose file is readable.
@@ -100,39 +100,42 @@ impl ClientSettings {
     }
 
     /// Returns the credentials to use, or `None` if TLS is off. A certificate takes precedence over
-    /// pre-shared keys. `asking` only selects among the pre-shared keys: the movers' key, or the most
+    /// pre-shared keys. `choice` only selects among the pre-shared keys: the movers' key, or the most
     /// privileged one that is readable.
     ///
     /// # Errors
     /// The message lists the missing configuration keys.
-    pub fn credentials(&self, asking: Asking) -> Result<Option<Credentials>, String> {
+    pub fn credentials(&self, choice: PskChoice) -> Result<Option<Credentials>, String> {
         if !self.tls {
             return Ok(None);
         }
 
-        let parts = [("tls_ca", &self.authority), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
-        if let [Some(authority), Some(certificate), Some(key)] = parts.map(|(_, path)| path.clone()) {
+        let certificate_keys =
+            [("tls_ca", &self.authority), ("tls_cert", &self.certificate), ("tls_key", &self.key)];
+        if let [Some(authority), Some(certificate), Some(key)] =
+            certificate_keys.map(|(_, path)| path.clone())
+        {
             return Ok(Some(Credentials::Certificate { authority, certificate, key }));
         }
 
         // Some but not all of the three keys are a mistake, which a pre-shared key must not hide.
         let missing: Vec<&str> =
-            parts.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
-        if missing.len() < parts.len() {
+            certificate_keys.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
+        if missing.len() < certificate_keys.len() {
             return Err(format!(
                 "`tls on`: a certificate needs tls_ca, tls_cert and tls_key; missing: {}",
                 missing.join(", ")
             ));
         }
 
-        match self.psk_file(asking) {
+        match self.psk_file(choice) {
             Some(path) => Ok(Some(Credentials::Key(path.clone()))),
             None => Err("`tls on` needs tls_ca, tls_cert and tls_key, or psk_file".to_owned()),
         }
     }
 
-    fn psk_file(&self, asking: Asking) -> Option<&PathBuf> {
-        if asking == Asking::Mover {
+    fn psk_file(&self, choice: PskChoice) -> Option<&PathBuf> {
+        if choice == PskChoice::Mover {
             return self.psk.as_ref();
         }
         let mut by_privilege = [&self.psk_admin, &self.psk, &self.psk_read_only].into_iter().flatten();

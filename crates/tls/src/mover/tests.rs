@@ -94,12 +94,12 @@ fn server_names_are_validated() {
 
 #[test]
 fn incomplete_client_settings_are_rejected() {
-    let read = |lines: &[(&str, &str)], asking| {
+    let read = |lines: &[(&str, &str)], choice| {
         let mut settings = ClientSettings::default();
         for (key, value) in lines {
             settings.set(key, value).unwrap()?;
         }
-        settings.credentials(asking)
+        settings.credentials(choice)
     };
     let on = ("tls", "on");
     let trio = [("tls_ca", "/ca"), ("tls_cert", "/crt"), ("tls_key", "/key")];
@@ -107,23 +107,23 @@ fn incomplete_client_settings_are_rejected() {
         Credentials::Certificate { authority: "/ca".into(), certificate: "/crt".into(), key: "/key".into() };
     let key = |path: &str| Credentials::Key(path.into());
     assert!(ClientSettings::default().set("host", "a").is_none());
-    assert_eq!(read(&trio, Asking::Mover), Ok(None), "off is the default");
+    assert_eq!(read(&trio, PskChoice::Mover), Ok(None), "off is the default");
     let all = [on, trio[0], trio[1], trio[2], ("psk_file", "/psk")];
-    assert_eq!(read(&all, Asking::Mover), Ok(Some(certificate)));
-    assert_eq!(read(&[on, ("psk_file", "/psk")], Asking::Mover), Ok(Some(key("/psk"))));
+    assert_eq!(read(&all, PskChoice::Mover), Ok(Some(certificate)));
+    assert_eq!(read(&[on, ("psk_file", "/psk")], PskChoice::Mover), Ok(Some(key("/psk"))));
     let directory = tempfile::tempdir().unwrap();
     let admin = directory.path().join("admin").display().to_string();
     let keys = [on, ("psk_file", "/psk"), ("psk_admin_file", admin.as_str())];
-    assert_eq!(read(&keys, Asking::Mover), Ok(Some(key("/psk"))));
+    assert_eq!(read(&keys, PskChoice::Mover), Ok(Some(key("/psk"))));
     assert_eq!(
-        read(&keys, Asking::Anybody),
+        read(&keys, PskChoice::Anybody),
         Ok(Some(key(&admin))),
         "the first key is returned if none is readable"
     );
     let there = directory.path().join("psk").display().to_string();
     fs::write(&there, "").unwrap();
     let keys = [on, ("psk_file", there.as_str()), ("psk_admin_file", admin.as_str())];
-    assert_eq!(read(&keys, Asking::Anybody), Ok(Some(key(&there))), "the unreadable admin key is skipped");
+    assert_eq!(read(&keys, PskChoice::Anybody), Ok(Some(key(&there))), "the unreadable admin key is skipped");
     for (lines, want) in [
         (&[on][..], "`tls on` needs tls_ca, tls_cert and tls_key, or psk_file"),
         (&[on, ("psk_admin_file", "/a")], "`tls on` needs tls_ca"),
@@ -132,7 +132,7 @@ fn incomplete_client_settings_are_rejected() {
         (&[("tls_ca", "a")], "`a` is not an absolute path"),
         (&[("tls_server_name", "a b")], "`a b` is neither a host name nor an IP address"),
     ] {
-        let error = read(lines, Asking::Mover).unwrap_err();
+        let error = read(lines, PskChoice::Mover).unwrap_err();
         assert!(error.contains(want), "{lines:?}: {error}");
     }
 }

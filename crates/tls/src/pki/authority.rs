@@ -174,6 +174,7 @@ fn certificate_parameters(request: &Request) -> Result<CertificateParams, Error>
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match request.role {
+        // The manager connects to the agents.
         Role::Agent => vec![ExtendedKeyUsagePurpose::ServerAuth],
         Role::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly | Role::Web => {

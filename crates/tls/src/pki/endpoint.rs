@@ -41,7 +41,7 @@ struct Current {
     /// The versions of the files at the last attempt to load them, whether or not it succeeded.
     versions: FileVersions,
     /// The error that prevented loading the current files.
-    failed: Option<String>,
+    load_error: Option<String>,
 }
 
 /// The modification time and inode of each file; `None` for a missing file.
@@ -54,7 +54,7 @@ impl Endpoint {
         // Take the versions before reading the files, so that a change in between is detected on the next
         // check.
         let versions = file_versions(&paths);
-        let current = Current { identity: load(role, &paths)?, versions, failed: None };
+        let current = Current { identity: load(role, &paths)?, versions, load_error: None };
         Ok(Self(Arc::new(Shared { role, paths, trust, current: Mutex::new(current) })))
     }
 
@@ -117,15 +117,15 @@ impl Endpoint {
 
     /// Returns the certificate and key that are in use.
     pub fn identity(&self) -> Identity {
-        self.current().identity.clone()
+        self.lock().identity.clone()
     }
 
     /// Returns warnings about certificates that expire within 30 days, and about changed files that cannot be
     /// loaded.
     pub fn warnings(&self) -> Vec<String> {
-        let current = self.current();
+        let current = self.lock();
         let mut warnings = current.identity.warnings(SystemTime::now());
-        warnings.extend(current.failed.as_ref().map(|why| {
+        warnings.extend(current.load_error.as_ref().map(|why| {
             format!(
                 "the certificate files changed but cannot be loaded, so the previous ones stay in use: {why}"
             )
@@ -136,20 +136,19 @@ impl Endpoint {
     /// Reloads the files if they have changed. Blocks on disk I/O. Files that cannot be loaded are tried
     /// again only after their next change.
     pub fn refresh(&self) {
-        // `now` is not a time. It has the current modification time and inode of each file.
-        let now = file_versions(&self.0.paths);
-        if now == self.current().versions {
+        let versions = file_versions(&self.0.paths);
+        if versions == self.lock().versions {
             return;
         }
 
         // Read the files without the lock, so that a hung disk does not block connections.
         let loaded = load(self.0.role, &self.0.paths);
-        let mut current = self.current();
-        current.versions = now;
+        let mut current = self.lock();
+        current.versions = versions;
         match loaded {
             Ok(identity) => {
                 current.identity = identity;
-                current.failed = None;
+                current.load_error = None;
                 tracing::info!(certificate = %self.0.paths.certificate.display(), "reloaded the certificate");
             }
             Err(error) => {
@@ -157,7 +156,7 @@ impl Endpoint {
                     "the certificate files changed but cannot be loaded, so the previous ones stay in \
                      use: {error}"
                 );
-                current.failed = Some(error.to_string());
+                current.load_error = Some(error.to_string());
             }
         }
     }
@@ -176,7 +175,7 @@ impl Endpoint {
         }
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn lock(&self) -> MutexGuard<'_, Current> {
         self.0.current.lock()
     }
 }

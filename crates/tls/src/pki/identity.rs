@@ -52,6 +52,7 @@ impl Identity {
         let chain = files::certificates(&paths.certificate)?;
         let private_key = files::private_key(&paths.key)?;
 
+        // A peer's certificate must be signed by one of these authorities.
         let mut roots = RootCertStore::empty();
         let mut expiries = Vec::new();
         for authority in &authorities {
@@ -66,9 +67,10 @@ impl Identity {
         };
         let facts = Facts::parse(own).map_err(|error| Error::file(&paths.certificate, error))?;
         expiries.push((paths.certificate.display().to_string(), Expiry::from(&facts)));
-        // An authority's own identity names the same file twice.
+        // For an authority's own identity, both paths name `ca.crt`, which must not cause two warnings.
         expiries.dedup();
 
+        // This fails if the key does not belong to the certificate.
         let provider = crate::mover::provider();
         let key = CertifiedKey::from_der(chain, private_key, &provider)
             .map_err(|error| files::key_error(&paths.key, &paths.certificate, error))?;

@@ -40,6 +40,7 @@ fn holder(certificate: &X509Certificate<'_>) -> Result<Peer, CertificateParseErr
                 peer.dns_names.insert(name.to_ascii_lowercase());
             }
             GeneralName::IPAddress(bytes) => peer.addresses.extend(address(bytes)),
+            // `ctool cert` stores the role as a URI with this prefix. An unknown role still marks it as ours.
             GeneralName::URI(uri) if uri.starts_with(OUR_URIS) => {
                 peer.is_ours = true;
                 roles.extend(Role::ALL.into_iter().filter(|role| role.uri() == *uri));
@@ -48,6 +49,7 @@ fn holder(certificate: &X509Certificate<'_>) -> Result<Peer, CertificateParseErr
         }
     }
 
+    // `names` has the common names and the DNS names together.
     let common_names = certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok());
     peer.names.extend(common_names.map(str::to_ascii_lowercase));
     peer.names.extend(peer.dns_names.iter().cloned());

@@ -18,6 +18,9 @@ use crate::options::{
 };
 use crate::outcome::Outcome;
 
+/// How much of the output of `lfs find` is read.
+const MAX_FIND_OUTPUT_BYTES: usize = 4096;
+
 fn on_file_system(name: &str, verb: &str) -> CommandRequest {
     CommandRequest::at(&format!("file-systems/{}/{verb}", segment(name)), name)
 }
@@ -36,38 +39,47 @@ enum Afterwards {
 /// Runs a subcommand that changes a file system.
 pub async fn run(api: &Api, change: FsChange) -> Outcome {
     match change {
-        FsChange::Create(CreateOptions { name, asking }) => {
-            confirmation::confirm(api, on_file_system(&name, "create"), asking).await
+        FsChange::Create(CreateOptions { name, asking: confirm_options }) => {
+            confirmation::prompt_and_submit(api, on_file_system(&name, "create"), confirm_options).await
         }
-        FsChange::Extend(CreateOptions { name, asking }) => {
-            confirmation::confirm(api, on_file_system(&name, "extend"), asking).await
+        FsChange::Extend(CreateOptions { name, asking: confirm_options }) => {
+            confirmation::prompt_and_submit(api, on_file_system(&name, "extend"), confirm_options).await
         }
 
         // These commands also stop the dispatching of HSM requests, or resume it.
-        FsChange::Start { name, hsm, acting, .. } => {
-            start(api, on_file_system(&name, "start"), Some(&name), &hsm, &acting).await
+        FsChange::Start { name, hsm, acting: change_options, .. } => {
+            let request = on_file_system(&name, "start");
+            start_and_resume_hsm(api, request, Some(&name), &hsm, &change_options).await
         }
-        FsChange::Stop { name, stopping } => {
-            stop(api, on_file_system(&name, "stop"), Some(&name), &stopping, Afterwards::Stopped).await
+        FsChange::Stop { name, stopping: stop_options } => {
+            let request = on_file_system(&name, "stop");
+            drain_hsm_and_stop(api, request, Some(&name), &stop_options, Afterwards::Stopped).await
         }
-        FsChange::Nids { name, writeconf, stopping } => {
+        // Targets must be stopped while their NIDs change. The manager starts them again.
+        FsChange::Nids { name, writeconf, stopping: stop_options } => {
             let request = on_file_system(&name, "nids").with("writeconf", writeconf);
-            stop(api, request, Some(&name), &stopping, Afterwards::Restarted).await
+            drain_hsm_and_stop(api, request, Some(&name), &stop_options, Afterwards::Restarted).await
         }
-        FsChange::SkipDrain { name, acting } => {
-            submit_and_wait(api, &[on_file_system(&name, "skip_drain")], &acting).await
+
+        // This lets a planned move or stop of an MDT proceed without waiting for running HSM requests.
+        FsChange::SkipDrain { name, acting: change_options } => {
+            submit_and_wait(api, &[on_file_system(&name, "skip_drain")], &change_options).await
         }
 
         // These commands prompt only with `--remove` or `--repair`, with which they can destroy data.
-        FsChange::RetireOst { target, remove: false, asking, .. } => {
-            submit_and_wait(api, &[on_target(&target, "retire")], &asking.acting).await
+        FsChange::RetireOst { target, remove: false, asking: confirm_options, .. } => {
+            submit_and_wait(api, &[on_target(&target, "retire")], &confirm_options.acting).await
         }
-        FsChange::RetireOst { target, mount, asking, .. } => {
-            remove_ost(api, &target, mount.as_deref(), &asking).await.unwrap_or_else(|outcome| outcome)
+        FsChange::RetireOst { target, mount, asking: confirm_options, .. } => {
+            remove_ost(api, &target, mount.as_deref(), &confirm_options)
+                .await
+                .unwrap_or_else(|outcome| outcome)
         }
-        FsChange::Check { target, repair, asking } => {
-            let asking = ConfirmOptions { yes: asking.yes || !repair, ..asking };
-            confirmation::confirm(api, on_target(&target, "check").with("repair", repair), asking).await
+        FsChange::Check { target, repair, asking: confirm_options } => {
+            let skips_prompt = confirm_options.yes || !repair;
+            let confirm_options = ConfirmOptions { yes: skips_prompt, ..confirm_options };
+            let request = on_target(&target, "check").with("repair", repair);
+            confirmation::prompt_and_submit(api, request, confirm_options).await
         }
     }
 }
@@ -81,57 +93,62 @@ pub async fn site(api: &Api, command: SiteCommand) -> Outcome {
     };
 
     match command {
-        SiteCommand::Shutdown { stopping, .. } => {
+        SiteCommand::Shutdown { stopping: stop_options, .. } => {
             let request = CommandRequest::at("site/shutdown", "site").with("except", except);
-            stop(api, request, None, &stopping, Afterwards::Stopped).await
+            drain_hsm_and_stop(api, request, None, &stop_options, Afterwards::Stopped).await
         }
-        SiteCommand::Start { hsm, acting, .. } => {
+        SiteCommand::Start { hsm, acting: change_options, .. } => {
             let request = CommandRequest::at("site/start", "site").with("except", except);
-            start(api, request, None, &hsm, &acting).await
+            start_and_resume_hsm(api, request, None, &hsm, &change_options).await
         }
     }
 }
 
-async fn start(
+/// Submits a command that starts targets, and then resumes HSM work.
+async fn start_and_resume_hsm(
     api: &Api,
     request: CommandRequest,
-    name: Option<&str>,
+    fsname: Option<&str>,
     hsm: &HsmOptions,
-    acting: &ChangeOptions,
+    change_options: &ChangeOptions,
 ) -> Outcome {
-    hsm.resume(api, name, acting, submit_and_wait(api, &[request], acting).await).await
+    let outcome = submit_and_wait(api, &[request], change_options).await;
+    hsm.resume(api, fsname, change_options, outcome).await
 }
 
 /// Prompts for confirmation, drains HSM work and submits a command that stops the targets of the file system
-/// `name`, or of all file systems. HSM work resumes if the command fails or restarts the targets. While the
+/// `fsname`, or of all file systems. HSM work resumes if the command fails or restarts the targets. While the
 /// targets are stopped, the HSM daemons keep a hold, which means that they dispatch no requests.
-async fn stop(
+async fn drain_hsm_and_stop(
     api: &Api,
     request: CommandRequest,
-    name: Option<&str>,
-    StopOptions { force, hsm, asking }: &StopOptions,
+    fsname: Option<&str>,
+    StopOptions { force, hsm, asking: confirm_options }: &StopOptions,
     afterwards: Afterwards,
 ) -> Outcome {
     let request = request.with("force", *force);
-    let acting = &asking.acting;
-    if let Err(outcome) = confirmation::require_confirmation(api, &request, asking).await {
+    let change_options = &confirm_options.acting;
+    if let Err(outcome) = confirmation::require_confirmation(api, &request, confirm_options).await {
         return outcome;
     }
 
-    let held = match hsm.drain_for(api, &request, name, acting).await {
-        Ok(held) => held,
+    let holds = match hsm.drain_before(api, &request, fsname, change_options).await {
+        Ok(holds) => holds,
         Err(outcome) => return outcome,
     };
 
-    match submit_and_wait(api, &[request], acting).await {
-        outcome @ (Outcome::Failed | Outcome::BadConfiguration) => {
-            held.release(acting).await;
+    let outcome = submit_and_wait(api, &[request], change_options).await;
+    match outcome {
+        // The targets may still be running, so end the holds that this command has set.
+        Outcome::Failed | Outcome::BadConfiguration => {
+            holds.release(change_options).await;
             outcome
         }
-        outcome if afterwards == Afterwards::Restarted => hsm.resume(api, name, acting, outcome).await,
+        _ if afterwards == Afterwards::Restarted => hsm.resume(api, fsname, change_options, outcome).await,
+        // The holds stay until the file system is started.
         Outcome::Done => Outcome::Done,
-        // Keep the hold, because the command is still running.
-        outcome => hsm.warn_if_held(api, name, acting, outcome).await,
+        // After Ctrl-C the command continues on the manager, so the holds stay too.
+        Outcome::Interrupted | Outcome::Usage => hsm.warn_if_held(api, fsname, change_options, outcome).await,
     }
 }
 
@@ -141,19 +158,19 @@ async fn remove_ost(
     api: &Api,
     ost: &str,
     mount: Option<&Path>,
-    asking: &ConfirmOptions,
+    confirm_options: &ConfirmOptions,
 ) -> Result<Outcome, Outcome> {
     let request = on_target(ost, "retire").with("remove", true);
     if mount.is_some() {
-        submit_dry_run(api, &request, &asking.acting).await?;
+        submit_dry_run(api, &request, &confirm_options.acting).await?;
         check_creation_disabled(api, ost).await.map_err(Outcome::failed)?;
     }
 
-    confirmation::require_confirmation(api, &request, asking).await?;
+    confirmation::require_confirmation(api, &request, confirm_options).await?;
     if let Some(mount) = mount {
         check_has_no_files(ost, mount).await.map_err(Outcome::failed)?;
     }
-    Ok(submit_and_wait(api, &[request], &asking.acting).await)
+    Ok(submit_and_wait(api, &[request], &confirm_options.acting).await)
 }
 
 /// Checks that no MDT creates objects on the OST. Otherwise a file created during the search could be missed
@@ -187,12 +204,16 @@ async fn check_has_no_files(ost: &str, mount: &Path) -> Result {
     // One file name is enough. Output beyond the limit ends the search.
     let mut find = program::command("lfs");
     find.arg("find").arg(&root).args(["--ost", &format!("{ost}_UUID"), "-type", "f"]);
-    let mut files = Output::new(Keep::All(4096));
-    let mut errors = Output::new(Keep::First(4096));
-    let search =
-        async { Running::start(&mut find, b"")?.finish(&mut files, &mut errors, Duration::MAX).await };
-    let result = search.await;
+    let mut files = Output::new(Keep::All(MAX_FIND_OUTPUT_BYTES));
+    let mut errors = Output::new(Keep::First(MAX_FIND_OUTPUT_BYTES));
+    let no_input = b"";
+    let no_timeout = Duration::MAX;
+    let result = match Running::start(&mut find, no_input) {
+        Ok(running) => running.finish(&mut files, &mut errors, no_timeout).await,
+        Err(error) => Err(error),
+    };
 
+    // A file that was found counts even if the search has failed or was ended.
     if let Some(file) = files.text().lines().next() {
         return Err(format!("cannot remove {ost}: it still holds files, such as {}", one_line(file)).into());
     }

@@ -43,17 +43,19 @@ async fn draft_on_free_devices(
     zfs: Option<&PoolLayout>,
 ) -> Result<Outcome, Outcome> {
     let hosts = hosts(&options.over_ssh.hosts).map_err(|error| Outcome::usage(&error))?;
-    let source = match zfs {
+    let source_query = match zfs {
         Some(layout) => format!("zfs_devices&layout={}", segment(&layout.to_string())),
         None => "devices".to_owned(),
     };
-    let draft = fetch(api, name, &format!("{source}&hosts={}", segment(&hosts.join(",")))).await?;
+    let draft =
+        fetch_draft(api, name, &format!("{source_query}&hosts={}", segment(&hosts.join(",")))).await?;
     print(&draft.text);
 
     if options.print {
         return Ok(Outcome::Done);
     }
 
+    // A draft that `extends` has only new OSTs for a file system that is already configured.
     if draft.extends && !options.append {
         print_error(&format!(
             "file system {name} already exists, so the draft was not written; pass --append to add \
@@ -62,7 +64,7 @@ async fn draft_on_free_devices(
         return Ok(Outcome::Done);
     }
 
-    let file = PlannedFile::new(options.config.as_deref(), name, &draft)?;
+    let file = PlannedFile::validated(options.config.as_deref(), name, &draft)?;
     file.write()?;
     let verb = if draft.extends { "extend" } else { "create" };
     print_error(&format!("wrote {}; review it, then run: ctool fs {verb} {name}", file.path.display()));
@@ -72,29 +74,32 @@ async fn draft_on_free_devices(
 /// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager. The file stays in place if
 /// the reload fails.
 pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcome, Outcome> {
-    let FsImportOptions { name, config, asking: ConfirmOptions { acting, yes } } = options;
-    let draft = fetch(api, &name, "mounted").await?;
-    if !acting.json {
+    let FsImportOptions { name, config, asking: ConfirmOptions { acting: change_options, yes } } = options;
+
+    // The manager drafts the configuration from the targets that are mounted on its hosts.
+    let draft = fetch_draft(api, &name, "mounted").await?;
+    if !change_options.json {
         print(&draft.text);
-    } else if acting.dry_run {
+    } else if change_options.dry_run {
         say(&json!(draft).to_string());
     }
-    if acting.dry_run {
+    if change_options.dry_run {
         return Ok(Outcome::Done);
     }
 
     // A reload loads all files, so the operator also confirms the edits that were made before.
-    let file = PlannedFile::new(config.as_deref(), &name, &draft)?;
+    let file = PlannedFile::validated(config.as_deref(), &name, &draft)?;
     let earlier_changes = pending_changes(api).await?;
     for line in &earlier_changes {
         print_error(&format!("the reload will also apply this pending change: {}", one_line(line)));
     }
+
     if !yes {
         print_error(&format!(
             "the draft will be written to {}, and the manager will reload its configuration",
             file.path.display()
         ));
-        if !confirmation::prompt() {
+        if !confirmation::operator_confirms() {
             return Err(Outcome::Usage);
         }
     }
@@ -102,23 +107,25 @@ pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcom
 
     // If the manager reads the new file, a reload now has an additional change that names the file system.
     let changes = pending_changes(api).await?;
-    if !changes.iter().any(|line| line.contains(&name) && !earlier_changes.contains(line)) {
+    let manager_reads_file =
+        changes.iter().any(|change| change.contains(&name) && !earlier_changes.contains(change));
+    if !manager_reads_file {
         return Err(Outcome::failed(format!(
             "wrote {}, but the manager does not read that directory; copy the file to the manager's ha.d \
              and run `ctool ha reload`",
             file.path.display()
         )));
     }
-    Ok(submit_and_wait(api, &[CommandRequest::at("reload", "configuration")], &acting).await)
+    Ok(submit_and_wait(api, &[CommandRequest::at("reload", "configuration")], &change_options).await)
 }
 
 /// Returns the changes that a reload would make now.
 async fn pending_changes(api: &Api) -> Result<Vec<String>, Outcome> {
     let request = CommandRequest::at("reload", "configuration").with("dry_run", true);
-    Ok(request.post::<ReloadPreview>(api).await.map_err(report_failure)?.difference)
+    Ok(request.post::<ReloadPreview>(api).await.map_err(report_failure)?.changes)
 }
 
-async fn fetch(api: &Api, name: &str, from: &str) -> Result<Draft, Outcome> {
+async fn fetch_draft(api: &Api, name: &str, from: &str) -> Result<Draft, Outcome> {
     let path = format!("/api/v1/ha/file-systems/{name}/draft?from={from}");
     let draft: Draft = api.request(Method::GET, &path, None, QUERY_TIME).await.map_err(report_failure)?;
     draft.warnings.iter().for_each(|warning| print_error(&format!("warning: {}", one_line(warning))));
@@ -137,39 +144,41 @@ fn report_failure(failure: Failure) -> Outcome {
 struct PlannedFile {
     path: PathBuf,
     text: String,
-    replaces: bool,
+    extends_existing_file: bool,
 }
 
 impl PlannedFile {
     /// Prepares the file of the file system `name` in `ha.d`, and verifies that the whole configuration loads
     /// with it. Writes nothing. `main_path` is the main configuration file, or `None` for the default. An
     /// error has already been printed.
-    fn new(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
-        let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::usual_file) else {
+    fn validated(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
+        let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::default_file) else {
             return Err(report_invalid(
                 "no HA configuration found on this host; pass its path with --config",
             ));
         };
         let main_name = main_path.display().to_string();
-        let main = validate::content(&main_path)
+        let main_text = validate::read_file(&main_path)
             .map_err(|error| report_invalid(format!("cannot read {main_name}: {error}")))?;
+        // These are the files in `ha.d`.
         let mut files = config_files::further(&main_path).map_err(report_invalid)?;
 
+        // The new text takes the place of the file system's existing file, if it has one.
         let path = config_files::file_of(&main_path, name);
         let file_name = path.display().to_string();
-        let old = files.iter().position(|file| file.name == file_name).map(|index| files.remove(index));
-        let text = new_text(old, name, draft)
+        let existing = files.iter().position(|file| file.name == file_name).map(|index| files.remove(index));
+        let text = merged_text(existing, name, draft)
             .with_context(|| format!("cannot write {file_name}"))
             .map_err(Outcome::failed)?;
 
         // An invalid file in `ha.d` would make every later reload fail.
         files.push(File { name: file_name, text: text.clone() });
-        if let Err(problems) = config::load_with(&String::from_utf8_lossy(&main), &main_name, &files) {
+        if let Err(problems) = config::load_with(&String::from_utf8_lossy(&main_text), &main_name, &files) {
             return Err(report_invalid(
                 problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"),
             ));
         }
-        Ok(Self { path, text, replaces: draft.extends })
+        Ok(Self { path, text, extends_existing_file: draft.extends })
     }
 
     fn write(&self) -> Result<(), Outcome> {
@@ -180,11 +189,11 @@ impl PlannedFile {
     /// Writes the file atomically, so that the manager never reads a partial file, even after a crash.
     fn write_atomically(&self) -> io::Result<()> {
         // If the old file is a symbolic link, its target is replaced.
-        let path = if self.replaces { self.path.canonicalize()? } else { self.path.clone() };
+        let path = if self.extends_existing_file { self.path.canonicalize()? } else { self.path.clone() };
         std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
 
         let pending = PendingFile::with_content(&path, self.text.as_bytes(), 0o666)?;
-        if self.replaces {
+        if self.extends_existing_file {
             pending.file().set_permissions(path.metadata()?.permissions())?;
             pending.replace()?;
         } else {
@@ -195,7 +204,7 @@ impl PlannedFile {
 }
 
 /// Returns the content of the file of the file system `name`. The text of an `old` file is never discarded.
-fn new_text(old: Option<File>, name: &str, draft: &Draft) -> Result<String> {
+fn merged_text(old: Option<File>, name: &str, draft: &Draft) -> Result<String> {
     match (old, draft.extends) {
         (None, false) => Ok(draft.text.clone()),
         (Some(old), true) => append(&old.text, &draft.text)

@@ -35,13 +35,16 @@ const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a hold is repeated after the connection to a daemon with standbys has failed.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
-fn print_notice(acting: &ChangeOptions, text: &str) {
-    progress::print_notice(acting, &format!("{}{text}", if acting.dry_run { "would: " } else { "" }));
+fn print_notice(change_options: &ChangeOptions, text: &str) {
+    progress::print_notice(
+        change_options,
+        &format!("{}{text}", if change_options.dry_run { "would: " } else { "" }),
+    );
 }
 
 /// Returns the command line that starts the targets and resumes HSM work, for messages.
-fn start_command(name: Option<&str>) -> String {
-    let start = name.map_or("site start".to_owned(), |name| format!("fs start {name}"));
+fn start_command(fsname: Option<&str>) -> String {
+    let start = fsname.map_or("site start".to_owned(), |fsname| format!("fs start {fsname}"));
     format!("`ctool {start}`")
 }
 
@@ -49,68 +52,78 @@ fn query_failed(error: &ApiError) -> Error {
     format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without it").into()
 }
 
-async fn status(coordinator: &Api) -> Result<Status> {
-    coordinator.get(STATUS_PATH).await.map_err(|error| query_failed(&error))
+async fn query_status(daemon: &Api) -> Result<Status> {
+    daemon.get(STATUS_PATH).await.map_err(|error| query_failed(&error))
 }
 
 /// Ends the hold that a stop has put on each HSM daemon, so that it dispatches requests again. A failure for
 /// one daemon does not stop the others.
-async fn release(all: &[(Api, Status)], acting: &ChangeOptions) -> Outcome {
+async fn end_holds(daemons: &[(Api, Status)], change_options: &ChangeOptions) -> Outcome {
     let mut outcome = Outcome::Done;
-    for (coordinator, status) in all {
-        let name = &status.fsname;
-        if let Some((path, body)) = status.release_after_stop() {
-            let result =
-                if acting.dry_run { Ok(()) } else { coordinator.post::<Value>(path, &body).await.map(drop) };
-            match result {
-                Ok(()) => print_notice(acting, &format!("the hold on the HSM work of {name} is ended")),
-                Err(error) => {
-                    outcome = Outcome::failed(format!(
-                        "cannot end the hold on the HSM work of {name}: {error}; run `ctool hsm unlock`"
-                    ));
-                }
-            }
-        }
-
-        // An operator's lock is independent of the hold, and only the operator ends it.
-        let is_locked =
-            status.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::Locked);
-        // `holds` is `None` for a daemon that predates holds, which a stop locks instead.
-        if status.holds.is_some() && is_locked {
-            print_error(&format!(
-                "the HSM coordinator of {name} stays locked by an operator; to unlock it, run \
-                 `ctool hsm unlock`"
+    for (daemon, status) in daemons {
+        if let Err(error) = end_hold(daemon, status, change_options).await {
+            outcome = Outcome::failed(format!(
+                "cannot end the hold on the HSM work of {}: {error}; run `ctool hsm unlock`",
+                status.fsname
             ));
         }
+        warn_if_locked_by_operator(status);
     }
     outcome
 }
 
+async fn end_hold(daemon: &Api, status: &Status, change_options: &ChangeOptions) -> Result<(), ApiError> {
+    // There is no request to send if no stop holds the daemon.
+    let Some((path, body)) = status.release_after_stop() else { return Ok(()) };
+    if !change_options.dry_run {
+        daemon.post::<Value>(path, &body).await?;
+    }
+    print_notice(change_options, &format!("the hold on the HSM work of {} is ended", status.fsname));
+    Ok(())
+}
+
+/// An operator's lock is independent of the hold, and only the operator ends it.
+fn warn_if_locked_by_operator(status: &Status) {
+    let is_locked = status.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::Locked);
+    if is_locked && supports_holds(status) {
+        print_error(&format!(
+            "the HSM coordinator of {} stays locked by an operator; to unlock it, run `ctool hsm unlock`",
+            status.fsname
+        ));
+    }
+}
+
+/// A daemon of an earlier release has no holds. A stop locks it instead.
+fn supports_holds(status: &Status) -> bool {
+    status.holds.is_some()
+}
+
 /// Makes one HSM daemon stop dispatching requests, and waits up to `wait` for its running requests. Returns
 /// the number that are still running. `before` is the daemon's status before the hold.
-async fn hold(coordinator: &Api, before: &Status, wait: Duration) -> Result<u64> {
+async fn set_hold(daemon: &Api, before: &Status, wait: Duration) -> Result<u64> {
     let operation = format!("cannot drain the HSM coordinator of {}", before.fsname);
     let (path, mut body) = before.hold_for_stop();
 
-    // A daemon that predates holds is locked instead, and cannot wait.
-    if before.holds.is_none() {
+    // For a daemon of an earlier release, the request is a lock, which cannot wait for running requests.
+    if !supports_holds(before) {
         if !before.is_held_for_stop() {
-            coordinator.post::<Value>(path, &body).await.context(operation)?;
+            daemon.post::<Value>(path, &body).await.context(operation)?;
         }
-        return Ok(status(coordinator).await?.running.sum());
+        return Ok(query_status(daemon).await?.running.sum());
     }
 
     body["wait"] = wait.as_secs().into();
     let mut lost_since = None;
     loop {
-        let error = match coordinator.post_waiting::<Drain>(path, &body, wait).await {
+        let error = match daemon.post_waiting::<Drain>(path, &body, wait).await {
             Ok(drain) => return Ok(drain.running),
             Err(error) => error,
         };
 
         // Setting a hold is idempotent, so it can be repeated on the daemon that takes over.
-        let expects_takeover = error.is_temporary() && before.failover.is_some();
-        if !expects_takeover || lost_since.get_or_insert_with(Instant::now).elapsed() >= TAKEOVER_TIMEOUT {
+        let has_standbys = before.failover.is_some();
+        let first_error_at = *lost_since.get_or_insert_with(Instant::now);
+        if !error.is_temporary() || !has_standbys || first_error_at.elapsed() >= TAKEOVER_TIMEOUT {
             return Err(error).context(operation);
         }
         sleep(POLL_INTERVAL).await;
@@ -123,17 +136,19 @@ async fn configured_file_systems(manager: &Api) -> Result<Vec<String>> {
     Ok(systems.into_iter().filter(|system| system.configured).map(|system| system.name).collect())
 }
 
-/// The coordinators whose HSM work one command has begun to hold.
+/// The daemons on which this command has set a hold, which stops them from dispatching requests.
 #[derive(Debug, Default)]
-pub(crate) struct Held(Vec<Api>);
+pub(crate) struct NewHolds {
+    daemons: Vec<Api>,
+}
 
-impl Held {
+impl NewHolds {
     /// Ends the holds, after the command has failed.
-    pub(crate) async fn release(self, acting: &ChangeOptions) {
+    pub(crate) async fn release(self, change_options: &ChangeOptions) {
         let work = async {
-            for coordinator in self.0 {
-                match status(&coordinator).await {
-                    Ok(status) => drop(release(&[(coordinator, status)], acting).await),
+            for daemon in self.daemons {
+                match query_status(&daemon).await {
+                    Ok(status) => drop(end_holds(&[(daemon, status)], change_options).await),
                     Err(why) => {
                         print_error(&format!("{why}\nHSM work may still be held; run `ctool hsm unlock`"))
                     }
@@ -145,31 +160,32 @@ impl Held {
 }
 
 impl HsmOptions {
-    /// Returns the HSM daemons of the file system `name`, or of all file systems in the manager's
+    /// Returns the HSM daemons of the file system `fsname`, or of all file systems in the manager's
     /// configuration, each with its status. Only daemons on this host and those in the options are found, and
     /// none with `--no-hsm`.
-    async fn coordinators(&self, manager: &Api, name: Option<&str>) -> Result<Vec<(Api, Status)>> {
+    async fn find_daemons(&self, manager: &Api, fsname: Option<&str>) -> Result<Vec<(Api, Status)>> {
         if self.no_hsm {
             return Ok(Vec::new());
         }
-        let candidates = self.candidates(name)?;
+        let candidates = self.candidates(fsname)?;
         if candidates.is_empty() {
             return Ok(Vec::new());
         }
-        let names = match name {
-            Some(name) => vec![name.to_owned()],
+        let wanted_fsnames = match fsname {
+            Some(fsname) => vec![fsname.to_owned()],
             None => configured_file_systems(manager).await?,
         };
 
         let mut found: Vec<(Api, Status)> = Vec::new();
         let mut standby_errors = Vec::new();
-        for coordinator in candidates {
-            match coordinator.request::<Status>(Method::GET, STATUS_PATH, None, Duration::ZERO).await {
-                Ok(status) if names.contains(&status.fsname) => {
+        for daemon in candidates {
+            match daemon.request::<Status>(Method::GET, STATUS_PATH, None, Duration::ZERO).await {
+                Ok(status) if wanted_fsnames.contains(&status.fsname) => {
                     // A standby leads to the active daemon, which may have been found already.
                     found.retain(|(_, other)| other.failover.is_none() || other.fsname != status.fsname);
-                    found.push((coordinator, status));
+                    found.push((daemon, status));
                 }
+                // This daemon serves another file system.
                 Ok(_) => {}
                 Err(Failure { error, kind: Some(ErrorKind::Standby), .. }) => standby_errors.push(error),
                 Err(Failure { error, .. }) => return Err(query_failed(&error)),
@@ -182,7 +198,8 @@ impl HsmOptions {
         {
             return Err(query_failed(error));
         }
-        if found.len() < names.len() {
+        // If some daemon was found, a standby whose active daemon is out of reach is only a warning.
+        if found.len() < wanted_fsnames.len() {
             for error in &standby_errors {
                 print_error(&format!("skipping an HSM daemon: {error}"));
             }
@@ -190,11 +207,12 @@ impl HsmOptions {
         Ok(found)
     }
 
-    /// Returns a client for each daemon on this host that may serve `name`, and for each one in the options.
-    fn candidates(&self, name: Option<&str>) -> Result<Vec<Api>> {
+    /// Returns a client for each daemon on this host that may serve `fsname`, and for each one in the
+    /// options.
+    fn candidates(&self, fsname: Option<&str>) -> Result<Vec<Api>> {
         let local = sockets(Path::new(DIRECTORY), HSM_PREFIX)
             .into_iter()
-            .filter(|socket| socket.listens && name.is_none_or(|name| name == socket.fsname))
+            .filter(|socket| socket.listens && fsname.is_none_or(|wanted| wanted == socket.fsname))
             .map(|socket| socket.path);
         let mut candidates: Vec<Api> = local
             .chain(self.hsm_socket.clone())
@@ -211,70 +229,74 @@ impl HsmOptions {
 
     /// Drains HSM work before `request` is submitted. A dry run before and after the drain checks that the
     /// manager would accept the command. On failure or Ctrl-C, the holds that this call set are ended.
-    pub(crate) async fn drain_for(
+    pub(crate) async fn drain_before(
         &self,
         manager: &Api,
         request: &CommandRequest,
-        name: Option<&str>,
-        acting: &ChangeOptions,
-    ) -> Result<Held, Outcome> {
-        submit_dry_run(manager, request, acting).await?;
+        fsname: Option<&str>,
+        change_options: &ChangeOptions,
+    ) -> Result<NewHolds, Outcome> {
+        submit_dry_run(manager, request, change_options).await?;
 
-        let mut held = Held::default();
+        let mut new_holds = NewHolds::default();
         let work = async {
-            self.drain(manager, name, acting, &mut held).await.map_err(Outcome::failed)?;
-            if held.0.is_empty() { Ok(()) } else { submit_dry_run(manager, request, acting).await.map(drop) }
+            self.drain(manager, fsname, change_options, &mut new_holds).await.map_err(Outcome::failed)?;
+            if new_holds.daemons.is_empty() {
+                Ok(())
+            } else {
+                submit_dry_run(manager, request, change_options).await.map(drop)
+            }
         };
         let Err(outcome) = unless_interrupted(work).await.unwrap_or(Err(Outcome::Interrupted)) else {
-            return Ok(held);
+            return Ok(new_holds);
         };
 
         print_error("aborted; no target was stopped");
-        held.release(acting).await;
+        new_holds.release(change_options).await;
         Err(outcome)
     }
 
-    /// Holds the work of all coordinators and waits for their running requests. Adds the coordinators that
-    /// were not already held to `held`. `held` is filled even if this function fails, so that the caller can
-    /// end those holds.
+    /// Makes the daemons stop dispatching requests, and waits for their running requests. Adds the daemons
+    /// that had no hold yet to `new_holds`, even if it fails, so that the caller can end those holds.
     async fn drain(
         &self,
         manager: &Api,
-        name: Option<&str>,
-        acting: &ChangeOptions,
-        held: &mut Held,
+        fsname: Option<&str>,
+        change_options: &ChangeOptions,
+        new_holds: &mut NewHolds,
     ) -> Result {
-        let coordinators = self.coordinators(manager, name).await?;
-        if coordinators.is_empty() && !self.no_hsm {
-            print_notice(acting, &format!("this client itself drains no HSM work: {NO_COORDINATOR}"));
+        let daemons = self.find_daemons(manager, fsname).await?;
+        if daemons.is_empty() && !self.no_hsm {
+            print_notice(change_options, &format!("this client itself drains no HSM work: {NO_COORDINATOR}"));
         }
 
-        // Hold all coordinators before waiting for any, so that they drain at the same time.
-        for (coordinator, status) in &coordinators {
+        // Hold all daemons before waiting for any, so that they drain at the same time.
+        for (daemon, status) in &daemons {
             let notice = format!(
                 "the HSM work of {} is held; waiting up to {} for {} running requests",
                 status.fsname,
                 span(self.hsm_wait),
                 status.running.sum()
             );
-            print_notice(acting, &notice);
-            if !acting.dry_run && !status.is_held_for_stop() {
+            print_notice(change_options, &notice);
+            if !change_options.dry_run && !status.is_held_for_stop() {
                 // Record the hold first, because the request may take effect even if its response is lost.
-                held.0.push(coordinator.clone());
-                hold(coordinator, status, Duration::ZERO).await?;
+                new_holds.daemons.push(daemon.clone());
+                let no_wait = Duration::ZERO;
+                set_hold(daemon, status, no_wait).await?;
             }
         }
-        if acting.dry_run {
+        if change_options.dry_run {
             return Ok(());
         }
 
         // Requests that outlast `--hsm-wait` do not prevent the stop. They continue after the start.
         let start = Instant::now();
-        for (coordinator, status) in &coordinators {
-            let running = self.wait_until_idle(coordinator, status, start).await?;
+        for (daemon, status) in &daemons {
+            let running = self.wait_until_idle(daemon, status, start).await?;
             if running > 0 {
                 print_notice(
-                    acting,
+                    change_options,
                     &format!("{running} HSM requests of {} are still running", status.fsname),
                 );
             }
@@ -284,10 +306,10 @@ impl HsmOptions {
 
     /// Waits until a coordinator has no running requests, but at most until `--hsm-wait` after `start`.
     /// Returns the number of requests that are still running.
-    async fn wait_until_idle(&self, coordinator: &Api, status: &Status, start: Instant) -> Result<u64> {
+    async fn wait_until_idle(&self, daemon: &Api, status: &Status, start: Instant) -> Result<u64> {
         loop {
             let time_left = self.hsm_wait.saturating_sub(start.elapsed());
-            let running = hold(coordinator, status, time_left.min(LONG_POLL_TIMEOUT)).await?;
+            let running = set_hold(daemon, status, time_left.min(LONG_POLL_TIMEOUT)).await?;
             if running == 0 || start.elapsed() >= self.hsm_wait {
                 return Ok(running);
             }
@@ -299,21 +321,29 @@ impl HsmOptions {
     pub(crate) async fn resume(
         &self,
         manager: &Api,
-        name: Option<&str>,
-        acting: &ChangeOptions,
+        fsname: Option<&str>,
+        change_options: &ChangeOptions,
         outcome: Outcome,
     ) -> Outcome {
         // Requests that are dispatched before the targets run would only fail.
-        if outcome != Outcome::Done || acting.no_wait {
-            return self.warn_if_held(manager, name, acting, outcome).await;
+        if outcome != Outcome::Done || change_options.no_wait {
+            return self.warn_if_held(manager, fsname, change_options, outcome).await;
         }
-        unless_interrupted(self.release_all(manager, name, acting)).await.unwrap_or(Outcome::Interrupted)
+        unless_interrupted(self.release_all(manager, fsname, change_options))
+            .await
+            .unwrap_or(Outcome::Interrupted)
     }
 
-    async fn release_all(&self, manager: &Api, name: Option<&str>, acting: &ChangeOptions) -> Outcome {
-        let hint = format!("HSM work that a stop has held stays held until the next {}", start_command(name));
-        let coordinators = match self.coordinators(manager, name).await {
-            Ok(coordinators) => coordinators,
+    async fn release_all(
+        &self,
+        manager: &Api,
+        fsname: Option<&str>,
+        change_options: &ChangeOptions,
+    ) -> Outcome {
+        let hint =
+            format!("HSM work that a stop has held stays held until the next {}", start_command(fsname));
+        let daemons = match self.find_daemons(manager, fsname).await {
+            Ok(daemons) => daemons,
             Err(error) => {
                 return Outcome::failed(format!("{error}\nthis does not affect the targets; {hint}"));
             }
@@ -321,29 +351,29 @@ impl HsmOptions {
 
         // A hold survives a restart, and the coordinator may be down because it could not mount the file
         // system yet.
-        if coordinators.is_empty() && !self.no_hsm {
-            print_notice(acting, &format!("HSM: {NO_COORDINATOR}; {hint}"));
+        if daemons.is_empty() && !self.no_hsm {
+            print_notice(change_options, &format!("HSM: {NO_COORDINATOR}; {hint}"));
         }
-        release(&coordinators, acting).await
+        end_holds(&daemons, change_options).await
     }
 
     /// Warns about the coordinators that stay held, and returns `outcome`.
     pub(crate) async fn warn_if_held(
         &self,
         manager: &Api,
-        name: Option<&str>,
-        acting: &ChangeOptions,
+        fsname: Option<&str>,
+        change_options: &ChangeOptions,
         outcome: Outcome,
     ) -> Outcome {
-        if !acting.dry_run
-            && let Some(Ok(all)) = unless_interrupted(self.coordinators(manager, name)).await
+        if !change_options.dry_run
+            && let Some(Ok(all)) = unless_interrupted(self.find_daemons(manager, fsname)).await
         {
             for (_, status) in all.iter().filter(|(_, status)| status.release_after_stop().is_some()) {
                 print_error(&format!(
                     "the HSM work of {} stays held; after all running commands have completed, resume it \
                      with {}",
                     status.fsname,
-                    start_command(name)
+                    start_command(fsname)
                 ));
             }
         }

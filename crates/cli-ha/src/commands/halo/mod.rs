@@ -10,7 +10,6 @@ use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{PROGRAM, print, print_error, run_async, usage};
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::ids::CommandId;
-use hyper::StatusCode;
 
 use crate::commands::manager::socket;
 use crate::commands::submit::{CommandRequest, unless_interrupted, wait};
@@ -31,7 +30,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 /// Fetches the status in HALO's format and prints the part that `text` renders.
-async fn show(api: &Api, text: impl Fn(&halo_status::Cluster) -> String) -> Outcome {
+async fn print_from_status(api: &Api, text: impl Fn(&halo_status::Cluster) -> String) -> Outcome {
     match api.get_plain("/status").await {
         Ok(cluster) => print(&text(&cluster)),
         Err(error) => return Outcome::failed(error),
@@ -44,18 +43,23 @@ async fn run(Options { command, config, socket: path, verbose, .. }: Options) ->
     let api = Api::new(&socket(path, &["HALO_SOCKET", "COORDINATOOL_HA_SOCKET"]));
     match command {
         Command::Status { abnormal, event_count } => {
-            show(&api, |cluster| halo_status::render(cluster, abnormal, event_count, verbose)).await
+            print_from_status(&api, |cluster| halo_status::render(cluster, abnormal, event_count, verbose))
+                .await
         }
-        Command::Events { command: EventsCommand::Show } => show(&api, halo_status::events).await,
+        Command::Events { command: EventsCommand::Show } => {
+            print_from_status(&api, halo_status::events).await
+        }
         Command::Events { command: EventsCommand::Clear } => clear_events(&api).await,
 
         // Like HALO, only `fence` and `power` wait for their result.
-        Command::Manage(group) => on_group(&api, "manage", group).await,
-        Command::Unmanage(group) => on_group(&api, "unmanage", group).await,
-        Command::Activate(host) => on_host(&api, "activate", host).await,
-        Command::Deactivate(host) => on_host(&api, "deactivate", host).await,
-        Command::Failback { onto, reason } => on_host(&api, "failback", Host { name: onto, reason }).await,
-        Command::Reset(host) => on_host(&api, "reset", host).await,
+        Command::Manage(group) => submit_for_group(&api, "manage", group).await,
+        Command::Unmanage(group) => submit_for_group(&api, "unmanage", group).await,
+        Command::Activate(host) => submit_for_host(&api, "activate", host).await,
+        Command::Deactivate(host) => submit_for_host(&api, "deactivate", host).await,
+        Command::Failback { onto, reason } => {
+            submit_for_host(&api, "failback", Host { name: onto, reason }).await
+        }
+        Command::Reset(host) => submit_for_host(&api, "reset", host).await,
         Command::Fence { host, force } => fence(&api, host, force, verbose).await,
         Command::Power(power) => power::run(&api, &power).await,
 
@@ -78,12 +82,12 @@ async fn clear_events(api: &Api) -> Outcome {
     }
 }
 
-async fn on_group(api: &Api, verb: &str, Group { root, reason }: Group) -> Outcome {
+async fn submit_for_group(api: &Api, verb: &str, Group { root, reason }: Group) -> Outcome {
     let request = CommandRequest::group(&root, verb).with_some("reason", reason);
     submit(api, verb, request).await.err().unwrap_or(Outcome::Done)
 }
 
-async fn on_host(api: &Api, verb: &str, Host { name, reason }: Host) -> Outcome {
+async fn submit_for_host(api: &Api, verb: &str, Host { name, reason }: Host) -> Outcome {
     let request = CommandRequest::host(&name, verb).with_some("reason", reason);
     submit(api, verb, request).await.err().unwrap_or(Outcome::Done)
 }
@@ -122,7 +126,7 @@ async fn submit(api: &Api, verb: &str, request: CommandRequest) -> Result<Option
             Err(fail(&errors.join("\n")))
         }
         Err(Failure { error: ApiError::Refused { status, errors }, .. }) => {
-            Err(fail(&refusal(verb, &subject, status == StatusCode::NOT_FOUND, &errors.join("\n"))))
+            Err(fail(&refusal(verb, &subject, status, &errors.join("\n"))))
         }
         Err(failure) => Err(Outcome::failed(failure.error)),
     }

@@ -32,7 +32,9 @@ pub(crate) async fn run(api: &Api, power: &Power) -> Outcome {
         Ok(names) => names,
         Err(outcome) => return outcome,
     };
-    let agent = match power.fence_agent.as_ref().map(|name| Agent::new(name, power)).transpose() {
+
+    // With `-f`, this program runs the fence agent itself, and needs no manager.
+    let agent = match power.fence_agent.as_ref().map(|name| LocalFenceAgent::new(name, power)).transpose() {
         Ok(agent) => agent,
         Err(error) => return Outcome::usage(&error),
     };
@@ -40,13 +42,13 @@ pub(crate) async fn run(api: &Api, power: &Power) -> Outcome {
     let is_query = power.action == PowerAction::Status;
     let mut outcome = Outcome::Done;
     for name in &names {
-        let result = match &agent {
-            Some(agent) => agent.call(name, power.action).await,
+        let is_on_afterwards = match &agent {
+            Some(agent) => agent.run(name, power.action).await,
             None => through_manager(api, name, power.action).await,
         };
 
         // The wording is HALO's, which calls both `on` and `off` a fence.
-        match result {
+        match is_on_afterwards {
             Ok(is_on) if is_query => say(&format!("{name} is {}", if is_on { "on" } else { "off" })),
             Ok(_) => print_unprefixed(&format!("{name} Fence: Success")),
             Err(PowerError::NoManager(error)) => {
@@ -134,12 +136,12 @@ fn read_password(given: &str) -> Result<String> {
 }
 
 /// A fence agent, invoked in the same way as HALO does.
-struct Agent {
+struct LocalFenceAgent {
     program: String,
     login: Option<(String, String)>,
 }
 
-impl Agent {
+impl LocalFenceAgent {
     fn new(name: &str, power: &Power) -> Result<Self> {
         match (name, &power.username, &power.password) {
             ("powerman", _, _) => Ok(Self { program: "fence_powerman".to_owned(), login: None }),
@@ -164,7 +166,7 @@ impl Agent {
     }
 
     /// Runs the agent and returns whether the host is on. For `status`, exit code 0 means on and 2 means off.
-    async fn call(&self, host: &str, action: PowerAction) -> Result<bool, PowerError> {
+    async fn run(&self, host: &str, action: PowerAction) -> Result<bool, PowerError> {
         let program = AgentPath::from_environment().find(&self.program).map_err(failed)?;
         let mut command = program::command(program);
         let input = self.input(host, action);

@@ -66,15 +66,21 @@ pub(crate) fn on_terminal(parameter: &ParameterStatus) -> Result<String, Outcome
     })
 }
 
-/// Reads a line that starts as `present`, with support for Backspace and Ctrl-U. Returns `None` after Ctrl-C
-/// or Ctrl-D. Only printable ASCII characters can be typed. The end of the input also returns `None`.
+/// Returns whether more bytes follow `byte` in an escape sequence. `[` and `O` introduce a sequence, and the
+/// bytes below `@` are its parameters (ECMA-48).
+fn continues_escape_sequence(byte: u8) -> bool {
+    byte < b'@' || byte == b'[' || byte == b'O'
+}
+
+/// Reads a line that starts as `initial_text`, with support for Backspace and Ctrl-U. Returns `None` after
+/// Ctrl-C or Ctrl-D. Only printable ASCII characters can be typed. The end of the input also returns `None`.
 fn edit_line(
     prompt: &str,
-    present: &str,
+    initial_text: &str,
     keys: impl io::BufRead,
     mut screen: impl Write,
 ) -> io::Result<Option<String>> {
-    let mut text = present.to_owned();
+    let mut text = initial_text.to_owned();
     write!(screen, "{prompt}{text}")?;
 
     let mut in_escape_sequence = false;
@@ -84,12 +90,15 @@ fn edit_line(
             CTRL_C | CTRL_D => break,
             // Ignore escape sequences, such as `ESC [ 3 ~` (Delete) and `ESC O A` (Up).
             ESCAPE => in_escape_sequence = true,
-            key if in_escape_sequence => in_escape_sequence = key < b'@' || b"[O".contains(&key),
+            key if in_escape_sequence => in_escape_sequence = continues_escape_sequence(key),
             DELETE | BACKSPACE if !text.is_empty() => {
                 text.pop();
                 write!(screen, "{ERASE_CHARACTER}")?;
             }
-            CTRL_U => write!(screen, "{}", ERASE_CHARACTER.repeat(text.drain(..).count()))?,
+            CTRL_U => {
+                write!(screen, "{}", ERASE_CHARACTER.repeat(text.chars().count()))?;
+                text.clear();
+            }
             key @ b' '..=b'~' => {
                 text.push(key.into());
                 screen.write_all(&[key])?;

@@ -25,21 +25,21 @@ pub async fn run(api: &Api, options: ParamOptions) -> Outcome {
 /// Runs a verb of `ctool fs param` on the given file system, or else on the only one. Both variants of the
 /// result are final outcomes; `Err` only lets `?` return early.
 async fn try_run(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Result<Outcome, Outcome> {
-    let system = match fs {
-        Some(system) => system,
+    let fsname = match fs {
+        Some(fsname) => fsname,
         None => only_file_system(api).await?,
     };
-    let path = format!("/api/v1/ha/file-systems/{}/parameters", segment(&system));
+    let path = format!("/api/v1/ha/file-systems/{}/parameters", segment(&fsname));
 
     match command {
         ParamCommand::List { all, json } => {
-            let mut status = fetch(api, &path, None).await?;
+            let mut status = fetch_all(api, &path).await?;
             status.parameters.retain(|parameter| all || parameter.is_notable());
-            print_status(&status, json, || output::param::list(&status, all, columns()))
+            print_json_or_text(&status, json, || output::param::list(&status, all, columns()))
         }
         ParamCommand::Get { name, json } => {
-            let status = fetch(api, &path, Some(&name)).await?;
-            print_status(&status, json, || {
+            let status = fetch_matching(api, &path, &name).await?;
+            print_json_or_text(&status, json, || {
                 status
                     .parameters
                     .iter()
@@ -48,14 +48,15 @@ async fn try_run(api: &Api, ParamOptions { fs, command }: ParamOptions) -> Resul
             })
         }
         ParamCommand::Diff { json } => diff(api, &path, json).await,
-        ParamCommand::Set { assignment, force, acting } => {
-            let (name, value) = new_value(api, &path, &assignment).await?;
+        ParamCommand::Set { assignment, force, acting: change_options } => {
+            let (name, value) = resolve_assignment(api, &path, &assignment).await?;
             let request = change_request(&path, name).with("value", value).with("force", force);
-            Ok(submit_and_wait(api, &[request], &acting).await)
+            Ok(submit_and_wait(api, &[request], &change_options).await)
         }
-        ParamCommand::Unset { name, acting } => {
+        ParamCommand::Unset { name, acting: change_options } => {
+            // The API has no separate verb for this. The value `null` removes the setting.
             let request = change_request(&path, &name).with("value", serde_json::Value::Null);
-            Ok(submit_and_wait(api, &[request], &acting).await)
+            Ok(submit_and_wait(api, &[request], &change_options).await)
         }
     }
 }
@@ -65,9 +66,9 @@ fn change_request(path: &str, name: &str) -> CommandRequest {
 }
 
 async fn diff(api: &Api, path: &str, json: bool) -> Result<Outcome, Outcome> {
-    let mut status = fetch(api, path, None).await?;
+    let mut status = fetch_all(api, path).await?;
     status.parameters.retain(|parameter| !parameter.differences.is_empty());
-    print_status(&status, json, || output::param::differences(&status, columns()))?;
+    print_json_or_text(&status, json, || output::param::differences(&status, columns()))?;
 
     // Without a `method`, the MGS could not be queried, and nothing was compared.
     let is_consistent = status.parameters.is_empty() && status.method.is_some();
@@ -90,12 +91,15 @@ async fn only_file_system(api: &Api) -> Result<String, Outcome> {
     }
 }
 
-async fn fetch(api: &Api, path: &str, name: Option<&str>) -> Result<ParametersStatus, Outcome> {
-    let query = name.map(|name| format!("?name={}", segment(name))).unwrap_or_default();
-    api.get(&format!("{path}{query}")).await.map_err(Outcome::failed)
+async fn fetch_all(api: &Api, path: &str) -> Result<ParametersStatus, Outcome> {
+    api.get(path).await.map_err(Outcome::failed)
 }
 
-fn print_status(
+async fn fetch_matching(api: &Api, path: &str, name: &str) -> Result<ParametersStatus, Outcome> {
+    api.get(&format!("{path}?name={}", segment(name))).await.map_err(Outcome::failed)
+}
+
+fn print_json_or_text(
     status: &ParametersStatus,
     json: bool,
     text: impl FnOnce() -> String,
@@ -110,7 +114,11 @@ fn print_status(
 }
 
 /// Resolves the argument of `set` to a parameter name and its new value.
-async fn new_value<'a>(api: &Api, path: &str, assignment: &'a str) -> Result<(&'a str, String), Outcome> {
+async fn resolve_assignment<'a>(
+    api: &Api,
+    path: &str,
+    assignment: &'a str,
+) -> Result<(&'a str, String), Outcome> {
     // `NAME` alone: the operator edits the current value.
     let Some((left, right)) = assignment.split_once('=') else {
         if !io::stdin().is_terminal() {
@@ -131,6 +139,6 @@ async fn new_value<'a>(api: &Api, path: &str, assignment: &'a str) -> Result<(&'
 }
 
 async fn fetch_one(api: &Api, path: &str, name: &str) -> Result<ParameterStatus, Outcome> {
-    let mut status = fetch(api, path, Some(name)).await?;
+    let mut status = fetch_matching(api, path, name).await?;
     status.parameters.pop().ok_or_else(|| Outcome::failed("the manager returned no such parameter"))
 }

@@ -11,11 +11,14 @@ use crate::import::report::Report;
 const CHECK_AGENTS: [(&str, &str); 3] =
     [("healthLNET", "pingd"), ("healthLUSTRE", "lustred"), ("ping", "pingd")];
 
+/// An instance of a clone never moves, so its failures are counted on one host.
+const HOSTS_PER_INSTANCE: usize = 1;
+
 /// The imported clones, and the health checks among them.
 #[derive(Default)]
 pub(super) struct Clones<'a> {
     pub imported: Vec<ImportedClone<'a>>,
-    pub checks: Vec<HealthCheck>,
+    pub health_checks: Vec<HealthCheck>,
 }
 
 pub(super) struct ImportedClone<'a> {
@@ -48,7 +51,7 @@ fn default_attribute(primitive: &Primitive) -> Option<&'static str> {
 fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usize) -> Option<&'static str> {
     // Pacemaker 3 makes a clone globally unique if it has several instances on a node.
     let has_several = clone.meta.get("clone-node-max").is_some_and(|count| count != "1");
-    let is_unique = options::differs(&clone.meta, "globally-unique", false)
+    let is_unique = options::is_switched_on(&clone.meta, "globally-unique")
         || (has_several && !clone.meta.contains_key("globally-unique"));
 
     let has_none = clone.meta.get("clone-node-max").is_some_and(|count| count == "0");
@@ -56,7 +59,7 @@ fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usi
         values::score(text).and_then(|max| usize::try_from(max).ok()).is_some_and(|max| max >= host_count)
     });
 
-    if is_unique || options::differs(&clone.meta, "promotable", false) {
+    if is_unique || options::is_switched_on(&clone.meta, "promotable") {
         Some("promotable and globally unique clones are not supported; keep this clone in Pacemaker")
     } else if has_none || !covers_hosts {
         Some(
@@ -72,7 +75,7 @@ fn unsupported_reason(clone: &Container, members: &[&Primitive], host_count: usi
 
 /// Translates each clone into resources that run on all hosts that its location constraints allow. A clone
 /// that cannot be imported is reported and left out. The health checks among the members are also listed in
-/// `checks`.
+/// `health_checks`.
 pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones<'a> {
     let mut clones = Clones::default();
     for clone in &cluster.clones {
@@ -80,8 +83,9 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
             cluster.primitives.iter().filter(|primitive| primitive.ancestors.contains(&clone.id)).collect();
         let Some(root) = members.first().copied() else { continue };
 
-        // The empty list is that of the health checks, which this loop is still collecting.
-        let candidates = placement::candidates(cluster, &[], &members, report);
+        // This loop is still collecting the health checks, so a clone's location rules cannot use them.
+        let no_health_checks = &[];
+        let candidates = placement::allowed_hosts(cluster, no_health_checks, &members, report);
         if let Some(reason) = unsupported_reason(clone, &members, candidates.len()) {
             report.error(format!("clone {}: {reason}", clone.id));
             continue;
@@ -91,16 +95,15 @@ pub(super) fn translate<'a>(cluster: &'a Cluster, report: &mut Report) -> Clones
         // The members of a cloned group start one after another.
         let mut resources = Vec::new();
         for (index, member) in members.iter().enumerate() {
-            options::check_state(member, &root.id, report);
-            // The 1 is the number of hosts over which failures are counted: an instance runs on only one.
-            let mut resource = operations::resource(cluster, member, 1, report);
+            options::report_if_stopped_or_unmanaged(member, &root.id, report);
+            let mut resource = operations::translate_primitive(cluster, member, HOSTS_PER_INSTANCE, report);
             resource.dependents.extend(members.get(index + 1).map(|next| next.id.clone()));
 
             // A health check fails for as long as the network is down. Remove the failure threshold so that
             // the check recovers with the network.
             if let Some(check) = health_check(member, &root.id, &hosts) {
                 resource.failures.retain(|(key, _)| *key != "threshold");
-                clones.checks.push(check);
+                clones.health_checks.push(check);
             }
             resources.push(resource);
         }

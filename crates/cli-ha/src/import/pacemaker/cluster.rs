@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     pub clones: Vec<Container>,
     /// Location constraints by the id of a primitive, group or clone.
     pub locations: BTreeMap<String, Vec<Location>>,
-    pub orders: Vec<Order>,
+    pub orders: Vec<OrderConstraint>,
     pub colocations: Vec<Colocation>,
     pub levels: Vec<Level>,
     /// A fencing level could not be read, so the levels of any node may be incomplete.
@@ -72,7 +72,7 @@ pub(super) struct Container {
 #[derive(Debug, Clone)]
 pub(super) struct Location {
     /// Names the constraint in messages.
-    pub place: String,
+    pub label: String,
     pub rule: Rule,
     /// `resource-discovery=exclusive`: the resource may run only on nodes that match an exclusive constraint.
     pub is_exclusive: bool,
@@ -80,8 +80,9 @@ pub(super) struct Location {
 
 /// An order constraint: `first` starts before `then`, and stops after it.
 #[derive(Debug)]
-pub(super) struct Order {
-    pub place: String,
+pub(super) struct OrderConstraint {
+    /// Names the constraint in messages.
+    pub label: String,
     pub first: String,
     pub then: String,
     pub is_mandatory: bool,
@@ -92,7 +93,7 @@ pub(super) struct Order {
 /// A colocation constraint: `resource` is placed relative to `with`.
 #[derive(Debug)]
 pub(super) struct Colocation {
-    pub place: String,
+    pub label: String,
     pub resource: String,
     pub with: String,
     pub score: i64,

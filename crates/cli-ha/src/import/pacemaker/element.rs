@@ -97,7 +97,7 @@ impl Element {
     }
 
     /// Returns an attribute and marks it as read.
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn read(&self, name: &str) -> Option<&str> {
         let attribute = self.attributes.iter().find(|attribute| attribute.name == name)?;
         attribute.is_read.set(true);
         Some(&attribute.value)
@@ -105,18 +105,18 @@ impl Element {
 
     /// Marks an attribute as read because it is irrelevant.
     pub(super) fn ignore(&self, name: &str) {
-        self.get(name);
+        self.read(name);
     }
 
     /// Returns all attributes except `id` and `description`, and marks them as read.
-    pub(super) fn attributes(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn read_attributes(&self) -> impl Iterator<Item = (&str, &str)> {
         let attributes = self.attributes.iter().filter(|attribute| !LABELS.contains(&&*attribute.name));
         attributes.inspect(|attribute| attribute.is_read.set(true)).map(|one| (&*one.name, &*one.value))
     }
 
     /// Returns the children that have one of these names, and marks them as read. Their content stays
     /// unmarked.
-    pub(super) fn children(&self, names: &[&str]) -> Vec<&Self> {
+    pub(super) fn read_children(&self, names: &[&str]) -> Vec<&Self> {
         let children = self.children.iter().filter(|child| names.contains(&child.name.as_str()));
         children.inspect(|child| child.is_read.set(true)).collect()
     }
@@ -130,29 +130,29 @@ impl Element {
     }
 
     /// Adds this element and its descendants to an index by name and id, which is used to resolve `id-ref`.
-    pub(super) fn index<'a>(&'a self, index: &mut BTreeMap<(&'a str, &'a str), &'a Self>) {
+    pub(super) fn add_to_index<'a>(&'a self, index: &mut BTreeMap<(&'a str, &'a str), &'a Self>) {
         if let Some(id) = self.peek("id") {
             index.entry((&self.name, id)).or_insert(self);
         }
-        self.children.iter().for_each(|child| child.index(index));
+        self.children.iter().for_each(|child| child.add_to_index(index));
     }
 
     /// Names the element for a message: `line 12: rsc_location ban-ost0`.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn label(&self) -> String {
         format!("line {}: {} {}", self.line, self.name, self.id()).trim_end().to_owned()
     }
 
     /// Describes each unread attribute and element below this one. Values are omitted, because they may be
     /// passwords.
-    pub(super) fn unread(&self, found: &mut Vec<String>) {
+    pub(super) fn list_unread(&self, found: &mut Vec<String>) {
         for attribute in self.attributes.iter().filter(|attribute| !attribute.is_read.get()) {
-            found.push(format!("{}: attribute {}", self.place(), attribute.name));
+            found.push(format!("{}: attribute {}", self.label(), attribute.name));
         }
         for child in &self.children {
             if child.is_read.get() {
-                child.unread(found);
+                child.list_unread(found);
             } else {
-                found.push(child.place());
+                found.push(child.label());
             }
         }
     }

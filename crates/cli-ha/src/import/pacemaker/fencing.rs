@@ -52,30 +52,32 @@ const PLUG_PARAMETERS: [&str; 2] = ["plug", "port"];
 /// A fence device that can power off a particular node.
 struct NodeDevice<'a> {
     primitive: &'a Primitive,
-    /// The name of the node on the device, from `pcmk_host_map`.
-    alias: Option<&'a str>,
+    /// The port or outlet of the node on the device, from `pcmk_host_map`.
+    plug: Option<&'a str>,
 }
 
-/// Returns all hosts with their fence levels.
+/// Returns all hosts with their fence levels. A node's topology is the list of its levels, each with the ids
+/// of its devices.
 pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Report) -> Vec<Host> {
-    let topologies: Vec<_> = cluster.nodes.iter().map(|node| topology(cluster, node, report)).collect();
+    let topologies: Vec<_> =
+        cluster.nodes.iter().map(|node| device_ids_by_level(cluster, node, report)).collect();
 
     // Pacemaker lists the nodes of each device. The HA configuration lists the devices of each host.
     let mut devices_by_node: BTreeMap<&str, Vec<NodeDevice<'_>>> = BTreeMap::new();
     for primitive in &cluster.fence_devices {
-        if !check_agent(primitive, report) {
+        if !accept_or_report_agent(primitive, report) {
             continue;
         }
-        check_parameters(primitive, report);
+        report_untranslated_parameters(primitive, report);
 
-        let mut users = Vec::new();
+        let mut nodes_with_device_in_level = Vec::new();
         for (node, topology) in cluster.nodes.iter().zip(&topologies) {
             if topology.iter().flatten().any(|level| level.contains(&primitive.id.as_str())) {
-                users.push(node);
+                nodes_with_device_in_level.push(node);
             }
         }
-        for (node, alias) in targets(cluster, primitive, users, report) {
-            devices_by_node.entry(node).or_default().push(NodeDevice { primitive, alias });
+        for (node, plug) in fenceable_nodes(cluster, primitive, nodes_with_device_in_level, report) {
+            devices_by_node.entry(node).or_default().push(NodeDevice { primitive, plug });
         }
     }
 
@@ -86,8 +88,9 @@ pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Repor
 
         // A host with uncertain levels gets no fencing at all.
         if let Some(topology) = topology {
-            for level in levels(node, &topology, &devices, report) {
-                let level = level.into_iter().map(|device| translate(cluster, device, node, secrets, report));
+            for level in complete_levels(node, &topology, &devices, report) {
+                let level =
+                    level.into_iter().map(|device| translate_device(cluster, device, node, secrets, report));
                 host.fencing.push(level.collect());
             }
         }
@@ -100,11 +103,17 @@ pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Repor
 ///
 /// Levels for the node's name override levels for patterns and attributes. If several patterns or attributes
 /// match, Pacemaker picks one at random (`find_topology_for_host`, Pacemaker 3.0).
-fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Option<Vec<Vec<&'a str>>> {
+fn device_ids_by_level<'a>(
+    cluster: &'a Cluster,
+    node: &Node,
+    report: &mut Report,
+) -> Option<Vec<Vec<&'a str>>> {
+    // The unreadable level could apply to any node.
     if cluster.has_unreadable_level {
         return None;
     }
 
+    // A selector is a pattern, or an attribute with its value.
     let mut by_name = Vec::new();
     let mut by_selector: BTreeMap<String, Vec<&Level>> = BTreeMap::new();
     for level in &cluster.levels {
@@ -141,14 +150,14 @@ fn topology<'a>(cluster: &'a Cluster, node: &Node, report: &mut Report) -> Optio
 
 /// Returns the devices of each fencing level of a node. `devices` are all that can power the node off.
 /// `topology` has the device ids of each level. If it is empty, each device becomes a level of its own.
-fn levels<'a>(
+fn complete_levels<'a>(
     node: &Node,
     topology: &[Vec<&str>],
     devices: &'a [NodeDevice<'a>],
     report: &mut Report,
 ) -> Vec<Vec<&'a NodeDevice<'a>>> {
-    // Without a topology any one device is enough. fence_kdump must come first, while the host still has
-    // power.
+    // Without a topology any one device is enough. fence_kdump waits for a message from the host's crash
+    // kernel, so it must come first, while the host still has power. `false` sorts before `true`.
     if topology.is_empty() {
         let mut devices: Vec<_> = devices.iter().collect();
         devices.sort_by_key(|device| device.primitive.kind != "fence_kdump");
@@ -168,8 +177,9 @@ fn levels<'a>(
     // still has power.
     let mut levels = Vec::new();
     for ids in topology {
-        let level = ids.iter().map(|id| devices.iter().find(|device| device.primitive.id == *id).ok_or(id));
-        match level.collect() {
+        let level: Result<Vec<_>, _> =
+            ids.iter().map(|id| devices.iter().find(|device| device.primitive.id == *id).ok_or(id)).collect();
+        match level {
             Ok(level) => levels.push(level),
             Err(missing) => report.error(format!(
                 "fencing level {} of {name}: {missing} is not a usable device for this host; write the \
@@ -183,7 +193,7 @@ fn levels<'a>(
 
 /// Reports a fence device that is disabled or has an unsupported agent. Returns false if the device is left
 /// out.
-fn check_agent(primitive: &Primitive, report: &mut Report) -> bool {
+fn accept_or_report_agent(primitive: &Primitive, report: &mut Report) -> bool {
     let object = format!("fence device {}", primitive.id);
     let agent = primitive.kind.as_str();
     if primitive.is_disabled() {
@@ -206,7 +216,7 @@ fn check_agent(primitive: &Primitive, report: &mut Report) -> bool {
 }
 
 /// Reports the parameters of a fence device that Pacemaker interprets and that cannot be translated.
-fn check_parameters(primitive: &Primitive, report: &mut Report) {
+fn report_untranslated_parameters(primitive: &Primitive, report: &mut Report) {
     let object = format!("fence device {}", primitive.id);
     for (name, value) in &primitive.parameters {
         match (name.as_str(), value.as_str()) {
@@ -223,24 +233,26 @@ fn check_parameters(primitive: &Primitive, report: &mut Report) {
                      work with this agent"
                 ));
             }
+            // These do not change how a host is powered off, so losing them is only a warning.
             ("pcmk_action_limit" | "pcmk_status_action", _) => {
                 report.warn(format!("{object}: {name}={value} is not imported"));
             }
 
             // The parameters without Pacemaker's prefix are passed to the agent.
-            (name, _) if name.starts_with("pcmk_") => report.unknown(&format!("{object}: parameter {name}")),
+            (name, _) if name.starts_with("pcmk_") => {
+                report.error_unsupported(&format!("{object}: parameter {name}"))
+            }
             _ => {}
         }
     }
 }
 
-/// Returns the nodes that a device can fence, each with its alias from `pcmk_host_map`. `users` are the nodes
-/// that have the device in a level, and count only if the device lists no nodes itself. An empty result has
-/// been reported as an error.
-fn targets<'a>(
+/// Returns the nodes that a device can fence, each with its plug from `pcmk_host_map`. If the device lists no
+/// nodes, these are `nodes_with_device_in_level`. An empty result has been reported as an error.
+fn fenceable_nodes<'a>(
     cluster: &'a Cluster,
     primitive: &'a Primitive,
-    users: Vec<&'a Node>,
+    nodes_with_device_in_level: Vec<&'a Node>,
     report: &mut Report,
 ) -> BTreeMap<&'a str, Option<&'a str>> {
     let id = &primitive.id;
@@ -248,11 +260,11 @@ fn targets<'a>(
     let Some(listed) = listed_nodes(primitive, report) else { return targets };
 
     if listed.is_empty() {
-        targets.extend(users.into_iter().map(|node| (node.name.as_str(), None)));
+        targets.extend(nodes_with_device_in_level.into_iter().map(|node| (node.name.as_str(), None)));
     }
-    for (name, alias) in listed {
+    for (name, plug) in listed {
         if let Some(node) = cluster.node(name) {
-            targets.insert(node.name.as_str(), alias);
+            targets.insert(node.name.as_str(), plug);
         } else {
             report.warn(format!("fence device {id} lists {name}, which is not a cluster node"));
         }
@@ -269,7 +281,7 @@ fn targets<'a>(
     targets
 }
 
-/// Returns the names in `pcmk_host_list`, and those in `pcmk_host_map` with their aliases. Reports an invalid
+/// Returns the names in `pcmk_host_list`, and those in `pcmk_host_map` with their plugs. Reports an invalid
 /// map and returns `None`.
 fn listed_nodes<'a>(
     primitive: &'a Primitive,
@@ -280,11 +292,11 @@ fn listed_nodes<'a>(
 
     let host_map = primitive.parameter("pcmk_host_map").unwrap_or_default().split([';', ' ', '\t']);
     for entry in host_map.filter(|entry| !entry.is_empty()) {
-        // A comma separates several plugs of one node. A second colon suggests that the comma was meant to
-        // separate nodes, which Pacemaker misreads.
+        // An entry is `NODE:PLUG` or `NODE=PLUG`. In `a:1,b:2`, Pacemaker takes `1,b:2` for the plugs of `a`,
+        // which is surely a mistake. Escapes with a backslash are not translated. Both are rejected.
         match entry.split_once([':', '=']) {
-            Some((name, alias)) if !alias.is_empty() && !alias.contains(['\\', ':', '=']) => {
-                listed.push((name, Some(alias)));
+            Some((name, plug)) if !plug.is_empty() && !plug.contains(['\\', ':', '=']) => {
+                listed.push((name, Some(plug)));
             }
             _ => {
                 report.error(format!(
@@ -300,7 +312,7 @@ fn listed_nodes<'a>(
 
 /// Translates a fence device for one node. Secret parameters are added to `secrets`, and the device gets the
 /// paths of their files.
-fn translate(
+fn translate_device(
     cluster: &Cluster,
     source: &NodeDevice<'_>,
     node: &Node,
@@ -311,6 +323,7 @@ fn translate(
     let object = format!("fence device {}", primitive.id);
     let mut device = Device { agent: primitive.kind.clone(), ..Device::default() };
 
+    // A value that the input hides is probably a password too, whatever its name.
     for (name, value) in primitive.parameters.iter().filter(|(name, value)| is_for_agent(name, value)) {
         if is_secret(name) || is_hidden(value) {
             device.secrets.push((name.clone(), secrets.add(&format!("{}-{name}", primitive.id), value)));
@@ -330,7 +343,7 @@ fn translate(
     }
 
     add_plug(&mut device, source, node, &object, report);
-    device.settings = settings(cluster, primitive, node, &object, report);
+    device.settings = timing_settings(cluster, primitive, node, &object, report);
     device
 }
 
@@ -343,19 +356,19 @@ fn is_for_agent(name: &str, value: &str) -> bool {
 
 /// Adds the parameter that tells the agent which node to switch, as Pacemaker does at each call.
 fn add_plug(device: &mut Device, source: &NodeDevice<'_>, node: &Node, object: &str, report: &mut Report) {
-    let (names, plug) = match (source.primitive.parameter("pcmk_host_argument"), source.alias) {
+    let (names, plug) = match (source.primitive.parameter("pcmk_host_argument"), source.plug) {
         (Some("none"), _) => return,
-        // Without an alias, agents take the plug from `nodename`.
+        // Without a plug in the map, agents take the plug from `nodename`.
         (None | Some("plug" | "port"), None) => return,
-        (None | Some("plug" | "port"), Some(alias)) => (PLUG_PARAMETERS.to_vec(), alias),
-        (Some(name), alias) => (vec![name], alias.unwrap_or(&node.name)),
+        (None | Some("plug" | "port"), Some(plug)) => (PLUG_PARAMETERS.to_vec(), plug),
+        (Some(name), plug) => (vec![name], plug.unwrap_or(&node.name)),
     };
 
     let Some((name, fixed)) = device.parameters.iter().find(|(name, _)| names.contains(&name.as_str()))
     else {
         return device.parameters.push((names[0].to_owned(), plug.to_owned()));
     };
-    if source.alias.is_some() && fixed != plug {
+    if source.plug.is_some() && fixed != plug {
         report.error(format!(
             "{object}: {name}={fixed} contradicts {}:{plug} in pcmk_host_map; set the right plug by hand",
             node.name
@@ -364,7 +377,7 @@ fn add_plug(device: &mut Device, source: &NodeDevice<'_>, node: &Node, object: &
 }
 
 /// Returns the timeout, the delay and the number of attempts of a device.
-fn settings(
+fn timing_settings(
     cluster: &Cluster,
     primitive: &Primitive,
     node: &Node,

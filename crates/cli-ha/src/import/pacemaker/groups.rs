@@ -19,42 +19,45 @@ use crate::import::report::Report;
 pub(super) fn translate<'a>(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Vec<Group> {
     let relations = Relations::new(cluster, clones, report);
     let mut groups = BTreeMap::new();
-    for (key, members) in relations.groups() {
-        groups.extend(group(cluster, clones, &relations, key, &members, report).map(|group| (key, group)));
+    for (group_id, members) in relations.groups() {
+        groups.extend(
+            group(cluster, clones, &relations, group_id, &members, report).map(|group| (group_id, group)),
+        );
     }
-    for (key, others) in &relations.apart {
+    for (group_id, others) in &relations.apart {
         let names = others.iter().filter_map(|other| Some(groups.get(other)?.root.clone())).collect();
-        if let Some(group) = groups.get_mut(key) {
+        if let Some(group) = groups.get_mut(group_id) {
             group.apart_from = names;
         }
     }
     groups.into_values().collect()
 }
 
-/// Builds the group `key`, whose resources have these `indices` in [`Relations::primitives`]. Returns `None`
-/// if no host may run it. The best allowed host becomes the home host, and the others are the failover hosts.
+/// Builds the group `group_id`, whose resources have these `indices` in [`Relations::primitives`]. Returns
+/// `None` if no host may run it. The best allowed host becomes the home host, and the others are the failover
+/// hosts.
 fn group(
     cluster: &Cluster,
     clones: &Clones<'_>,
     relations: &Relations<'_>,
-    key: usize,
+    group_id: usize,
     indices: &[usize],
     report: &mut Report,
 ) -> Option<Group> {
     // The tree refers to the resources by their positions in `primitives`.
     let primitives: Vec<&Primitive> = indices.iter().map(|index| relations.primitives[*index]).collect();
-    let StartTree { sorted, dependents, is_chain } =
-        order::tree(indices.len(), &relations.starts.among(indices));
+    let StartTree { sorted, dependents, was_forced_into_chain } =
+        order::tree(indices.len(), &relations.start_order.among(indices));
     let members: Vec<&Primitive> = sorted.iter().map(|position| primitives[*position]).collect();
     let root = members.first()?.id.clone();
     let names = members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", ");
 
     // The group may run only where all its resources, and the clones that it needs, may run.
-    let mut candidates = placement::candidates(cluster, &clones.checks, &members, report);
-    for hosts in relations.confined_to.get(&key).into_iter().flatten() {
+    let mut candidates = placement::allowed_hosts(cluster, &clones.health_checks, &members, report);
+    for hosts in relations.required_clone_hosts.get(&group_id).into_iter().flatten() {
         candidates.retain(|candidate| hosts.iter().any(|host| host == candidate.host));
     }
-    let Some((home, others)) = candidates.split_first() else {
+    let Some((home, other_hosts)) = candidates.split_first() else {
         report.error(format!(
             "group {root}: the constraints allow no host for all of {names}; add the group by hand if it \
              should run"
@@ -62,10 +65,12 @@ fn group(
         return None;
     };
 
+    // `dependents` orders the resources inside the group, and `after` orders them after other groups.
     let mut resources = Vec::new();
     for position in sorted {
-        options::check_state(primitives[position], &root, report);
-        let mut resource = operations::resource(cluster, primitives[position], candidates.len(), report);
+        options::report_if_stopped_or_unmanaged(primitives[position], &root, report);
+        let mut resource =
+            operations::translate_primitive(cluster, primitives[position], candidates.len(), report);
         let children = dependents.get(&position).into_iter().flatten();
         resource.dependents = children.map(|child| primitives[*child].id.clone()).collect();
         let after = relations.after.get(&indices[position]).into_iter().flatten();
@@ -73,31 +78,26 @@ fn group(
         resources.push(resource);
     }
 
-    // A location rule that reads the attribute of a health check becomes `prefers`.
-    let mut prefers: BTreeSet<&str> = relations.prefers.get(&key).cloned().unwrap_or_default();
-    for location in members.iter().flat_map(|member| placement::locations(cluster, member)) {
-        let checks = clones.checks.iter().filter(|check| location.rule.reads(&check.attribute));
-        prefers.extend(checks.map(|check| check.clone.as_str()));
-    }
+    let prefers = preferred_clones(cluster, clones, relations.prefers.get(&group_id), &members);
 
     // Each note is both a warning and a comment in the file.
     let mut notes = Vec::new();
-    if is_chain {
+    if was_forced_into_chain {
         notes.push(format!(
             "the start order is not a tree, so the resources start one after another: {names}"
         ));
     }
-    notes.extend(placement_notes(cluster, home, others, &prefers));
+    notes.extend(placement_notes(cluster, home, other_hosts, &prefers));
     notes.iter().for_each(|note| report.warn(format!("group {root}: {note}")));
 
     let mut settings = Vec::new();
-    if fails_back(&members, home, others, report) {
+    if fails_back(&members, home, other_hosts, report) {
         settings.push(("auto_failback", "true".to_owned()));
     }
     Some(Group {
         root,
         home: home.host.to_owned(),
-        failover: others.iter().map(|other| other.host.to_owned()).collect(),
+        failover: other_hosts.iter().map(|other| other.host.to_owned()).collect(),
         prefers: prefers.into_iter().map(str::to_owned).collect(),
         apart_from: Vec::new(),
         settings,
@@ -106,17 +106,33 @@ fn group(
     })
 }
 
+/// Returns the clones on whose hosts a group prefers to run: `from_constraints`, and each health check whose
+/// attribute a location rule of the group reads.
+fn preferred_clones<'a>(
+    cluster: &Cluster,
+    clones: &'a Clones<'_>,
+    from_constraints: Option<&BTreeSet<&'a str>>,
+    members: &[&Primitive],
+) -> BTreeSet<&'a str> {
+    let mut prefers = from_constraints.cloned().unwrap_or_default();
+    for location in members.iter().flat_map(|member| placement::locations(cluster, member)) {
+        let checks = clones.health_checks.iter().filter(|check| location.rule.reads(&check.attribute));
+        prefers.extend(checks.map(|check| check.clone.as_str()));
+    }
+    prefers
+}
+
 /// Describes what may surprise the administrator about the hosts of a group.
 fn placement_notes(
     cluster: &Cluster,
     home: &Candidate<'_>,
-    others: &[Candidate<'_>],
+    other_hosts: &[Candidate<'_>],
     prefers: &BTreeSet<&str>,
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    if others.is_empty() && cluster.nodes.len() > 1 {
+    if other_hosts.is_empty() && cluster.nodes.len() > 1 {
         notes.push(format!("the constraints allow only {}, so the group cannot fail over", home.host));
-    } else if others.first().is_some_and(|second| second.score == home.score) {
+    } else if other_hosts.first().is_some_and(|second| second.score == home.score) {
         notes
             .push(format!("no host is preferred; {} is the home host because it is listed first", home.host));
     }
@@ -134,7 +150,7 @@ fn placement_notes(
 fn fails_back(
     members: &[&Primitive],
     home: &Candidate<'_>,
-    others: &[Candidate<'_>],
+    other_hosts: &[Candidate<'_>],
     report: &mut Report,
 ) -> bool {
     let mut stickiness = 0;
@@ -142,8 +158,8 @@ fn fails_back(
         let text = member.meta("resource-stickiness").unwrap_or("0");
         match values::score(text) {
             Some(score) => stickiness = values::add_scores(stickiness, score),
-            None => report.unknown(&format!("resource {}: resource-stickiness={text}", member.id)),
+            None => report.error_unsupported(&format!("resource {}: resource-stickiness={text}", member.id)),
         }
     }
-    others.first().is_some_and(|second| home.score > values::add_scores(second.score, stickiness))
+    other_hosts.first().is_some_and(|second| home.score > values::add_scores(second.score, stickiness))
 }

@@ -32,7 +32,7 @@ const UNUSED_ACTIONS: &[&str] = &[
 
 /// The reaction to a failed start or monitor, from the mildest to the strictest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Reaction {
+enum FailureReaction {
     Restart,
     Move,
     StayStopped,
@@ -54,20 +54,21 @@ pub(super) fn unsupported_reason(primitive: &Primitive) -> Option<&'static str> 
 
 /// Translates a primitive that can run on `host_count` hosts, which scales its failure threshold. The caller
 /// must have checked that `unsupported_reason` returns `None` for it, and fills in `dependents` and `after`.
-pub(super) fn resource(
+pub(super) fn translate_primitive(
     cluster: &Cluster,
     primitive: &Primitive,
     host_count: usize,
     report: &mut Report,
 ) -> Resource {
     let id = &primitive.id;
+    // An export can hide secret values.
     for (name, _) in primitive.parameters.iter().filter(|(_, value)| is_hidden(value)) {
         report.error(format!("resource {id}: the input hides the value of {name}; set it by hand"));
     }
 
     // The HA configuration has one failure policy per resource, so the strictest `on-fail` applies.
     let mut operations = Vec::new();
-    let mut reaction = Reaction::Restart;
+    let mut reaction = FailureReaction::Restart;
     for action in USED_ACTIONS {
         let (times, on_fail) = translate_action(cluster, primitive, action, report);
         reaction = reaction.max(on_fail);
@@ -91,7 +92,7 @@ pub(super) fn resource(
         },
         parameters: primitive.parameters.clone().into_iter().collect(),
         operations,
-        failures: failures(primitive, reaction, host_count, report),
+        failures: failure_policy(primitive, reaction, host_count, report),
         ..Resource::default()
     }
 }
@@ -103,12 +104,12 @@ fn translate_action(
     primitive: &Primitive,
     action: &str,
     report: &mut Report,
-) -> (Vec<(&'static str, String)>, Reaction) {
+) -> (Vec<(&'static str, String)>, FailureReaction) {
     let object = format!("{action} of {}", primitive.id);
     let mut first_times = Vec::new();
-    let mut reaction = Reaction::Restart;
-    for (index, settings) in settings_of(cluster, primitive, action, report).iter().enumerate() {
-        reaction = reaction.max(on_fail(action, &object, settings, report));
+    let mut reaction = FailureReaction::Restart;
+    for (index, settings) in enabled_operations(cluster, primitive, action, report).iter().enumerate() {
+        reaction = reaction.max(translate_on_fail(action, &object, settings, report));
         check_settings(&object, settings, report);
 
         if index == 0 {
@@ -124,7 +125,12 @@ fn translate_action(
 /// Returns the settings of each enabled operation for an action, with the defaults applied. The operation
 /// with the shortest interval is first. The result is never empty: without such an operation, it has only the
 /// defaults.
-fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &mut Report) -> Vec<Pairs> {
+fn enabled_operations(
+    cluster: &Cluster,
+    primitive: &Primitive,
+    action: &str,
+    report: &mut Report,
+) -> Vec<Pairs> {
     let mut all: Vec<Pairs> = Vec::new();
     for operation in primitive.operations.iter().filter(|operation| operation.name == action) {
         let mut settings = cluster.operation_defaults.clone();
@@ -138,9 +144,9 @@ fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &
     }
 
     // The manager cannot run a resource without monitoring it.
-    let was_configured = !all.is_empty();
-    all.retain(|settings| !options::differs(settings, "enabled", true));
-    if action == "monitor" && was_configured && all.is_empty() {
+    let has_any_operation = !all.is_empty();
+    all.retain(|settings| !options::is_switched_off(settings, "enabled"));
+    if action == "monitor" && has_any_operation && all.is_empty() {
         report.error(format!(
             "monitor of {}: enabled=false is not supported, so a failure restarts the resource; to prevent \
              that, run `ctool ha unmanage` for its group",
@@ -148,6 +154,7 @@ fn settings_of(cluster: &Cluster, primitive: &Primitive, action: &str, report: &
         ));
     }
 
+    // The caller imports only the first operation.
     all.sort_by_key(|settings| repeat_interval(settings).unwrap_or(Duration::MAX));
     if all.is_empty() {
         all.push(cluster.operation_defaults.clone());
@@ -171,7 +178,7 @@ fn check_settings(object: &str, settings: &Pairs, report: &mut Report) {
             "interval-origin" | "start-delay" | "trace_ra" => {
                 report.warn(format!("{object}: {name}={value} is not imported"));
             }
-            _ => report.unknown(&format!("{object}: setting {name}")),
+            _ => report.error_unsupported(&format!("{object}: setting {name}")),
         }
     }
 }
@@ -203,33 +210,35 @@ fn times(action: &str, object: &str, settings: &Pairs, report: &mut Report) -> V
 }
 
 /// Translates the `on-fail` of an operation, and reports where the manager behaves differently.
-fn on_fail(action: &str, object: &str, settings: &Pairs, report: &mut Report) -> Reaction {
-    let Some(value) = settings.get("on-fail") else { return Reaction::Restart };
+fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut Report) -> FailureReaction {
+    let Some(value) = settings.get("on-fail") else { return FailureReaction::Restart };
     let setting = format!("{object}: on-fail={value}");
     let value = value.to_ascii_lowercase();
 
-    // The failure policy does not apply to stops.
+    // The failure policy does not apply to stops. `Restart` is the mildest reaction, so it leaves the
+    // resource's strictest reaction unchanged.
     if action == "stop" {
         check_on_fail_of_stop(&setting, &value, report);
-        return Reaction::Restart;
+        return FailureReaction::Restart;
     }
 
     match value.as_str() {
-        "restart" => Reaction::Restart,
-        "stop" => Reaction::StayStopped,
+        "restart" => FailureReaction::Restart,
+        "stop" => FailureReaction::StayStopped,
+        // Both make Pacemaker move the resources off the host, so a move is the closest reaction.
         "fence" | "standby" => {
             report.error(format!(
                 "{setting} is not supported and was imported as `retries: 0`: the group moves, but the host \
                  stays in use unless the stop fails; check that this is enough"
             ));
-            Reaction::Move
+            FailureReaction::Move
         }
         _ => {
             report.error(format!(
                 "{setting} is not supported: a failed resource is stopped and restarted; adjust `failures`, \
                  or run `ctool ha unmanage` for its group"
             ));
-            Reaction::Restart
+            FailureReaction::Restart
         }
     }
 }
@@ -250,9 +259,12 @@ fn check_on_fail_of_stop(setting: &str, value: &str, report: &mut Report) {
 
 /// Returns the keys of a resource's `failures`. `reaction` is the strictest `on-fail` of its operations, and
 /// `host_count` is the number of hosts that may run it.
-fn failures(
+///
+/// The manager restarts a resource `retries` times on one host before it moves the group, and leaves it
+/// stopped after `threshold` failures. Only failures within `window` count.
+fn failure_policy(
     primitive: &Primitive,
-    reaction: Reaction,
+    reaction: FailureReaction,
     host_count: usize,
     report: &mut Report,
 ) -> Vec<(&'static str, String)> {
@@ -262,7 +274,7 @@ fn failures(
     let failures_per_host = migration_threshold(primitive, &object, report);
 
     // Without a timeout Pacemaker counts a failure forever, but a window is limited.
-    if reaction == Reaction::StayStopped && window.is_none() {
+    if reaction == FailureReaction::StayStopped && window.is_none() {
         window = Some(MAX_WINDOW);
         report.warn(format!(
             "{object}: with on-fail=stop, a failed resource stays stopped for 30 days, or until you run \
@@ -271,14 +283,14 @@ fn failures(
     }
 
     let counts = match (reaction, failures_per_host) {
-        (Reaction::StayStopped, _) => vec![("retries", 0), ("threshold", 1)],
-        (Reaction::Move, _) => vec![("retries", 0)],
+        (FailureReaction::StayStopped, _) => vec![("retries", 0), ("threshold", 1)],
+        (FailureReaction::Move, _) => vec![("retries", 0)],
         // Pacemaker counts failures for each host, and `threshold` counts them over all hosts.
-        (Reaction::Restart, Some(count)) => {
+        (FailureReaction::Restart, Some(count)) => {
             let total = count.saturating_mul(i64::try_from(host_count).unwrap_or(i64::MAX));
             vec![("retries", count - 1), ("threshold", total.min(MAX_THRESHOLD))]
         }
-        (Reaction::Restart, None) => Vec::new(),
+        (FailureReaction::Restart, None) => Vec::new(),
     };
 
     let mut keys: Vec<_> = counts.into_iter().map(|(key, count)| (key, count.to_string())).collect();
@@ -290,7 +302,7 @@ fn failures(
 fn migration_threshold(primitive: &Primitive, object: &str, report: &mut Report) -> Option<i64> {
     let text = primitive.meta("migration-threshold")?;
     let Some(count) = values::score(text) else {
-        report.unknown(&format!("{object}: migration-threshold={text}"));
+        report.error_unsupported(&format!("{object}: migration-threshold={text}"));
         return None;
     };
 

@@ -137,6 +137,8 @@ fn is_harmless_property(name: &str, value: &str) -> bool {
 /// Reports a property that is not imported.
 fn report_property(name: &str, value: &str, report: &mut Report) {
     let property = format!("property {name}={value}");
+
+    // The manager has its own setting for these, or is stricter than Pacemaker, so a warning is enough.
     if let Some((_, key)) = REPLACED_PROPERTIES.iter().find(|(known, _)| *known == name) {
         return report.warn(format!("{property} is not imported; see {key}"));
     }
@@ -164,15 +166,16 @@ fn report_property(name: &str, value: &str, report: &mut Report) {
             "{property} is not supported: node health attributes are not read; use `test`, or a clone with \
              `prefers`"
         )),
-        _ => report.unknown(&property),
+        _ => report.error_unsupported(&property),
     }
 }
 
 /// Reports the unsupported meta attributes of one object.
-pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
+pub(super) fn report_unsupported_meta(object: &str, meta: &Pairs, report: &mut Report) {
     for (name, value) in meta.iter().filter(|(name, value)| !is_harmless_meta(name, value)) {
         let setting = format!("{object}: {name}={value}");
         match name.as_str() {
+            // The resource still works without these.
             "allow-migrate" | "collocated" | "critical" | "ordered" | "priority" => {
                 report.warn(format!("{setting} is not imported"));
             }
@@ -193,7 +196,7 @@ pub(super) fn check_meta(object: &str, meta: &Pairs, report: &mut Report) {
                     "{setting}: guest nodes are not supported; add the guest to `hosts` by hand"
                 ));
             }
-            _ => report.unknown(&format!("{object}: meta attribute {name}")),
+            _ => report.error_unsupported(&format!("{object}: meta attribute {name}")),
         }
     }
 }
@@ -212,16 +215,21 @@ fn is_harmless_meta(name: &str, value: &str) -> bool {
     }
 }
 
-/// Returns whether a boolean option differs from `default`. An invalid value counts as different.
-pub(super) fn differs(pairs: &Pairs, name: &str, default: bool) -> bool {
-    pairs.get(name).is_some_and(|value| boolean(value) != Some(default))
+/// Returns whether an option that is false by default is set to anything else, even to an invalid value.
+pub(super) fn is_switched_on(pairs: &Pairs, name: &str) -> bool {
+    pairs.get(name).is_some_and(|value| boolean(value) != Some(false))
+}
+
+/// Returns whether an option that is true by default is set to anything else, even to an invalid value.
+pub(super) fn is_switched_off(pairs: &Pairs, name: &str) -> bool {
+    pairs.get(name).is_some_and(|value| boolean(value) != Some(true))
 }
 
 /// Reports a disabled or unmanaged resource.
 ///
 /// These states cannot be set in advance: the manager stores them in its journal, not in the configuration,
 /// and it rejects `stop`, `unmanage` and `deactivate` until `manage` is enabled.
-pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Report) {
+pub(super) fn report_if_stopped_or_unmanaged(primitive: &Primitive, group: &str, report: &mut Report) {
     let id = &primitive.id;
     if let Some(role) = primitive.meta("target-role").filter(|role| !role.eq_ignore_ascii_case("started")) {
         report.error(format!(
@@ -229,7 +237,7 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
              should run"
         ));
     }
-    if differs(&primitive.meta, "is-managed", true) || differs(&primitive.meta, "maintenance", false) {
+    if is_switched_off(&primitive.meta, "is-managed") || is_switched_on(&primitive.meta, "maintenance") {
         report.error(format!(
             "resource {id}: the unmanaged state cannot be set in the configuration; remove group {group} \
              from the generated file until the HA manager should control it"
@@ -238,12 +246,12 @@ pub(super) fn check_state(primitive: &Primitive, group: &str, report: &mut Repor
 }
 
 /// Reports a node in standby or maintenance. Other node attributes only matter to rules and fencing levels.
-pub(super) fn check_node(node: &str, attributes: &Pairs, report: &mut Report) {
+pub(super) fn report_if_standby_or_maintenance(node: &str, attributes: &Pairs, report: &mut Report) {
     for (state, fix) in [
         ("standby", format!("remove {node} from the hosts of all groups")),
         ("maintenance", "finish the maintenance of the node".to_owned()),
     ] {
-        if differs(attributes, state, false) {
+        if is_switched_on(attributes, state) {
             report.error(format!(
                 "node {node}: {state} mode cannot be set in the configuration; {fix} before you enable \
                  `manage`"

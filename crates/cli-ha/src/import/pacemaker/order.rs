@@ -8,7 +8,7 @@ pub(super) struct Graph(BTreeSet<(usize, usize)>);
 
 impl Graph {
     /// Adds an edge unless it would close a cycle. Returns whether the graph has the edge now.
-    pub(super) fn add(&mut self, first: usize, then: usize) -> bool {
+    pub(super) fn add_unless_cycle(&mut self, first: usize, then: usize) -> bool {
         let mut seen = BTreeSet::from([then]);
         let mut pending = vec![then];
         while let Some(next) = pending.pop() {
@@ -41,7 +41,7 @@ pub(super) struct StartTree {
     pub sorted: Vec<usize>,
     pub dependents: BTreeMap<usize, Vec<usize>>,
     /// The orders do not form a tree. The resources start one after another, which satisfies every order.
-    pub is_chain: bool,
+    pub was_forced_into_chain: bool,
 }
 
 /// Arranges the resources `0..count` of a group as a tree. Each pair in `orders` is `(first, then)`.
@@ -55,14 +55,14 @@ pub(super) fn tree(count: usize, orders: &BTreeSet<(usize, usize)>) -> StartTree
     let sorted = sort_topologically(&predecessors, &successors);
 
     let parents = parents(&sorted, &predecessors);
-    let is_chain = parents.is_none();
+    let was_forced_into_chain = parents.is_none();
     let parents = parents.unwrap_or_else(|| sorted.windows(2).map(|pair| (pair[1], pair[0])).collect());
 
     let mut dependents: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (child, parent) in parents {
         dependents.entry(parent).or_default().push(child);
     }
-    StartTree { sorted, dependents, is_chain }
+    StartTree { sorted, dependents, was_forced_into_chain }
 }
 
 /// Sorts the resources so that each follows its predecessors. Resources in a cycle keep the order of the
@@ -96,6 +96,7 @@ fn sort_topologically(predecessors: &[BTreeSet<usize>], successors: &[Vec<usize>
 /// resources in start order, and its first is the root. `predecessors` is indexed by resource.
 fn parents(sorted: &[usize], predecessors: &[BTreeSet<usize>]) -> Option<Vec<(usize, usize)>> {
     let (root, others) = sorted.split_first()?;
+    // The first resource has a predecessor only in a cycle.
     if !predecessors[*root].is_empty() {
         return None;
     }
@@ -104,6 +105,7 @@ fn parents(sorted: &[usize], predecessors: &[BTreeSet<usize>]) -> Option<Vec<(us
     let mut parent_of: BTreeMap<usize, usize> = BTreeMap::new();
     let mut parents = Vec::new();
     for member in others {
+        // A resource without a predecessor would be a second root. A parent that starts later means a cycle.
         let parent = *predecessors[*member].iter().max_by_key(|first| position.get(first))?;
         if position.get(&parent) > position.get(member) {
             return None;
@@ -143,12 +145,12 @@ mod tests {
             (2, &[(0, 1), (1, 0)], &[(0, &[1])], true),
         ];
         for (members, orders, expected, expect_chain) in table {
-            let StartTree { sorted, dependents, is_chain } =
+            let StartTree { sorted, dependents, was_forced_into_chain } =
                 tree(*members, &orders.iter().copied().collect());
             let expected: BTreeMap<usize, Vec<usize>> =
                 expected.iter().map(|(member, then)| (*member, then.to_vec())).collect();
             assert_eq!(
-                (dependents, is_chain, sorted.len()),
+                (dependents, was_forced_into_chain, sorted.len()),
                 (expected, *expect_chain, *members),
                 "{orders:?}"
             );

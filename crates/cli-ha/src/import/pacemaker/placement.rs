@@ -24,7 +24,7 @@ pub(super) fn locations<'a>(
 }
 
 /// Returns the hosts on which every one of these resources may run, best first.
-pub(super) fn candidates<'a>(
+pub(super) fn allowed_hosts<'a>(
     cluster: &'a Cluster,
     checks: &[HealthCheck],
     members: &[&Primitive],
@@ -36,7 +36,7 @@ pub(super) fn candidates<'a>(
         let mut scores = BTreeMap::new();
         let mut is_allowed = true;
         for member in members {
-            is_allowed &= evaluate_locations(&context, member, &mut scores, report);
+            is_allowed &= score_and_check_node(&context, member, &mut scores, report);
         }
         if is_allowed {
             candidates.push(Candidate { host: &node.name, score: scores.into_values().fold(0, add_scores) });
@@ -52,18 +52,18 @@ pub(super) fn candidates<'a>(
 /// Pacemaker never starts a resource on a node with a negative score, even a finite one
 /// (`pcmk__node_available`). This function does not offset the scores of different ids against each other, so
 /// it can only exclude more hosts than Pacemaker.
-fn evaluate_locations<'a>(
+fn score_and_check_node<'a>(
     context: &Context<'_>,
     primitive: &'a Primitive,
     scores: &mut BTreeMap<&'a str, i64>,
     report: &mut Report,
 ) -> bool {
-    // In an opt-in cluster, and for a resource with an exclusive constraint, a constraint must enable the
-    // node.
+    // Usually every node is enabled. With `symmetric-cluster=false`, a matching constraint must enable it. If
+    // the resource has exclusive constraints (`resource-discovery=exclusive`), one of those must match.
     let cluster = context.cluster;
-    let is_opt_in = options::differs(&cluster.properties, "symmetric-cluster", true);
-    let needs_exclusive = locations(cluster, primitive).any(|location| location.is_exclusive);
-    let mut is_enabled = !is_opt_in && !needs_exclusive;
+    let is_opt_in = options::is_switched_off(&cluster.properties, "symmetric-cluster");
+    let has_exclusive_constraint = locations(cluster, primitive).any(|location| location.is_exclusive);
+    let mut is_enabled = !is_opt_in && !has_exclusive_constraint;
 
     let clone = cluster.clones.iter().find(|clone| primitive.ancestors.contains(&clone.id));
     let mut is_banned = false;
@@ -75,7 +75,9 @@ fn evaluate_locations<'a>(
         for location in cluster.locations.get(id).into_iter().flatten() {
             if let Some(score) = score_on_node(location, context, report) {
                 total = add_scores(total, score);
-                is_enabled |= can_enable && (location.is_exclusive || !needs_exclusive);
+                if can_enable && (location.is_exclusive || !has_exclusive_constraint) {
+                    is_enabled = true;
+                }
             }
         }
         is_banned |= total < 0;
@@ -92,14 +94,14 @@ fn score_on_node(location: &Location, context: &Context<'_>, report: &mut Report
         Err(undecidable) => undecidable,
     };
 
-    let place = &location.place;
+    let label = &location.label;
     if location.rule.can_ban() {
         report.error(format!(
-            "{place}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
+            "{label}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
              `failover_hosts`, or give the group a `test`"
         ));
     } else {
-        report.warn(format!("{place}: the preference depends on {input}, and is not imported"));
+        report.warn(format!("{label}: the preference depends on {input}, and is not imported"));
     }
     None
 }

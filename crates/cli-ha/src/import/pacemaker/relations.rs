@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clones::{Clones, ImportedClone};
-use super::cluster::{Cluster, Colocation, Order, Primitive};
+use super::cluster::{Cluster, Colocation, OrderConstraint, Primitive};
 use super::operations;
 use super::order::Graph;
 use super::values::INFINITY;
@@ -17,7 +17,7 @@ pub(super) struct Relations<'a> {
     /// A union-find forest. The root of each tree identifies a group.
     parents: Vec<usize>,
     /// The start order inside groups.
-    pub starts: Graph,
+    pub start_order: Graph,
     /// For each resource, the resources of other groups that start before it.
     pub after: BTreeMap<usize, BTreeSet<&'a str>>,
     /// By group: the groups that it must not share a host with.
@@ -25,7 +25,7 @@ pub(super) struct Relations<'a> {
     /// By group: the clones that it prefers.
     pub prefers: BTreeMap<usize, BTreeSet<&'a str>>,
     /// By group: the host lists of the clones that it must share a host with.
-    pub confined_to: BTreeMap<usize, Vec<Vec<String>>>,
+    pub required_clone_hosts: BTreeMap<usize, Vec<Vec<String>>>,
 }
 
 impl<'a> Relations<'a> {
@@ -33,14 +33,14 @@ impl<'a> Relations<'a> {
     /// Primitives in clones are not included. Primitives and constraints that cannot be imported are
     /// reported.
     pub(super) fn new(cluster: &'a Cluster, clones: &Clones<'a>, report: &mut Report) -> Self {
-        let mut relations = Self::unrelated(uncloned_primitives(cluster, report));
+        let mut relations = Self::with_one_group_each(uncloned_primitives(cluster, report));
 
         // The members of a Pacemaker group share a host, and start one after another.
         for group in &cluster.groups {
             let members = relations.indices.get(group.id.as_str()).cloned().unwrap_or_default();
             for pair in members.windows(2) {
-                relations.join(pair[0], pair[1]);
-                relations.starts.add(pair[0], pair[1]);
+                relations.merge_groups(pair[0], pair[1]);
+                relations.start_order.add_unless_cycle(pair[0], pair[1]);
             }
         }
 
@@ -50,20 +50,22 @@ impl<'a> Relations<'a> {
             .iter()
             .filter(|colocation| !cluster.is_fence_device(&colocation.resource))
             .collect();
-        let mut orders: Vec<&Order> =
+        let mut orders: Vec<&OrderConstraint> =
             cluster.orders.iter().filter(|order| !cluster.is_fence_device(&order.then)).collect();
 
         // Mandatory colocations complete the groups, which the translation of all other constraints needs.
         let mut colocated = Vec::new();
         for colocation in colocations.iter().filter(|colocation| colocation.score >= INFINITY) {
-            if let Some((primary, dependent)) = relations.ends(&colocation.with, &colocation.resource) {
-                relations.join(primary, dependent);
+            if let Some((primary, dependent)) =
+                relations.last_and_first_resource(&colocation.with, &colocation.resource)
+            {
+                relations.merge_groups(primary, dependent);
                 colocated.push((primary, dependent));
             }
         }
 
         // Mandatory orders come first, so that they win if an optional one contradicts them.
-        orders.sort_by_key(|order| !order.is_mandatory);
+        orders.sort_by_key(|order| std::cmp::Reverse(order.is_mandatory));
         for order in orders {
             relations.add_order(order, clones, report);
         }
@@ -71,7 +73,7 @@ impl<'a> Relations<'a> {
         // Start a colocated resource after its primary, because it must not run without the primary. An
         // explicit order in the other direction takes precedence.
         for (primary, dependent) in colocated {
-            relations.starts.add(primary, dependent);
+            relations.start_order.add_unless_cycle(primary, dependent);
         }
 
         for colocation in colocations {
@@ -81,7 +83,7 @@ impl<'a> Relations<'a> {
     }
 
     /// Puts each primitive into a group of its own.
-    fn unrelated(primitives: Vec<&'a Primitive>) -> Self {
+    fn with_one_group_each(primitives: Vec<&'a Primitive>) -> Self {
         let mut indices: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (index, primitive) in primitives.iter().enumerate() {
             primitive.ids().for_each(|id| indices.entry(id).or_default().push(index));
@@ -90,11 +92,11 @@ impl<'a> Relations<'a> {
             parents: (0..primitives.len()).collect(),
             primitives,
             indices,
-            starts: Graph::default(),
+            start_order: Graph::default(),
             after: BTreeMap::new(),
             apart: BTreeMap::new(),
             prefers: BTreeMap::new(),
-            confined_to: BTreeMap::new(),
+            required_clone_hosts: BTreeMap::new(),
         }
     }
 
@@ -114,19 +116,19 @@ impl<'a> Relations<'a> {
         index
     }
 
-    fn join(&mut self, left: usize, right: usize) {
+    fn merge_groups(&mut self, left: usize, right: usize) {
         let left = self.group_of(left);
         let right = self.group_of(right);
         self.parents[left.max(right)] = left.min(right);
     }
 
-    fn first_of(&self, id: &str) -> Option<usize> {
+    fn first_resource_of(&self, id: &str) -> Option<usize> {
         self.indices.get(id)?.first().copied()
     }
 
     /// Returns the last resource of `earlier` and the first resource of `later`.
-    fn ends(&self, earlier: &str, later: &str) -> Option<(usize, usize)> {
-        Some((*self.indices.get(earlier)?.last()?, self.first_of(later)?))
+    fn last_and_first_resource(&self, earlier: &str, later: &str) -> Option<(usize, usize)> {
+        Some((*self.indices.get(earlier)?.last()?, self.first_resource_of(later)?))
     }
 
     fn has_lustre_target(&self, group: usize) -> bool {
@@ -139,16 +141,17 @@ impl<'a> Relations<'a> {
 
     /// Translates one order constraint: inside a group into a dependency, between groups into a start order,
     /// and after a clone into `prefers`. Any other order is reported as lost. The groups must be complete.
-    fn add_order(&mut self, order: &Order, clones: &Clones<'a>, report: &mut Report) {
-        let Order { place, first, then, .. } = order;
-        let ends = self.ends(first, then);
+    fn add_order(&mut self, order: &OrderConstraint, clones: &Clones<'a>, report: &mut Report) {
+        let OrderConstraint { label, first, then, .. } = order;
+        // `first` and `then` can be Pacemaker groups. The order then links the last resource of one to the
+        // first resource of the other.
+        let ends = self.last_and_first_resource(first, then);
 
         // Inside a group, an order becomes a dependency, which applies to both starts and stops.
         if let Some((earlier, later)) = ends
             && self.group_of(earlier) == self.group_of(later)
         {
-            // `add` refuses an order that would close a cycle.
-            if !self.starts.add(earlier, later) {
+            if !self.start_order.add_unless_cycle(earlier, later) {
                 let problem = format!(
                     "the order of {first} and {then} contradicts other constraints; set `dependents` by hand"
                 );
@@ -163,8 +166,8 @@ impl<'a> Relations<'a> {
             report_lost_order(order, &problem, report);
         } else if let Some((earlier, later)) = ends {
             self.add_order_between_groups(order, earlier, later, report);
-        } else if let Some((later, clone)) = self.first_of(then).zip(clones.find(first)) {
-            self.prefer(later, clone, place, order.is_mandatory, report);
+        } else if let Some((later, clone)) = self.first_resource_of(then).zip(clones.find(first)) {
+            self.prefer_hosts_of_clone(later, clone, label, order.is_mandatory, report);
         } else {
             let problem = format!(
                 "{then} does not wait for {first}, because one of them is a clone or was not imported; check \
@@ -175,13 +178,19 @@ impl<'a> Relations<'a> {
     }
 
     /// Translates an order as `after`, which is weaker than a mandatory order.
-    fn add_order_between_groups(&mut self, order: &Order, earlier: usize, later: usize, report: &mut Report) {
+    fn add_order_between_groups(
+        &mut self,
+        order: &OrderConstraint,
+        earlier: usize,
+        later: usize,
+        report: &mut Report,
+    ) {
         self.after.entry(later).or_default().insert(&self.primitives[earlier].id);
         if !order.is_mandatory {
             return;
         }
 
-        let Order { place, first, then, .. } = order;
+        let OrderConstraint { label, first, then, .. } = order;
         let difference = format!(
             "imported as `after`: {then} waits at most five minutes for {first}, and is not stopped with it"
         );
@@ -191,7 +200,7 @@ impl<'a> Relations<'a> {
             report.warn(format!("constraint between Lustre targets {difference}"));
         } else {
             report.error(format!(
-                "{place}: {difference}; if {then} must never run without {first}, put both in one group"
+                "{label}: {difference}; if {then} must never run without {first}, put both in one group"
             ));
         }
     }
@@ -200,16 +209,22 @@ impl<'a> Relations<'a> {
     /// `apart`. Other optional colocations are left out with a warning. The caller has already joined the
     /// groups of mandatory positive colocations.
     fn add_colocation(&mut self, colocation: &Colocation, clones: &Clones<'a>, report: &mut Report) {
-        let Colocation { place, resource, with, score } = colocation;
+        let Colocation { label, resource, with, score } = colocation;
+        // A positive score keeps the two resources together, and a negative one keeps them apart.
         let is_mandatory = score.abs() >= INFINITY;
         let is_together = *score > 0;
 
         // A group cannot contain a clone, but it can prefer the hosts on which the clone runs.
-        if is_together && let Some((dependent, clone)) = self.first_of(resource).zip(clones.find(with)) {
+        if is_together
+            && let Some((dependent, clone)) = self.first_resource_of(resource).zip(clones.find(with))
+        {
             if is_mandatory {
-                self.confined_to.entry(self.group_of(dependent)).or_default().push(clone.draft.hosts.clone());
+                self.required_clone_hosts
+                    .entry(self.group_of(dependent))
+                    .or_default()
+                    .push(clone.draft.hosts.clone());
             }
-            return self.prefer(dependent, clone, place, is_mandatory, report);
+            return self.prefer_hosts_of_clone(dependent, clone, label, is_mandatory, report);
         }
 
         let relation = if is_together { "together with" } else { "apart from" };
@@ -218,9 +233,9 @@ impl<'a> Relations<'a> {
                 "the preference to run {resource} {relation} {with} (score {score}) is not imported"
             ));
         }
-        let Some((primary, dependent)) = self.ends(with, resource) else {
+        let Some((primary, dependent)) = self.last_and_first_resource(with, resource) else {
             return report.error(format!(
-                "{place}: {resource} is not kept {relation} {with}, because one of them is a clone or was \
+                "{label}: {resource} is not kept {relation} {with}, because one of them is a clone or was \
                  not imported; choose their hosts by hand"
             ));
         };
@@ -232,7 +247,7 @@ impl<'a> Relations<'a> {
         let (primary, dependent) = (self.group_of(primary), self.group_of(dependent));
         if primary == dependent {
             return report.error(format!(
-                "{place}: {resource} and {with} must run both together and apart; correct the constraints in \
+                "{label}: {resource} and {with} must run both together and apart; correct the constraints in \
                  the input"
             ));
         }
@@ -242,11 +257,11 @@ impl<'a> Relations<'a> {
     /// Makes the group of a resource prefer hosts where a clone runs. This is weaker than a mandatory
     /// constraint, so a mandatory constraint is an error unless the clone is a health check (see
     /// [`super::groups`]).
-    fn prefer(
+    fn prefer_hosts_of_clone(
         &mut self,
         index: usize,
         clone: &ImportedClone<'a>,
-        place: &str,
+        label: &str,
         is_mandatory: bool,
         report: &mut Report,
     ) {
@@ -254,7 +269,7 @@ impl<'a> Relations<'a> {
         if is_mandatory && !clone.is_health_check() {
             let id = &self.primitives[index].id;
             report.error(format!(
-                "{place}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; to \
+                "{label}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; to \
                  prevent that, give the group a `test`",
                 clone.name
             ));
@@ -279,7 +294,7 @@ fn uncloned_primitives<'a>(cluster: &'a Cluster, report: &mut Report) -> Vec<&'a
 }
 
 /// Reports an order that is not imported. This is an error only if the order is mandatory.
-fn report_lost_order(order: &Order, problem: &str, report: &mut Report) {
-    let message = format!("{}: {problem}", order.place);
+fn report_lost_order(order: &OrderConstraint, problem: &str, report: &mut Report) {
+    let message = format!("{}: {problem}", order.label);
     if order.is_mandatory { report.error(message) } else { report.warn(message) }
 }

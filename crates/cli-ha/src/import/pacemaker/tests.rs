@@ -136,10 +136,10 @@ fn unsupported_resources_are_errors_in_every_format() {
 fn no_unknown_xml_is_ignored() {
     let text = SITE[0];
     let range = text.find("<configuration").unwrap()..text.find("</configuration").unwrap();
-    let starts =
+    let start_order =
         text.match_indices('<').filter(|(at, _)| range.contains(at) && !text[*at..].starts_with("</"));
     let mut count = 0;
-    for (start, _) in starts {
+    for (start, _) in start_order {
         let name_end = start + text[start..].find([' ', '>']).unwrap();
         let end = start + text[start..].find('>').unwrap();
         let name = &text[start + 1..name_end];
@@ -384,7 +384,7 @@ proptest::proptest! {
     #[test]
     fn mixed_lines_do_not_panic(order in proptest::collection::vec(0_usize..500, 0..200)) {
         let lines: Vec<&str> = SITE[1..].iter().flat_map(|text| text.lines()).collect();
-        let text: Vec<&str> = order.iter().filter_map(|place| lines.get(*place).copied()).collect();
+        let text: Vec<&str> = order.iter().filter_map(|label| lines.get(*label).copied()).collect();
         for format in [Format::Pcs, Format::Crm] {
             drop(import(&text.join("\n"), format, &mut Secrets::new(None), &mut Report::default()));
         }

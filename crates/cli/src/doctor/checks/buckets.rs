@@ -24,7 +24,7 @@ pub(super) fn findings(bucket: &Bucket) -> Vec<Finding> {
         }
         BucketReport::Failed(cause) => findings.push(check.failed(cause, "see the errors in docs/hsm/s3.md")),
     }
-    findings.into_iter().map(|finding| finding.about(&bucket.name)).collect()
+    findings.into_iter().map(|finding| finding.with_subject(&bucket.name)).collect()
 }
 
 fn upload_finding(damaged_upload: DamagedUpload) -> Finding {

@@ -35,25 +35,25 @@ pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
                 format!("the daemon serves {}, not {fsname}", status.fsname),
                 format!("choose the daemon of {fsname} with --socket, --config or --server"),
             ),
-            _ => return running(status, facts),
+            _ => return findings_of_running_daemon(status, facts),
         },
         Service::Down(cause) => Check::Daemon.failed(cause, format!("{START_DAEMON}, and {READ_LOG}")),
-        Service::OutOfReach(reason) => Check::Daemon.not_checked(reason, RUN_ELSEWHERE),
-        Service::NoSign => Check::Daemon.not_checked("found no daemon for the file system", RUN_ELSEWHERE),
+        Service::CannotQuery(reason) => Check::Daemon.not_checked(reason, RUN_ELSEWHERE),
+        Service::NotInUse => Check::Daemon.not_checked("found no daemon for the file system", RUN_ELSEWHERE),
     };
 
     // The other checks are listed, so that nobody takes them for passed.
-    let how = if daemon.status == Status::Failed {
+    let how_to_check = if daemon.status == Status::Failed {
         "fix the daemon, then run `ctool doctor` again"
     } else {
         RUN_ELSEWHERE
     };
     let skipped = [Check::Store, Check::Movers]
-        .map(|check| check.not_checked("the daemon's status is not available", how));
+        .map(|check| check.not_checked("the daemon's status is not available", how_to_check));
     std::iter::once(daemon).chain(skipped).collect()
 }
 
-fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
+fn findings_of_running_daemon(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
     let DaemonStatus { version, fsname, .. } = status;
     let uptime = ago(status.now, status.started);
     let detail = match &status.failover {
@@ -66,7 +66,7 @@ fn running(status: &DaemonStatus, facts: &HsmFacts) -> Vec<Finding> {
     findings.extend(status.failover.iter().flat_map(failover::findings));
     findings.extend(store(status));
     let local_mdts = facts.mdts.iter().flat_map(|mdts| mdts.local.values());
-    findings.extend(movers(status, &local_mdts.filter_map(|mdt| mdt.default_archive_id).collect()));
+    findings.extend(mover_findings(status, &local_mdts.filter_map(|mdt| mdt.default_archive_id).collect()));
 
     let others = status.alerts.iter().filter(|alert| !has_own_check(alert));
     let others = others.map(|alert| from_alert(Check::HsmAlerts, alert, READ_LOG));
@@ -117,7 +117,8 @@ fn store_fix(alert: &Alert) -> &'static str {
 
 /// Checks each archive id that a mover names, that has requests, or that is an MDT's default. `default_ids`
 /// are the MDTs' defaults. If there is no such id, checks all movers together.
-fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
+fn mover_findings(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
+    // The daemon also lists clients that are connected only to query its status.
     let movers: Vec<&Mover> = status.movers.iter().filter(|mover| mover.is_mover).collect();
     let with_requests = status.top.classes.iter().filter(|class| class.load.waiting + class.load.running > 0);
     let mut used_ids: BTreeSet<u32> = with_requests.map(|class| class.archive_id).collect();
@@ -127,8 +128,9 @@ fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
 
     let mut findings = Vec::new();
     for id in used_ids.union(default_ids) {
+        // A mover without a list of archive ids serves all.
         let serves = |mover: &&Mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(id);
-        let mut finding = movers_of(&format!("archive id {id}"), movers.iter().copied().filter(serves));
+        let mut finding = judge_movers(&format!("archive id {id}"), movers.iter().copied().filter(serves));
         // An unserved default is only a warning if other ids are in use, because a site may name another
         // archive id in every request.
         if finding.status == Status::Failed && !used_ids.contains(id) && !used_ids.is_empty() {
@@ -139,14 +141,16 @@ fn movers(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
         }
         findings.push(finding);
     }
+
     if findings.is_empty() {
-        findings.push(movers_of("all archive ids", movers.into_iter()));
+        findings.push(judge_movers("all archive ids", movers.into_iter()));
     }
     findings
 }
 
-/// Judges the movers that serve `archive`, which is the subject of the finding's text.
-fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Finding {
+/// Judges the movers of one archive id, or of all. The check fails if none of them can get requests, and
+/// warns if only some can. `subject` starts the finding's text.
+fn judge_movers<'a>(subject: &str, movers: impl Iterator<Item = &'a Mover>) -> Finding {
     let mut usable = Vec::new();
     let mut problems = Vec::new();
     let mut fixes = Vec::new();
@@ -162,15 +166,15 @@ fn movers_of<'a>(archive: &str, movers: impl Iterator<Item = &'a Mover>) -> Find
 
     let check = Check::Movers;
     if usable.is_empty() && problems.is_empty() {
-        return check.failed(format!("{archive}: no mover is connected"), START_MOVER);
+        return check.failed(format!("{subject}: no mover is connected"), START_MOVER);
     }
     if usable.is_empty() {
         return check
-            .failed(format!("{archive}: no mover is available: {}", problems.join(", ")), fixes.join("; "));
+            .failed(format!("{subject}: no mover is available: {}", problems.join(", ")), fixes.join("; "));
     }
 
     let available =
-        format!("{archive}: {} available ({})", count(usable.len() as u64, "mover"), fold(&usable));
+        format!("{subject}: {} available ({})", count(usable.len() as u64, "mover"), fold(&usable));
     if problems.is_empty() {
         check.ok(available)
     } else {
@@ -229,8 +233,8 @@ mod tests {
         let other = DaemonStatus { fsname: "other".into(), ..healthy() };
         for (daemon, expected) in [
             (Service::Down("refused".into()), (Failed, "systemctl start")),
-            (Service::OutOfReach("on hsm1".into()), (NotChecked, "--server HOST")),
-            (Service::NoSign, (NotChecked, "no daemon")),
+            (Service::CannotQuery("on hsm1".into()), (NotChecked, "--server HOST")),
+            (Service::NotInUse, (NotChecked, "no daemon")),
             (Service::Running(other.into()), (Failed, "serves other, not fs")),
         ] {
             let findings = check(daemon);
@@ -296,7 +300,7 @@ mod tests {
             let top = Top { classes: class.into_iter().collect(), ..Top::default() };
             let status = DaemonStatus { movers: connected, top, ..healthy() };
             assert_findings(
-                &movers(&status, &default_ids.iter().copied().collect()),
+                &mover_findings(&status, &default_ids.iter().copied().collect()),
                 Check::Movers,
                 expected,
             );

@@ -11,7 +11,7 @@ use coordinatool_ha_model::status::{Alert, AlertKind, HostState, HostStatus, Sev
 use super::alerts::alert_findings;
 use super::certificates;
 use crate::doctor::facts::{Certificate, ManagerStatus, Service};
-use crate::doctor::report::{Check, Finding, Status, merged};
+use crate::doctor::report::{Check, Finding, Status, merge_equal_findings};
 
 /// An older result of a fence device is no evidence that the device works. The manager checks every 5 minutes
 /// by default.
@@ -29,20 +29,20 @@ const FENCE_ALERTS: [AlertKind; 5] = [
 ];
 
 /// Returns the findings about HA. Unless the manager has responded, its agents and fence devices are not
-/// checked. `local` are the certificates that were found on this host.
+/// checked.
 pub(super) fn findings(
     manager: &Service<ManagerStatus>,
-    local: &[Certificate],
+    local_certificates: &[Certificate],
     now: SystemTime,
 ) -> Vec<Finding> {
-    let elsewhere = "run `ctool doctor` as root on the manager's host, or add `--server HOST`";
-    let (manager, how) = match manager {
-        Service::Running(status) => return running(status, local, now),
-        Service::NoSign => {
-            let how = format!("if the site uses HA, {elsewhere}");
-            return vec![Check::Ha.not_checked("found no HA manager and no agent", how)];
+    let run_elsewhere = "run `ctool doctor` as root on the manager's host, or add `--server HOST`";
+    let (manager_finding, how_to_check) = match manager {
+        Service::Running(status) => return findings_of_running_manager(status, local_certificates, now),
+        Service::NotInUse => {
+            let how_to_check = format!("if the site uses HA, {run_elsewhere}");
+            return vec![Check::Ha.not_checked("found no HA manager and no agent", how_to_check)];
         }
-        Service::OutOfReach(reason) => (Check::Manager.not_checked(reason, elsewhere), elsewhere),
+        Service::CannotQuery(reason) => (Check::Manager.not_checked(reason, run_elsewhere), run_elsewhere),
         Service::Down(cause) => (
             Check::Manager.failed(
                 cause,
@@ -53,17 +53,23 @@ pub(super) fn findings(
         ),
     };
 
-    let skipped = |check: Check| check.not_checked("the manager's status is not available", how);
-    vec![manager, skipped(Check::Agents), skipped(Check::FenceDevices)]
+    // The other checks are listed, so that nobody takes them for passed.
+    let skipped = |check: Check| check.not_checked("the manager's status is not available", how_to_check);
+    vec![manager_finding, skipped(Check::Agents), skipped(Check::FenceDevices)]
 }
 
-/// Returns the findings for a manager that has responded. `local` are the certificates on this host; an agent
-/// whose certificate is not among them gets a finding that it was not checked.
-fn running(status: &ManagerStatus, local: &[Certificate], now: SystemTime) -> Vec<Finding> {
+/// Returns the findings for a manager that has responded.
+fn findings_of_running_manager(
+    status: &ManagerStatus,
+    local_certificates: &[Certificate],
+    now: SystemTime,
+) -> Vec<Finding> {
     let hosts = &status.hosts;
     let mut findings = vec![manager(status)];
-    findings.extend(merged(hosts.iter().map(|host| agent(host).about(host.id.as_str()))));
-    findings.extend(merged(hosts.iter().flat_map(|host| fence_devices(host, &status.alerts, now))));
+    findings
+        .extend(merge_equal_findings(hosts.iter().map(|host| agent(host).with_subject(host.id.as_str()))));
+    findings
+        .extend(merge_equal_findings(hosts.iter().flat_map(|host| fence_devices(host, &status.alerts, now))));
 
     // The findings above already cover the alerts about agents and fence devices.
     let (about_certificates, others): (Vec<&Alert>, Vec<&Alert>) = status
@@ -74,16 +80,19 @@ fn running(status: &ManagerStatus, local: &[Certificate], now: SystemTime) -> Ve
     let others = others.into_iter().map(|alert| {
         let status = if alert.severity == Severity::Critical { Status::Failed } else { Status::Warning };
         let fix = fix_of(alert, "see docs/ha/alerts.md, and run `ctool ha status`");
-        Check::HaAlerts.finding(status, &alert.text, fix).about(&alert.object)
+        Check::HaAlerts.finding(status, &alert.text, fix).with_subject(&alert.object)
     });
-    findings.extend(alert_findings(Check::HaAlerts, merged(others), "ctool ha status"));
+    findings.extend(alert_findings(Check::HaAlerts, merge_equal_findings(others), "ctool ha status"));
 
+    // The manager does not report when the agents' certificates expire. Only those on this host can be read.
     for alert in about_certificates {
         findings.push(
             Check::Certificates.warning(format!("the manager reports: {}", alert.text), certificates::RENEW),
         );
     }
-    findings.extend(merged(hosts.iter().filter_map(|host| remote_certificate(host, local))));
+    findings.extend(merge_equal_findings(
+        hosts.iter().filter_map(|host| unchecked_agent_certificate(host, local_certificates)),
+    ));
     findings
 }
 
@@ -118,7 +127,8 @@ fn manager(status: &ManagerStatus) -> Finding {
 /// Judges the agent of one host by the state that the manager reports. The agent itself is not contacted.
 fn agent(host: &HostStatus) -> Finding {
     let check = Check::Agents;
-    let start = "check that the host is up and reachable, and run `systemctl start coordinatool-agent` on it";
+    let start_agent =
+        "check that the host is up and reachable, and run `systemctl start coordinatool-agent` on it";
     let (problem, fix) = match host.state {
         HostState::Connected => {
             return check.ok(match &host.agent_version {
@@ -126,10 +136,13 @@ fn agent(host: &HostStatus) -> Finding {
                 None => "connected".to_owned(),
             });
         }
-        HostState::Suspect => return check.warning("heartbeats are late or the connection was lost", start),
-        HostState::Unseen => ("has not connected since the manager started".to_owned(), start),
-        HostState::AgentDown => ("the host responds, but its agent does not".to_owned(), start),
-        HostState::Lost => ("the host is unresponsive".to_owned(), start),
+        // The manager has not declared the host lost yet, so it may recover.
+        HostState::Suspect => {
+            return check.warning("heartbeats are late or the connection was lost", start_agent);
+        }
+        HostState::Unseen => ("has not connected since the manager started".to_owned(), start_agent),
+        HostState::AgentDown => ("the host responds, but its agent does not".to_owned(), start_agent),
+        HostState::Lost => ("the host is unresponsive".to_owned(), start_agent),
         HostState::Fencing => {
             ("the host is being fenced".to_owned(), "follow the fencing with `ctool ha status`")
         }
@@ -159,7 +172,7 @@ fn fence_devices(host: &HostStatus, alerts: &[Alert], now: SystemTime) -> Vec<Fi
     if findings.is_empty() {
         findings.push(last_power_status(host, now));
     }
-    findings.into_iter().map(|finding| finding.about(name)).collect()
+    findings.into_iter().map(|finding| finding.with_subject(name)).collect()
 }
 
 fn fence_alert(host: &HostStatus, alert: &Alert) -> Finding {
@@ -195,14 +208,20 @@ fn last_power_status(host: &HostStatus, now: SystemTime) -> Finding {
 
 /// Returns a finding for an agent whose certificate is not on this host. The manager does not report its
 /// expiry.
-fn remote_certificate(host: &HostStatus, local: &[Certificate]) -> Option<Finding> {
+fn unchecked_agent_certificate(host: &HostStatus, local_certificates: &[Certificate]) -> Option<Finding> {
     let name = host.id.as_str();
-    let mut stems = local.iter().filter_map(|certificate| certificate.path.file_stem()?.to_str());
+    let mut stems =
+        local_certificates.iter().filter_map(|certificate| certificate.path.file_stem()?.to_str());
     if stems.any(|stem| is_same_host(stem, name)) {
         return None;
     }
-    let how = "run `ctool doctor` on each of these hosts, or `ctool cert show` on the host of the authority";
-    Some(Check::Certificates.not_checked("the agent's certificate is not on this host", how).about(name))
+    let how_to_check =
+        "run `ctool doctor` on each of these hosts, or `ctool cert show` on the host of the authority";
+    Some(
+        Check::Certificates
+            .not_checked("the agent's certificate is not on this host", how_to_check)
+            .with_subject(name),
+    )
 }
 
 #[cfg(test)]
@@ -218,7 +237,7 @@ mod tests {
     const NOW_SECONDS: u64 = 10_000;
 
     /// Checks a healthy cluster with the host `oss1`, after replacing the value at a JSON pointer.
-    fn check(pointer: &str, value: Value, local: &[Certificate]) -> Vec<Finding> {
+    fn check(pointer: &str, value: Value, local_certificates: &[Certificate]) -> Vec<Finding> {
         let host = json!({
             "id": "oss1", "address": "oss1:8000", "state": "connected", "detail": "wrong name", "since": 0,
             "active": true, "fenced": false, "power": {"said": "on", "at": 9_000_000_000_000_i64},
@@ -230,7 +249,7 @@ mod tests {
         });
         *status.pointer_mut(pointer).unwrap() = value;
         let manager = Service::Running(serde_json::from_value(status).unwrap());
-        findings(&manager, local, SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS))
+        findings(&manager, local_certificates, SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS))
     }
 
     #[test]
@@ -270,8 +289,8 @@ mod tests {
     #[test]
     fn only_a_manager_that_should_be_reachable_fails() {
         for (manager, expected) in [
-            (Service::NoSign, &[NotChecked][..]),
-            (Service::OutOfReach("elsewhere".into()), &[NotChecked; 3]),
+            (Service::NotInUse, &[NotChecked][..]),
+            (Service::CannotQuery("elsewhere".into()), &[NotChecked; 3]),
             (Service::Down("refused".into()), &[Failed, NotChecked, NotChecked]),
         ] {
             let found = findings(&manager, &[], SystemTime::UNIX_EPOCH);

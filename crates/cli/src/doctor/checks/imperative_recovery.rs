@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::doctor::facts::imperative_recovery::RecoveryState;
-use crate::doctor::report::{Check, Finding, merged};
+use crate::doctor::report::{Check, Finding, merge_equal_findings};
 
 /// Returns the findings for the file systems of the MGS on this host. Any other host gets none.
 pub(super) fn findings(states: &BTreeMap<String, RecoveryState>) -> Vec<Finding> {
-    merged(states.iter().map(|(fsname, state)| finding(fsname, state).about(fsname)))
+    merge_equal_findings(states.iter().map(|(fsname, state)| finding(fsname, state).with_subject(fsname)))
 }
 
 /// Only the state `disabled` stops the notifications, and only `full` shortens the recovery window

@@ -5,14 +5,14 @@ use coordinatool_hsm_api::{AlertKind, Status as DaemonStatus};
 
 use crate::doctor::facts::lustre::{Copytool, Mdt, MgsLogs, Unreadable};
 use crate::doctor::facts::{HsmFacts, MountFacts, MountState, Service};
-use crate::doctor::report::{Check, Finding, merged};
+use crate::doctor::report::{Check, Finding, merge_equal_findings};
 
 /// A major and a minor version number.
 type Version = (u32, u32);
 
 const OLDEST_SUPPORTED: Version = (2, 12);
 /// Before this version, `llog_print` also prints the settings that were deleted (Lustre commit 2a5b50d207).
-const HIDES_DELETED_SETTINGS: Version = (2, 15);
+const FIRST_TO_OMIT_DELETED_SETTINGS: Version = (2, 15);
 /// Lustre's default for `max_requests` (`mdt_hsm_cdt_init`, mdt/mdt_coordinator.c).
 const DEFAULT_MAX_REQUESTS: u64 = 3;
 /// The value that the installation guide sets.
@@ -75,37 +75,50 @@ pub(super) fn is_hsm_configured(facts: &HsmFacts) -> bool {
         || facts.mgs_logs.as_ref().is_ok_and(is_persistent)
 }
 
-/// Checks the HSM parameters of the MDTs and their registered copytools. `current` checks the value in
-/// effect, and `persistent` the value that is stored on the MGS. `version` is the Lustre version of this
-/// host.
+/// Checks the HSM parameters of the MDTs and their registered copytools. `version` is the Lustre version of
+/// this host.
 pub(super) fn mdt_findings(facts: &HsmFacts, version: &Result<String, Unreadable>) -> Vec<Finding> {
     let version = version.as_deref().ok().and_then(parse_version).map(|(version, _)| version);
     let checks = MdtChecks {
         facts,
         all_mdts: format!("mdt.{}-MDT*", facts.fsname.as_deref().unwrap_or("*")),
-        logs_are_exact: version.is_some_and(|version| version >= HIDES_DELETED_SETTINGS),
+        logs_omit_deleted_settings: version.is_some_and(|version| version >= FIRST_TO_OMIT_DELETED_SETTINGS),
     };
 
-    let mut findings = checks
-        .current(Check::HsmControl, HSM_CONTROL, |mdt| Some(checks.hsm_control(mdt.hsm_control.as_ref()?)));
-    findings.extend(
-        checks.persistent(Check::HsmControlPersistent, HSM_CONTROL, "enabled", |value| value == "enabled"),
-    );
-    // The embedded Lustre has no kernel modules, and therefore neither a version nor a use for udev.
+    // `hsm_control` must be enabled now, and after a restart of the MDT.
+    let mut findings = checks.check_current_value(Check::HsmControl, HSM_CONTROL, |mdt| {
+        Some(checks.hsm_control(mdt.hsm_control.as_ref()?))
+    });
+    findings.extend(checks.check_stored_value(
+        Check::HsmControlPersistent,
+        HSM_CONTROL,
+        "enabled",
+        |value| value == "enabled",
+    ));
+
+    // An MDS applies stored parameters through a udev rule. The simulated Lustre of the demos, which has no
+    // version, needs none.
     if version.is_some() {
         findings.extend(missing_udev_rule(facts));
     }
 
-    findings.extend(
-        checks.current(Check::MaxRequests, MAX_REQUESTS, |mdt| Some(checks.max_requests(mdt.max_requests?))),
-    );
-    let wanted = checks.wanted_max_requests();
-    findings.extend(checks.persistent(Check::MaxRequestsPersistent, MAX_REQUESTS, &wanted, is_above_default));
+    // `max_requests` must be above Lustre's very low default, now and after a restart.
+    findings.extend(checks.check_current_value(Check::MaxRequests, MAX_REQUESTS, |mdt| {
+        Some(checks.max_requests(mdt.max_requests?))
+    }));
+    let suggested = checks.suggested_max_requests();
+    findings.extend(checks.check_stored_value(
+        Check::MaxRequestsPersistent,
+        MAX_REQUESTS,
+        &suggested,
+        is_above_default,
+    ));
 
-    findings.extend(
-        checks.current(Check::Copytools, "hsm.agents", |mdt| Some(checks.copytools(mdt.copytools.as_ref()?))),
-    );
-    merged(findings)
+    // No other copytool may compete with the daemon.
+    findings.extend(checks.check_current_value(Check::Copytools, "hsm.agents", |mdt| {
+        Some(checks.copytools(mdt.copytools.as_ref()?))
+    }));
+    merge_equal_findings(findings)
 }
 
 fn is_above_default(max_requests: &str) -> bool {
@@ -129,12 +142,12 @@ struct MdtChecks<'a> {
     /// The `lctl` pattern for all MDTs of the file system.
     all_mdts: String,
     /// Whether the MGS's logs are known to omit deleted settings.
-    logs_are_exact: bool,
+    logs_omit_deleted_settings: bool,
 }
 
 impl MdtChecks<'_> {
     /// Checks a parameter's current value on each MDT. `judge` returns `None` if the value could not be read.
-    fn current(
+    fn check_current_value(
         &self,
         check: Check,
         parameter: &str,
@@ -153,19 +166,22 @@ impl MdtChecks<'_> {
         };
 
         let unreadable = || check.not_checked(format!("cannot read {parameter}; it may need root"), &how);
-        let local = mdts.local.iter().map(|(name, mdt)| judge(mdt).unwrap_or_else(unreadable).about(name));
-        let remote =
-            mdts.remote.iter().map(|name| check.not_checked("not mounted on this host", &how).about(name));
+        let local =
+            mdts.local.iter().map(|(name, mdt)| judge(mdt).unwrap_or_else(unreadable).with_subject(name));
+        let remote = mdts
+            .remote
+            .iter()
+            .map(|name| check.not_checked("not mounted on this host", &how).with_subject(name));
         local.chain(remote).collect()
     }
 
     /// Checks the value that a parameter will have after each MDT restarts, according to the MGS logs.
-    /// `is_good` judges the value. `wanted` appears only in the suggested fix; nothing is changed.
-    fn persistent(
+    /// `is_good` judges the value. `suggested` appears only in the suggested fix; nothing is changed.
+    fn check_stored_value(
         &self,
         check: Check,
         parameter: &str,
-        wanted: &str,
+        suggested: &str,
         is_good: fn(&str) -> bool,
     ) -> Vec<Finding> {
         let logs = match &self.facts.mgs_logs {
@@ -176,21 +192,23 @@ impl MdtChecks<'_> {
             }
         };
 
-        let fix = self.set_persistently(parameter, wanted);
+        let fix = self.set_persistently(parameter, suggested);
         let mut findings = Vec::new();
         for mdt in logs.by_mdt.keys() {
             let finding = match persistent_value(logs, mdt, parameter) {
                 Some(value) if !is_good(value) => {
                     check.warning(format!("a restart or failover of the MDT sets it to {value}"), &fix)
                 }
-                Some(value) if self.logs_are_exact => check.ok(format!("stored on the MGS as {value}")),
+                Some(value) if self.logs_omit_deleted_settings => {
+                    check.ok(format!("stored on the MGS as {value}"))
+                }
                 Some(value) => check.not_checked(
                     format!("the MGS lists {value}, but before Lustre 2.15 it also lists deleted settings"),
                     format!("read the value after the MDT's next restart, or {fix}"),
                 ),
                 None => check.warning(not_stored(parameter), &fix),
             };
-            findings.push(finding.about(mdt));
+            findings.push(finding.with_subject(mdt));
         }
         findings
     }
@@ -201,7 +219,7 @@ impl MdtChecks<'_> {
 
     /// Returns the value to suggest for `max_requests`: the current one, if an administrator has already
     /// raised it.
-    fn wanted_max_requests(&self) -> String {
+    fn suggested_max_requests(&self) -> String {
         let current =
             self.facts.mdts.iter().flat_map(|mdts| mdts.local.values()).filter_map(|mdt| mdt.max_requests);
         current
@@ -228,7 +246,7 @@ impl MdtChecks<'_> {
 
     fn max_requests(&self, limit: u64) -> Finding {
         let check = Check::MaxRequests;
-        let fix = self.set_persistently(MAX_REQUESTS, &self.wanted_max_requests());
+        let fix = self.set_persistently(MAX_REQUESTS, &self.suggested_max_requests());
         match limit {
             0 => check.failed("0, so the MDT dispatches no requests", fix),
             1..=DEFAULT_MAX_REQUESTS => check.warning(
@@ -266,10 +284,12 @@ impl MdtChecks<'_> {
                 format!("the daemon is down, but the client {clients} is registered"),
                 format!("ignore this if it is the daemon's own mount; otherwise {STOP_COPYTOOLS}"),
             ),
+            // They share no archive id, so they do not compete.
             _ if copytools.len() > 1 => {
                 check.ok(format!("{} copytools are registered, for separate archive ids", copytools.len()))
             }
             Service::Running(_) => check.ok("none; only the daemon is registered"),
+            // The daemon's state is unknown, so the copytool may well be the daemon.
             _ => check.ok(format!("only one copytool is registered, on the client {clients}")),
         }
     }
@@ -425,7 +445,7 @@ mod tests {
         for (archive_ids, daemon, expected) in [
             (&[][..], running(), (Failed, "no copytool")),
             (&["ANY"], running(), (OK, "only the daemon")),
-            (&["ANY"], Service::NoSign, (OK, "only one copytool")),
+            (&["ANY"], Service::NotInUse, (OK, "only one copytool")),
             (&["ANY"], Service::Down(String::new()), (Warning, "the daemon is down")),
             (&["ANY"], unregistered, (Failed, "the daemon is not registered")),
             (&["ANY", "2"], running(), (Failed, "clients u0, u1")),

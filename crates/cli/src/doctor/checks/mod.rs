@@ -48,7 +48,7 @@ fn hsm_findings(facts: &HsmFacts, version: &Result<String, Unreadable>) -> Vec<F
 /// Returns whether anything shows that the site uses HSM. On other sites, a stopped HSM coordinator is not a
 /// failure.
 fn uses_hsm(facts: &HsmFacts) -> bool {
-    facts.is_requested || !matches!(facts.daemon, Service::NoSign) || lustre::is_hsm_configured(facts)
+    facts.is_requested || !matches!(facts.daemon, Service::NotInUse) || lustre::is_hsm_configured(facts)
 }
 
 #[cfg(not(feature = "ha"))]
@@ -94,7 +94,7 @@ mod tests {
         HsmFacts {
             is_requested: false,
             fsname: Some("fs".into()),
-            daemon: Service::NoSign,
+            daemon: Service::NotInUse,
             standby: None,
             mdts: Ok(Mdts { local: parse_parameters(parameters), ..Mdts::default() }),
             mgs_logs: Err(Unreadable::NotRootOnMgs),
@@ -111,7 +111,7 @@ mod tests {
         assert_findings(&unused, Check::Hsm, &[(Status::NotChecked, "if the site uses HSM")]);
         for facts in [
             HsmFacts { is_requested: true, ..stopped() },
-            HsmFacts { daemon: Service::OutOfReach("on hsm1".into()), ..stopped() },
+            HsmFacts { daemon: Service::CannotQuery("on hsm1".into()), ..stopped() },
         ] {
             assert_findings(&findings(facts), Check::HsmControl, &[(Status::Failed, "stopped")]);
         }

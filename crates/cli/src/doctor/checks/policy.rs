@@ -1,6 +1,6 @@
 //! Checks a policy engine and its alerts.
 
-use coordinatool_policy_core::alerts::Severity;
+use coordinatool_base::alert::Severity;
 use coordinatool_policy_core::status::Status as PolicyStatus;
 
 use super::alerts::alert_findings;
@@ -16,9 +16,9 @@ pub(super) fn findings(engine: &Service<PolicyStatus>) -> Vec<Finding> {
             "start the engine, because unread changelog records fill the MDTs, and read \
              `journalctl -u 'coordinatool-policy*'`",
         )],
-        Service::OutOfReach(reason) => vec![check.not_checked(reason, "run `ctool doctor` as root")],
+        Service::CannotQuery(reason) => vec![check.not_checked(reason, "run `ctool doctor` as root")],
         // The engine is optional, so its absence must not fail `--strict`.
-        Service::NoSign => Vec::new(),
+        Service::NotInUse => Vec::new(),
     }
 }
 
@@ -36,12 +36,12 @@ fn running(status: &PolicyStatus) -> Vec<Finding> {
     } else {
         check.ok(status.describe_headline())
     };
-    let alerts = status.alerts.iter().map(|alert| {
-        let status = if alert.severity == Severity::Error { Status::Failed } else { Status::Warning };
+    let alerts = status.alerts.iter().map(|alert| &alert.common).map(|alert| {
+        let status = if alert.severity == Severity::Critical { Status::Failed } else { Status::Warning };
         let fix = format!("see `{}` in docs/policy/alerts.md", alert.kind);
-        Check::PolicyAlerts.finding(status, &alert.message, fix)
+        Check::PolicyAlerts.finding(status, &alert.text, fix)
     });
-    let mut findings = vec![engine.about(&status.engine.fsname)];
+    let mut findings = vec![engine.with_subject(&status.engine.fsname)];
     findings.extend(alert_findings(Check::PolicyAlerts, alerts.collect(), "ctool policy status"));
     findings
 }

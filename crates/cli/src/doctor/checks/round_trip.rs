@@ -11,10 +11,12 @@ use crate::doctor::round_trip::Outcome;
 const FIND_ERROR: &str = "find the mover's error with `ctool request history`, then read that mover's log";
 
 pub(in crate::doctor) fn findings(outcome: &Outcome) -> Vec<Finding> {
-    let mut findings = vec![steps(outcome)];
+    let mut findings = vec![finding_of_steps(outcome)];
     let path = outcome.path.display();
     match &outcome.leftovers {
-        Some(leftovers) => findings.extend(leftovers.iter().map(|leftover| of_leftover(leftover, outcome))),
+        Some(leftovers) => {
+            findings.extend(leftovers.iter().map(|leftover| finding_of_leftover(leftover, outcome)))
+        }
         None => findings.push(Check::Cleanup.warning(
             "the cleanup has not finished; if Lustre is blocking it, it continues in the background",
             format!("if {path} still exists later, run `lfs hsm_remove` on it and delete it"),
@@ -24,10 +26,10 @@ pub(in crate::doctor) fn findings(outcome: &Outcome) -> Vec<Finding> {
 }
 
 /// Returns the finding about the steps of a round trip, without its cleanup. An error belongs to
-/// `outcome.step`, the last step that was started.
-fn steps(outcome: &Outcome) -> Finding {
+/// `outcome.last_step`, the last step that was started.
+fn finding_of_steps(outcome: &Outcome) -> Finding {
     let check = Check::RoundTrip;
-    let operation = outcome.step.operation();
+    let operation = outcome.last_step.operation();
     match &outcome.result {
         Ok(archive_id) => check.ok(format!(
             "archived, released, restored, compared and removed a scratch file in {} (archive id \
@@ -40,7 +42,7 @@ fn steps(outcome: &Outcome) -> Finding {
             check.not_checked(format!("interrupted while trying to {operation}"), "run the round trip again")
         }
         // `hsm_action_permission` (mdt/mdt_hsm_cdt_client.c): by default, users may only request restores.
-        Err(StepError::Rejected(libc::EPERM)) if outcome.step == Step::Archive => check.not_checked(
+        Err(StepError::Rejected(libc::EPERM)) if outcome.last_step == Step::Archive => check.not_checked(
             "the MDT does not allow this user to archive files",
             "run the round trip as root, or add ARCHIVE and REMOVE to mdt.*.hsm.user_request_mask",
         ),
@@ -82,7 +84,7 @@ fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str)
 }
 
 /// Returns a warning about a scratch file or an archive copy that the cleanup may have left behind.
-fn of_leftover(leftover: &Leftover, outcome: &Outcome) -> Finding {
+fn finding_of_leftover(leftover: &Leftover, outcome: &Outcome) -> Finding {
     let check = Check::Cleanup;
     match leftover {
         Leftover::File(cause) => check.warning(
@@ -128,7 +130,7 @@ mod tests {
         let elapsed = Duration::from_secs(5);
         Outcome {
             path: "/mnt/d/f".into(),
-            step,
+            last_step: step,
             result,
             elapsed,
             interrupted: false,

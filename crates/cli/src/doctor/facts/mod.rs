@@ -16,7 +16,7 @@ use coordinatool_hsm_api::{Failover, Status as DaemonStatus};
 use coordinatool_lustre::mount::client_mount_points;
 use coordinatool_policy_core::status::Status as PolicyStatus;
 use coordinatool_tls::mover::files::certificates;
-use coordinatool_tls::mover::{Asking, Credentials};
+use coordinatool_tls::mover::{Credentials, PskChoice};
 use coordinatool_tls::pki::peer::Facts as CertificateFacts;
 
 use self::imperative_recovery::RecoveryState;
@@ -112,7 +112,8 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
 
     // The file system is that of `--fs` or of a given path. Otherwise the HSM facts may reveal it.
     let mut mount = None;
-    let mut fsname = options.daemon.place.fs.clone();
+    let local_daemon = &options.daemon.place;
+    let mut fsname = local_daemon.fs.clone();
     if let Some(path) = options.mount.as_ref().or(options.round_trip.as_ref()) {
         let probed = probe_mount(path, options).await;
         fsname = file_system_of(&probed, fsname, &mounts)?;
@@ -127,11 +128,12 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         fsname = facts.fsname.clone();
         hsm = Some(facts);
 
-        let destinations = which_daemon::destinations(&options.daemon.place);
+        let destinations = which_daemon::destinations(local_daemon);
         buckets = buckets::test_all(&destinations, fsname.as_deref(), options.probe_timeout).await;
         policy_engines = services::policy_engines(options, fsname.as_deref()).await;
     }
 
+    // Without a given path, probe the file system's mount on this host, if it has one.
     if mount.is_none()
         && let Some(path) = fsname.and_then(|fsname| mounts.get(&fsname))
     {
@@ -145,13 +147,9 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         imperative_recovery = lctl.imperative_recovery().await;
     }
 
-    // Each of the two services is optional, but the host of `--server` must run one of them.
     if let (Some(server), Some(hsm), Some(manager)) = (&options.daemon.remote.server, &mut hsm, &mut manager)
-        && matches!((&hsm.daemon, &*manager), (Service::NoSign, Service::NoSign))
     {
-        let cause = format!("neither a daemon nor an HA manager accepts API connections at {server}");
-        hsm.daemon = Service::Down(cause.clone());
-        *manager = Service::Down(cause);
+        mark_down_if_neither_runs(server, &mut hsm.daemon, manager);
     }
 
     Ok(Facts {
@@ -165,6 +163,19 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         imperative_recovery,
         certificates: read_certificates(options, &settings),
     })
+}
+
+/// Each of the two services is optional, but the host of `--server` must run one of them.
+fn mark_down_if_neither_runs(
+    server: &str,
+    daemon: &mut Service<DaemonStatus>,
+    manager: &mut Service<ManagerStatus>,
+) {
+    if matches!(daemon, Service::NotInUse) && matches!(manager, Service::NotInUse) {
+        let cause = format!("neither a daemon nor an HA manager accepts API connections at {server}");
+        *daemon = Service::Down(cause.clone());
+        *manager = Service::Down(cause);
+    }
 }
 
 /// Returns the file system of a probed path, or else `given`, the value of `--fs`. Fails if the two differ.
@@ -209,6 +220,7 @@ async fn gather_hsm(
         }
     }
 
+    // Without a file system, neither the MDTs' parameters nor the logs of the MGS can be read.
     let (mdts, mgs_logs) = match (&fsname, devices) {
         (Some(fsname), Ok(devices)) => (lctl.mdts(fsname, &devices).await, lctl.mgs_logs(fsname).await),
         (None, Ok(devices)) if devices.is_empty() => {
@@ -218,6 +230,7 @@ async fn gather_hsm(
         (_, Err(reason)) => (Err(reason.clone()), Err(reason)),
     };
 
+    // This function does not run with `--only ha`, so `--only` means `--only hsm`.
     let is_requested = options.only.is_some() || options.round_trip.is_some();
     Ok(HsmFacts {
         is_requested,
@@ -269,9 +282,10 @@ fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certif
         }),
     }
 
+    // `PskChoice` has no effect on a configuration with certificates.
     if options.includes(Part::Hsm)
         && let Ok(Some(Credentials::Certificate { authority, certificate, .. })) =
-            settings.security.credentials(Asking::Anybody)
+            settings.security.credentials(PskChoice::Anybody)
     {
         paths.extend([authority, certificate]);
     }

@@ -22,7 +22,7 @@ use crate::options::common::DaemonOptions;
 use crate::options::doctor::DoctorOptions;
 use crate::output::status::StandbyStatus;
 use crate::policy_engines;
-use crate::settings::{Settings, System};
+use crate::settings::{HostEnvironment, Settings};
 use crate::status::is_not_served;
 
 const HA_SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
@@ -43,13 +43,13 @@ pub(in crate::doctor) enum Service<T> {
     Down(String),
     /// The site uses the service, but it cannot be queried from this host or by this user. The text is the
     /// reason.
-    OutOfReach(String),
+    CannotQuery(String),
     /// Nothing on this host shows that the site uses the service.
-    NoSign,
+    NotInUse,
 }
 
 pub(super) fn settings(options: &DoctorOptions) -> Result<Settings> {
-    which_daemon::settings(&options.daemon.place, &System).map_err(|error| error.message().into())
+    which_daemon::settings(&options.daemon.place, &HostEnvironment).map_err(|error| error.message().into())
 }
 
 /// Queries the daemon of `fsname`, or the only daemon on this host. Also returns a standby's status if the
@@ -59,26 +59,35 @@ pub(super) async fn daemon(
     settings: &Settings,
     fsname: Option<&str>,
 ) -> Result<(Service<DaemonStatus>, Option<StandbyStatus>)> {
-    let DaemonOptions { place, remote } = &options.daemon;
+    let DaemonOptions { place: local_daemon, remote } = &options.daemon;
     let certificate = remote.certificate.as_deref();
+
+    // With `--server` and without `--only`, a host that does not offer this API may be the HA manager's host,
+    // so that is no failure yet.
     if let Some(remote) = remote.open(HSM_PORT)? {
-        // With `--server` and without `--only`, a host that does not offer this API may be the HA manager's
-        // host, so that is no failure yet.
-        return Ok(
-            query_daemon(&Api::hsm(None, Some(remote), None), no_sign_if_optional(options), options).await
-        );
+        let if_not_served = not_in_use_if_optional(options);
+        return Ok(query_daemon(&Api::hsm(None, Some(remote), None), if_not_served, options).await);
     }
 
-    let socket = place.socket.clone().map_or_else(|| find_daemon(settings, fsname), Ok);
-    Ok(match (socket, which_daemon::listed_api(place, certificate)) {
+    let socket = local_daemon.socket.clone().map_or_else(|| find_local_socket(settings, fsname), Ok);
+    let configured_hosts = which_daemon::api_of_configured_hosts(local_daemon, certificate);
+    Ok(match (socket, configured_hosts) {
+        // A daemon that has a socket here must offer the API.
         (Ok(socket), _) => {
-            query_daemon(&which_daemon::api_at(socket, place, certificate), None, options).await
+            let if_not_served = None;
+            query_daemon(
+                &which_daemon::api_of_socket_and_peers(socket, local_daemon, certificate),
+                if_not_served,
+                options,
+            )
+            .await
         }
-        // The listed hosts need not offer their API. If they do not, the daemon stays out of reach.
-        (Err(service @ Service::OutOfReach(_)), Some(api)) => {
-            query_daemon(&api, Some(service), options).await
+        // The configured hosts need not offer their API. If they do not, the result of the local search
+        // stays.
+        (Err(local_result @ Service::CannotQuery(_)), Some(api)) => {
+            query_daemon(&api, Some(local_result), options).await
         }
-        (Err(service), _) => (service, None),
+        (Err(local_result), _) => (local_result, None),
     })
 }
 
@@ -100,7 +109,7 @@ async fn query_daemon(
     let service = query(status, if_not_served, options).await;
 
     match standby {
-        Some(standby) => (Service::OutOfReach(standby.queue_unavailable.clone()), Some(standby)),
+        Some(standby) => (Service::CannotQuery(standby.queue_unavailable.clone()), Some(standby)),
         None => (service, None),
     }
 }
@@ -108,11 +117,11 @@ async fn query_daemon(
 /// Returns the socket of the local daemon, or the state of a daemon that has no socket here. With several
 /// daemons on this host, `fsname` must select one. A socket that `api_socket` names is returned even if it
 /// does not exist, unless the daemon is configured to run on another host.
-fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Service<DaemonStatus>> {
+fn find_local_socket(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Service<DaemonStatus>> {
     if let Some(socket) = &settings.api_socket {
         if socket.eq_ignore_ascii_case("none") {
             let reason = "the configuration disables its API (`api_socket none`)";
-            return Err(Service::OutOfReach(reason.to_owned()));
+            return Err(Service::CannotQuery(reason.to_owned()));
         }
         // The daemon and its movers often share one configuration file, so `api_socket` does not imply a
         // local daemon.
@@ -121,27 +130,29 @@ fn find_daemon(settings: &Settings, fsname: Option<&str>) -> Result<PathBuf, Ser
         }
     }
 
+    // A directory that cannot be listed must not look like one without sockets.
     if Path::new(DIRECTORY).read_dir().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
-        return Err(Service::OutOfReach(format!("this user may not list {DIRECTORY}")));
+        return Err(Service::CannotQuery(format!("this user may not list {DIRECTORY}")));
     }
 
-    let all = sockets(Path::new(DIRECTORY), HSM_PREFIX);
+    let all_sockets = sockets(Path::new(DIRECTORY), HSM_PREFIX);
     let matching: Vec<_> =
-        all.iter().filter(|socket| fsname.is_none_or(|name| name == socket.fsname)).collect();
+        all_sockets.iter().filter(|socket| fsname.is_none_or(|name| name == socket.fsname)).collect();
     match matching.as_slice() {
         [socket] => Ok(socket.path.clone()),
-        [] => Err(daemon_without_socket(settings, all.len())),
-        _ => Err(Service::OutOfReach(
+        [] => Err(daemon_without_socket(settings, all_sockets.len())),
+        _ => Err(Service::CannotQuery(
             "this host runs several daemons, and none was chosen with --fs".to_owned(),
         )),
     }
 }
 
-/// Infers the state of a daemon from systemd and the configuration. `other_sockets` is the number of daemons
-/// of other file systems on this host.
-fn daemon_without_socket(settings: &Settings, other_sockets: usize) -> Service<DaemonStatus> {
+/// Infers the state of a daemon from systemd and the configuration. `other_daemon_count` is the number of
+/// daemons of other file systems on this host.
+fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Service<DaemonStatus> {
     let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
-    if units.len() > other_sockets {
+    // Each daemon of another file system accounts for one unit. A further unit should have a socket too.
+    if units.len() > other_daemon_count {
         return Service::Down(format!(
             "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",
             units.join(", ")
@@ -150,19 +161,21 @@ fn daemon_without_socket(settings: &Settings, other_sockets: usize) -> Service<D
 
     let host = &settings.host;
     if is_configured_elsewhere(settings) {
-        return Service::OutOfReach(format!("the daemon is configured to run on {host}"));
+        return Service::CannotQuery(format!("the daemon is configured to run on {host}"));
     }
-    if settings.server_set && other_sockets == 0 {
+    // The configuration names this host. If another daemon runs here, it may be meant for that one.
+    if settings.server_set && other_daemon_count == 0 {
         return Service::Down(format!(
             "the daemon is configured to run on this host ({host}), but its socket is not in {DIRECTORY}"
         ));
     }
 
+    // A mover shows that the site has a daemon somewhere.
     let movers = enabled_units(|name| name.starts_with("coordinatool-") && name.contains("-mover@"));
     if !movers.is_empty() {
-        return Service::OutOfReach("this host runs a mover, but no daemon for the file system".to_owned());
+        return Service::CannotQuery("this host runs a mover, but no daemon for the file system".to_owned());
     }
-    Service::NoSign
+    Service::NotInUse
 }
 
 fn is_configured_elsewhere(settings: &Settings) -> bool {
@@ -185,11 +198,11 @@ pub(super) async fn manager(options: &DoctorOptions) -> Result<Service<ManagerSt
         || Path::new(HA_CONFIG).exists()
         || options.only.is_some()
     {
-        return Ok(Service::OutOfReach("no HA manager runs on this host".to_owned()));
+        return Ok(Service::CannotQuery("no HA manager runs on this host".to_owned()));
     } else {
-        return Ok(Service::NoSign);
+        return Ok(Service::NotInUse);
     };
-    Ok(query(api.get("/api/v1/ha/status"), no_sign_if_optional(options), options).await)
+    Ok(query(api.get("/api/v1/ha/status"), not_in_use_if_optional(options), options).await)
 }
 
 /// Queries the policy engine of `fsname`, or all engines on this host.
@@ -208,9 +221,9 @@ pub(super) async fn policy_engines(
 }
 
 /// `--server` names a host without saying which of the two services it runs.
-fn no_sign_if_optional<T>(options: &DoctorOptions) -> Option<Service<T>> {
+fn not_in_use_if_optional<T>(options: &DoctorOptions) -> Option<Service<T>> {
     if options.daemon.remote.server.is_some() && options.only.is_none() {
-        Some(Service::NoSign)
+        Some(Service::NotInUse)
     } else {
         None
     }
@@ -238,10 +251,10 @@ async fn query<T>(
 fn unavailable<T>(error: ApiError) -> Service<T> {
     match error {
         ApiError::Forbidden { socket, .. } => {
-            Service::OutOfReach(format!("this user may not connect to {}", socket.display()))
+            Service::CannotQuery(format!("this user may not connect to {}", socket.display()))
         }
         error @ ApiError::Refused { status: StatusCode::FORBIDDEN, .. } => {
-            Service::OutOfReach(format!("access was denied: {error}"))
+            Service::CannotQuery(format!("access was denied: {error}"))
         }
         ApiError::NoManager { socket, why } => {
             Service::Down(format!("cannot connect to {}: {why}", socket.display()))

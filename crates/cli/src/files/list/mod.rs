@@ -75,29 +75,30 @@ pub(super) fn may_exist(path: &Path) -> bool {
         .is_err_and(|error| matches!(error.kind(), NotFound | NotADirectory | InvalidFilename))
 }
 
-/// Returns all regular files below a directory. Calls `failed` for each directory that cannot be read. Skips
-/// symbolic links and the daemon's `.coordinatool` directory.
-pub fn below(directory: &Path, failed: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<NamedPath> {
+/// Returns all regular files below a directory. Calls `on_error` for each directory that cannot be read.
+/// Skips symbolic links and the daemon's `.coordinatool` directory.
+pub fn below(directory: &Path, on_error: &mut dyn FnMut(PathBuf, io::Error)) -> Vec<NamedPath> {
     let mut found = Vec::new();
-    let mut unread = vec![directory.to_owned()];
-    while let Some(directory) = unread.pop() {
+    let mut directories_to_read = vec![directory.to_owned()];
+    while let Some(directory) = directories_to_read.pop() {
         let entries = match std::fs::read_dir(&directory) {
             Ok(entries) => entries,
             Err(error) => {
-                failed(directory, error);
+                on_error(directory, error);
                 continue;
             }
         };
 
         for entry in entries {
             match entry.and_then(|entry| Ok((entry.path(), entry.file_type()?))) {
-                // The daemon's claim files are not user data.
+                // `.coordinatool` has the daemon's lock files, which are not user data.
                 Ok((path, _)) if path.ends_with(GUARD_DIRECTORY) => {}
-                Ok((path, kind)) if kind.is_dir() => unread.push(path),
+                Ok((path, kind)) if kind.is_dir() => directories_to_read.push(path),
+                // `listed` marks a path that the user has not typed as an argument.
                 Ok((path, kind)) if kind.is_file() => found.push(NamedPath { path, listed: true }),
                 // Skip symbolic links: the target is either outside the tree or is found anyway.
                 Ok(_) => {}
-                Err(error) => failed(directory.clone(), error),
+                Err(error) => on_error(directory.clone(), error),
             }
         }
     }

@@ -109,23 +109,24 @@ fn lines<'a>(content: &'a [u8], exists: Exists<'_>) -> Vec<Line<'a>> {
     let texts = content.split(|byte| *byte == b'\n').flat_map(|text| split_at_carriage_returns(text, exists));
 
     let mut lines: Vec<Line<'a>> = Vec::new();
-    let mut table = None;
+    let mut current_table = None;
     for (number, text) in (1..).zip(texts).filter(|(_, text)| !text.is_empty()) {
-        // A list with one column has only a title. An existing file is never a header, whatever its name.
-        let new_table = Table::of_header(without_windows_marks(text));
-        let looks_like_header = new_table.is_some() || (lines.is_empty() && is_column_title(text));
+        // A header names the columns of the rows below it. A list with one column may start with just that
+        // column's title, and has no `Table`. An existing file is never a header, whatever its name.
+        let table_of_header = Table::of_header(without_windows_marks(text));
+        let looks_like_header = table_of_header.is_some() || (lines.is_empty() && is_column_title(text));
         if !looks_like_header || names_file(text, exists) {
-            lines.push(Line { number, text, role: table.map_or(Role::Name, Role::Row) });
+            lines.push(Line { number, text, role: current_table.map_or(Role::Name, Role::Row) });
             continue;
         }
 
         // The lines before the first header may be the title of the table.
-        if table.is_none() {
+        if current_table.is_none() {
             for line in lines.iter_mut().rev().take_while(|line| matches!(line.role, Role::Name)) {
                 line.role = Role::AboveTable;
             }
         }
-        table = new_table;
+        current_table = table_of_header;
         lines.push(Line { number, text, role: Role::Header });
     }
     lines
@@ -150,58 +151,66 @@ fn path_entry(name: &[u8]) -> Entry {
 
 impl Line<'_> {
     /// Interprets the line. Returns `None` if it is blank.
+    ///
+    /// A list may come from a spreadsheet, or from `lfs` or Robinhood, so the name may be quoted, padded or
+    /// surrounded by other text. The first spelling that names an existing file is used.
     fn entry(&self, exists: Exists<'_>) -> Option<Entry> {
-        let table = match self.role {
+        let current_table = match self.role {
             Role::Header => return Some(Entry::Comment),
+            // Most lines need no cleaning up, and so no lookup in the file system.
             Role::Name if is_plain(self.text) => return Some(path_entry(self.text)),
             Role::Name | Role::AboveTable => None,
-            Role::Row(table) => Some(table),
+            Role::Row(current_table) => Some(current_table),
         };
 
         // The name may be only a part of the line: a cell of a table, or the path in another program's
         // output.
         let unmarked = without_windows_marks(self.text);
-        let bare = trimmed(unmarked);
-        let is_comment =
-            (bare.starts_with(b"#") && !starts_with_cell_error(bare)) || is_robinhood_remark(bare);
-        let part = match table {
-            Some(table) if !is_comment => table.file_cell(unmarked),
+        let trimmed_line = trimmed(unmarked);
+        // A spreadsheet's errors, such as `#N/A`, also start with `#`, but stand for a missing name.
+        let is_comment = (trimmed_line.starts_with(b"#") && !starts_with_cell_error(trimmed_line))
+            || is_robinhood_remark(trimmed_line);
+        let name_part = match current_table {
+            Some(current_table) if !is_comment => current_table.file_cell(unmarked),
             _ => lfs_path(unmarked).or_else(|| robinhood_path(unmarked)),
         };
 
         // An existing file wins, even if its name looks like a comment, a blank line or a FID.
-        let spellings = self.spellings(part);
+        let spellings = self.spellings(name_part);
         if let Some(name) = spellings.iter().find(|name| exists(as_path(name))) {
             return Some(path_entry(name));
         }
 
-        if bare.is_empty() || table.is_some_and(|table| table.is_empty_row(bare)) {
+        // No spelling names a file, so the form of the line decides what it is.
+        if trimmed_line.is_empty()
+            || current_table.is_some_and(|current_table| current_table.is_empty_row(trimmed_line))
+        {
             return None;
         }
         if is_comment {
             return Some(Entry::Comment);
         }
-        let cleanest = spellings.last()?;
-        if let Some(fid) = as_fid(cleanest) {
+        let cleanest_spelling = spellings.last()?;
+        if let Some(fid) = as_fid(cleanest_spelling) {
             return Some(Entry::Fid(fid));
         }
 
         // Without a visible mistake in the line, the file is simply missing, which the caller reports.
-        Some(match self.mistake(part, cleanest, exists) {
+        Some(match self.likely_mistake(name_part, cleanest_spelling, exists) {
             Some(cause) => Entry::Refused {
                 line: self.number,
-                text: as_path(bare).to_owned(),
+                text: as_path(trimmed_line).to_owned(),
                 cause: format!("no such file: {cause}"),
             },
-            None => path_entry(cleanest),
+            None => path_entry(cleanest_spelling),
         })
     }
 
-    /// Returns the names that the line may stand for, from the most literal to the most cleaned up. `part` is
-    /// the part of the line that should be the name.
-    fn spellings(&self, part: Option<&[u8]>) -> Vec<Vec<u8>> {
+    /// Returns the names that the line may stand for, from the most literal to the most cleaned up.
+    /// `name_part` is the part of the line that should be the name.
+    fn spellings(&self, name_part: Option<&[u8]>) -> Vec<Vec<u8>> {
         let mut spellings = vec![self.text.to_vec()];
-        for name in std::iter::once(without_windows_marks(self.text)).chain(part) {
+        for name in std::iter::once(without_windows_marks(self.text)).chain(name_part) {
             // Tables pad a cell on the left, so blanks on the right are more likely to belong to the name.
             spellings.extend([name, name.trim_ascii_start(), trimmed(name)].map(<[u8]>::to_vec));
             spellings.extend(unquoted(trimmed(name)));
@@ -212,15 +221,20 @@ impl Line<'_> {
     }
 
     /// Returns the likely reason why the line names no existing file.
-    fn mistake(&self, part: Option<&[u8]>, cleanest: &[u8], exists: Exists<'_>) -> Option<String> {
+    fn likely_mistake(
+        &self,
+        name_part: Option<&[u8]>,
+        cleanest_spelling: &[u8],
+        exists: Exists<'_>,
+    ) -> Option<String> {
         match self.role {
-            Role::Row(_) if part.is_none_or(|cell| trimmed(cell).is_empty()) => {
+            Role::Row(_) if name_part.is_none_or(|cell| trimmed(cell).is_empty()) => {
                 Some("the row has no path in the column that the table's header names".to_owned())
             }
             Role::AboveTable => {
                 Some("the line is above the header of a table; remove it, or begin it with `#`".to_owned())
             }
-            _ => hints::cause(cleanest, exists),
+            _ => hints::cause(cleanest_spelling, exists),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads `<constraints>`, and expands resource sets into pairs (`pcmk_sched_ordering.c` and
 //! `pcmk_sched_colocation.c`, Pacemaker 3.0).
 
-use super::super::cluster::{Colocation, Order};
+use super::super::cluster::{Colocation, OrderConstraint};
 use super::super::element::Element;
 use super::super::error::Rejection;
 use super::super::values;
@@ -11,19 +11,19 @@ use super::{Reader, entries};
 const MAX_PAIRS: usize = 200_000;
 
 /// A `<resource_set>`, or one side of a constraint without sets.
-pub(super) struct Set<'a> {
+pub(super) struct ResourceSet<'a> {
     pub element: &'a Element,
     pub members: Vec<&'a str>,
     is_sequential: bool,
 }
 
-impl<'a> Set<'a> {
+impl<'a> ResourceSet<'a> {
     /// Returns the action that an order constraint applies to.
     fn action(&self) -> &'a str {
-        self.element.get("action").unwrap_or("start")
+        self.element.read("action").unwrap_or("start")
     }
     /// Returns the members that are constrained when another set is linked to the start of this set.
-    fn head(&self) -> &[&'a str] {
+    fn first_members(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.first_chunk::<1>().map_or(&[], |first| first)
         } else {
@@ -32,7 +32,7 @@ impl<'a> Set<'a> {
     }
 
     /// Returns the members that are constrained when another set is linked to the end of this set.
-    fn tail(&self) -> &[&'a str] {
+    fn last_members(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.last_chunk::<1>().map_or(&[], |last| last)
         } else {
@@ -41,26 +41,33 @@ impl<'a> Set<'a> {
     }
 }
 
+/// One side of an order constraint: an action, such as `start`, of some resources.
+struct OrderSide<'s, 'a> {
+    action: &'a str,
+    resources: &'s [&'a str],
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OrderKind {
     Mandatory,
     Optional,
+    /// The actions must not run at the same time, but may run in any order.
     Serialize,
 }
 
 pub(super) fn score(element: &Element) -> Result<Option<i64>, Rejection> {
-    let Some(text) = element.get("score") else { return Ok(None) };
+    let Some(text) = element.read("score") else { return Ok(None) };
     values::score(text).map(Some).ok_or_else(|| Rejection::InvalidScore(text.to_owned()))
 }
 
-fn flag(element: &Element, name: &'static str) -> Result<Option<bool>, Rejection> {
-    let Some(text) = element.get(name) else { return Ok(None) };
+fn read_boolean(element: &Element, name: &'static str) -> Result<Option<bool>, Rejection> {
+    let Some(text) = element.read(name) else { return Ok(None) };
     values::boolean(text).map(Some).ok_or_else(|| Rejection::NotBoolean { name, value: text.to_owned() })
 }
 
 fn order_kind(element: &Element) -> Result<Option<OrderKind>, Rejection> {
     // `kind` replaced `score`, where 0 meant optional.
-    match (element.get("kind"), score(element)?) {
+    match (element.read("kind"), score(element)?) {
         (None, None) => Ok(None),
         (Some("Optional"), _) | (None, Some(0)) => Ok(Some(OrderKind::Optional)),
         (Some("Mandatory"), _) | (None, Some(_)) => Ok(Some(OrderKind::Mandatory)),
@@ -69,8 +76,8 @@ fn order_kind(element: &Element) -> Result<Option<OrderKind>, Rejection> {
     }
 }
 
-fn check_started(element: &Element, attribute: &str) -> Result<(), Rejection> {
-    match element.get(attribute) {
+fn require_started_role(element: &Element, attribute: &str) -> Result<(), Rejection> {
+    match element.read(attribute) {
         None | Some("Started") => Ok(()),
         Some(role) => Err(Rejection::Role(role.to_owned())),
     }
@@ -81,9 +88,13 @@ impl<'a> Reader<'a> {
         let names = ["rsc_location", "rsc_order", "rsc_colocation", "rsc_ticket"];
         for constraint in entries(configuration, "constraints", &names) {
             let (result, fix) = match constraint.name.as_str() {
-                "rsc_location" => (self.location(constraint), "set `home_host` and `failover_hosts` by hand"),
-                "rsc_order" => (self.order(constraint), "set `dependents` or `after` by hand"),
-                "rsc_colocation" => (self.colocation(constraint), "set `dependents` or `apart_from` by hand"),
+                "rsc_location" => {
+                    (self.read_location(constraint), "set `home_host` and `failover_hosts` by hand")
+                }
+                "rsc_order" => (self.read_order(constraint), "set `dependents` or `after` by hand"),
+                "rsc_colocation" => {
+                    (self.read_colocation(constraint), "set `dependents` or `apart_from` by hand")
+                }
                 _ => (
                     Err(Rejection::Ticket),
                     "keep its resources out of the configuration if another site can run them",
@@ -100,29 +111,37 @@ impl<'a> Reader<'a> {
         self.references.get(id).cloned().ok_or_else(|| Rejection::UnknownResource(id.to_owned()))
     }
 
-    pub(super) fn sets(&mut self, constraint: &'a Element) -> Result<Vec<Set<'a>>, Rejection> {
+    pub(super) fn read_sets(&mut self, constraint: &'a Element) -> Result<Vec<ResourceSet<'a>>, Rejection> {
         let mut sets = Vec::new();
-        for element in constraint.children(&["resource_set"]) {
+        for element in constraint.read_children(&["resource_set"]) {
             let Some(element) = self.resolve(element) else { continue };
             let mut members = Vec::new();
-            for member in element.children(&["resource_ref"]) {
+            for member in element.read_children(&["resource_ref"]) {
                 members.extend(self.referenced(member.id())?);
             }
             // Ignore `require-all`: the imported constraint always requires all members, which is stricter
             // than requiring one.
-            flag(element, "require-all")?;
-            sets.push(Set { element, members, is_sequential: flag(element, "sequential")?.unwrap_or(true) });
+            read_boolean(element, "require-all")?;
+            sets.push(ResourceSet {
+                element,
+                members,
+                is_sequential: read_boolean(element, "sequential")?.unwrap_or(true),
+            });
         }
         Ok(sets)
     }
 
     /// Returns the resources on one side of a constraint without sets.
-    fn side(&self, constraint: &Element, attribute: &'static str) -> Result<Vec<&'a str>, Rejection> {
-        self.referenced(constraint.get(attribute).ok_or(Rejection::MissingAttribute(attribute))?)
+    fn resources_named_by(
+        &self,
+        constraint: &Element,
+        attribute: &'static str,
+    ) -> Result<Vec<&'a str>, Rejection> {
+        self.referenced(constraint.read(attribute).ok_or(Rejection::MissingAttribute(attribute))?)
     }
 
     /// Combines each resource on the left with each on the right.
-    fn product(&self, left: &[&'a str], right: &[&'a str]) -> Result<Vec<(&'a str, &'a str)>, Rejection> {
+    fn all_pairs(&self, left: &[&'a str], right: &[&'a str]) -> Result<Vec<(&'a str, &'a str)>, Rejection> {
         let stored = self.cluster.orders.len() + self.cluster.colocations.len();
         if left.len().saturating_mul(right.len()).saturating_add(stored) > MAX_PAIRS {
             return Err(Rejection::TooManyPairs(MAX_PAIRS));
@@ -132,19 +151,21 @@ impl<'a> Reader<'a> {
 
     /// Reads an order constraint, between two resources or with resource sets, and adds its pairs to the
     /// cluster. Pairs that were added before a rejection stay.
-    fn order(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
+    fn read_order(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         let kind = order_kind(constraint)?.unwrap_or(OrderKind::Mandatory);
         // `require-all` is only validated. The imported order always requires all members, which is stricter
         // than requiring one.
-        flag(constraint, "require-all")?;
+        read_boolean(constraint, "require-all")?;
 
-        let sets = self.sets(constraint)?;
+        let sets = self.read_sets(constraint)?;
         if sets.is_empty() {
-            let first = self.side(constraint, "first")?;
-            let then = self.side(constraint, "then")?;
-            let first_action = constraint.get("first-action").unwrap_or("start");
-            let actions = (first_action, constraint.get("then-action").unwrap_or(first_action));
-            return self.add_orders(constraint, kind, actions, &first, &then);
+            let first = self.resources_named_by(constraint, "first")?;
+            let then = self.resources_named_by(constraint, "then")?;
+            let first_action = constraint.read("first-action").unwrap_or("start");
+            let then_action = constraint.read("then-action").unwrap_or(first_action);
+            let first = OrderSide { action: first_action, resources: &first };
+            let then = OrderSide { action: then_action, resources: &then };
+            return self.add_orders(constraint, kind, &first, &then);
         }
 
         // Inside a sequential set, each member follows the previous one.
@@ -153,34 +174,38 @@ impl<'a> Reader<'a> {
             set.element.ignore("role");
             let kind = order_kind(set.element)?.unwrap_or(kind);
             let action = set.action();
+            // `Serialize` relates the members of any set, so `add_orders` must warn that it is left out.
             if set.is_sequential || kind == OrderKind::Serialize {
                 for pair in set.members.windows(2) {
-                    self.add_orders(constraint, kind, (action, action), &pair[..1], &pair[1..])?;
+                    let first = OrderSide { action, resources: &pair[..1] };
+                    let then = OrderSide { action, resources: &pair[1..] };
+                    self.add_orders(constraint, kind, &first, &then)?;
                 }
             }
         }
 
         // Each set follows the previous set.
         for (first, then) in sets.iter().zip(&sets[1..]) {
-            self.add_orders(constraint, kind, (first.action(), then.action()), first.tail(), then.head())?;
+            let first = OrderSide { action: first.action(), resources: first.last_members() };
+            let then = OrderSide { action: then.action(), resources: then.first_members() };
+            self.add_orders(constraint, kind, &first, &then)?;
         }
 
         // Read the attribute even if the sets have produced no pair, so that it is not reported as unknown.
-        flag(constraint, "symmetrical").map(drop)
+        read_boolean(constraint, "symmetrical").map(drop)
     }
 
-    /// Orders an action of each resource in `first` before an action of each resource in `then`. `actions`
-    /// are those two actions, and must be both `start` or both `stop`. A `Serialize` order is left out with a
-    /// warning.
+    /// Orders each resource of `first` before each resource of `then`. The two actions must be both `start`
+    /// or both `stop`. A `Serialize` order is left out with a warning.
     fn add_orders(
         &mut self,
         constraint: &Element,
         kind: OrderKind,
-        actions: (&str, &str),
-        first: &[&'a str],
-        then: &[&'a str],
+        first: &OrderSide<'_, 'a>,
+        then: &OrderSide<'_, 'a>,
     ) -> Result<(), Rejection> {
-        let is_symmetrical = flag(constraint, "symmetrical")?.unwrap_or(true);
+        // A symmetrical order also applies, reversed, to the opposite actions.
+        let is_symmetrical = read_boolean(constraint, "symmetrical")?.unwrap_or(true);
         if kind == OrderKind::Serialize {
             self.report.warn(format!(
                 "constraint {} (Serialize) is not imported: its resources can start at the same time",
@@ -190,16 +215,17 @@ impl<'a> Reader<'a> {
         }
 
         // Resources stop in the reverse order of their starts, so an order of stops is stored turned around.
-        let (pairs, stops_only) = match actions {
-            ("start", "start") => (self.product(first, then)?, false),
-            ("stop", "stop") => (self.product(then, first)?, !is_symmetrical),
+        let pairs = match (first.action, then.action) {
+            ("start", "start") => self.all_pairs(first.resources, then.resources)?,
+            ("stop", "stop") => self.all_pairs(then.resources, first.resources)?,
             (first, then) => {
                 return Err(Rejection::OrderOfActions { first: first.to_owned(), then: then.to_owned() });
             }
         };
 
-        self.cluster.orders.extend(pairs.into_iter().map(|(first, then)| Order {
-            place: constraint.place(),
+        let stops_only = first.action == "stop" && !is_symmetrical;
+        self.cluster.orders.extend(pairs.into_iter().map(|(first, then)| OrderConstraint {
+            label: constraint.label(),
             first: first.to_owned(),
             then: then.to_owned(),
             is_mandatory: kind == OrderKind::Mandatory,
@@ -210,31 +236,41 @@ impl<'a> Reader<'a> {
 
     /// Reads a colocation constraint, between two resources or with resource sets, and adds its pairs to the
     /// cluster. Rejects a colocation by a node attribute other than the name, and any role but `Started`.
-    fn colocation(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
+    fn read_colocation(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
         // `influence` only decides whether a failing dependent moves its primary.
         constraint.ignore("influence");
-        if let Some(name) = constraint.get("node-attribute").filter(|name| *name != "#uname") {
+
+        // `#uname` is the name of the node. Any other attribute can have the same value on several nodes.
+        if let Some(name) = constraint.read("node-attribute")
+            && name != "#uname"
+        {
             return Err(Rejection::ColocationByAttribute(name.to_owned()));
         }
         let common_score = score(constraint)?;
 
-        let sets = self.sets(constraint)?;
+        let sets = self.read_sets(constraint)?;
         if sets.is_empty() {
-            check_started(constraint, "rsc-role")?;
-            check_started(constraint, "with-rsc-role")?;
-            let dependents = self.side(constraint, "rsc")?;
-            let primaries = self.side(constraint, "with-rsc")?;
+            require_started_role(constraint, "rsc-role")?;
+            require_started_role(constraint, "with-rsc-role")?;
+            let dependents = self.resources_named_by(constraint, "rsc")?;
+            let primaries = self.resources_named_by(constraint, "with-rsc")?;
             return self.add_colocations(constraint, common_score, &dependents, &primaries);
         }
 
-        sets.iter().try_for_each(|set| check_started(set.element, "role"))?;
+        // A set's own score applies among its members.
+        sets.iter().try_for_each(|set| require_started_role(set.element, "role"))?;
         for set in &sets {
             self.colocate_members(constraint, set, score(set.element)?.or(common_score))?;
         }
 
         // Each set is placed relative to the next set.
         for (dependents, primaries) in sets.iter().zip(&sets[1..]) {
-            self.add_colocations(constraint, common_score, dependents.head(), primaries.tail())?;
+            self.add_colocations(
+                constraint,
+                common_score,
+                dependents.first_members(),
+                primaries.last_members(),
+            )?;
         }
         Ok(())
     }
@@ -243,11 +279,11 @@ impl<'a> Reader<'a> {
     fn colocate_members(
         &mut self,
         constraint: &Element,
-        set: &Set<'a>,
+        set: &ResourceSet<'a>,
         score: Option<i64>,
     ) -> Result<(), Rejection> {
         let mut members = set.members.clone();
-        if set.element.get("ordering").is_some_and(|ordering| ordering != "group") {
+        if set.element.read("ordering").is_some_and(|ordering| ordering != "group") {
             members.reverse();
         }
         if !set.is_sequential {
@@ -270,13 +306,13 @@ impl<'a> Reader<'a> {
         primaries: &[&'a str],
     ) -> Result<(), Rejection> {
         let score = score.ok_or(Rejection::Missing("score"))?;
-        let pairs = self.product(dependents, primaries)?;
+        let pairs = self.all_pairs(dependents, primaries)?;
         if score == 0 {
             return Ok(());
         }
 
         self.cluster.colocations.extend(pairs.into_iter().map(|(resource, with)| Colocation {
-            place: constraint.place(),
+            label: constraint.label(),
             resource: resource.to_owned(),
             with: with.to_owned(),
             score,

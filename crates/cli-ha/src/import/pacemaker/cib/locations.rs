@@ -9,30 +9,31 @@ use super::Reader;
 use super::constraints::score;
 
 /// Prefixes of the constraints that `crm_resource --move` and `--ban` create.
-const MANUAL_MOVES: [&str; 3] = ["cli-ban-", "cli-prefer-", "cli-standby-"];
+const MANUAL_MOVE_ID_PREFIXES: [&str; 3] = ["cli-ban-", "cli-prefer-", "cli-standby-"];
 
 impl<'a> Reader<'a> {
     /// Reads a location constraint, and adds each of its rules to each resource that it applies to. The rules
     /// are evaluated later.
-    pub(super) fn location(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
-        let is_exclusive = match constraint.get("resource-discovery") {
+    pub(super) fn read_location(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
+        let is_exclusive = match constraint.read("resource-discovery") {
             // These need no translation, because the manager probes a resource only on the hosts of its
             // group.
             None | Some("always" | "never") => false,
+            // The resource may then run only on the nodes that such a constraint matches.
             Some("exclusive") => true,
             Some(other) => return Err(Rejection::invalid_attribute("resource-discovery", other)),
         };
-        let rules = self.rules(constraint)?;
+        let rules = self.read_rules(constraint)?;
         check_role(constraint)?;
 
-        let place = constraint.place();
-        for resource in self.located_resources(constraint)? {
+        let label = constraint.label();
+        for resource in self.constrained_resources(constraint)? {
             let locations =
-                rules.iter().map(|rule| Location { place: place.clone(), rule: rule.clone(), is_exclusive });
+                rules.iter().map(|rule| Location { label: label.clone(), rule: rule.clone(), is_exclusive });
             self.cluster.locations.entry(resource.to_owned()).or_default().extend(locations);
         }
 
-        if MANUAL_MOVES.iter().any(|prefix| constraint.id().starts_with(prefix)) {
+        if MANUAL_MOVE_ID_PREFIXES.iter().any(|prefix| constraint.id().starts_with(prefix)) {
             self.report.warn(format!(
                 "constraint {} is left over from a manual move, and is imported as permanent; to drop it, \
                  run `crm_resource --clear` and import again",
@@ -43,16 +44,16 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the rules of a location constraint. Its attribute `node` becomes a rule too.
-    fn rules(&mut self, constraint: &'a Element) -> Result<Vec<Rule>, Rejection> {
+    fn read_rules(&mut self, constraint: &'a Element) -> Result<Vec<Rule>, Rejection> {
         let mut rules = Vec::new();
-        if let Some(node) = constraint.get("node") {
+        if let Some(node) = constraint.read("node") {
             rules.push(Rule::for_node(node, score(constraint)?.ok_or(Rejection::Missing("score"))?));
         }
 
-        for rule in constraint.children(&["rule"]) {
+        for rule in constraint.read_children(&["rule"]) {
             let Some(rule) = self.resolve(rule) else { continue };
             check_role(rule)?;
-            let score = match rule.get("score-attribute") {
+            let score = match rule.read("score-attribute") {
                 Some(name) => RuleScore::Attribute(name.to_owned()),
                 None => RuleScore::Fixed(score(rule)?.ok_or(Rejection::RuleWithoutScore)?),
             };
@@ -62,13 +63,13 @@ impl<'a> Reader<'a> {
         if rules.is_empty() { Err(Rejection::NoNodeOrRule) } else { Ok(rules) }
     }
 
-    fn located_resources(&mut self, constraint: &'a Element) -> Result<Vec<&'a str>, Rejection> {
-        if let Some(id) = constraint.get("rsc") {
+    fn constrained_resources(&mut self, constraint: &'a Element) -> Result<Vec<&'a str>, Rejection> {
+        if let Some(id) = constraint.read("rsc") {
             return self.referenced(id);
         }
 
         // A leading `!` selects the resources that do not match.
-        if let Some(text) = constraint.get("rsc-pattern") {
+        if let Some(text) = constraint.read("rsc-pattern") {
             let inverted = text.strip_prefix('!');
             let pattern = values::pattern(inverted.unwrap_or(text))?;
             let mut ids = self.top_level.clone();
@@ -76,7 +77,7 @@ impl<'a> Reader<'a> {
             return Ok(ids);
         }
 
-        let sets = self.sets(constraint)?;
+        let sets = self.read_sets(constraint)?;
         if sets.is_empty() {
             return Err(Rejection::NoResource);
         }
@@ -88,7 +89,7 @@ impl<'a> Reader<'a> {
 /// Rejects roles that cannot be imported. Pacemaker applies a location for the unpromoted role to every
 /// started instance, so that role is accepted.
 fn check_role(element: &Element) -> Result<(), Rejection> {
-    match element.get("role") {
+    match element.read("role") {
         None | Some("Started" | "Unpromoted" | "Slave") => Ok(()),
         Some(role) => Err(Rejection::Role(role.to_owned())),
     }
@@ -96,7 +97,7 @@ fn check_role(element: &Element) -> Result<(), Rejection> {
 
 fn condition(rule: &Element) -> Result<Condition, Rejection> {
     let mut parts = Vec::new();
-    for part in rule.children(&["expression", "date_expression", "rule"]) {
+    for part in rule.read_children(&["expression", "date_expression", "rule"]) {
         parts.push(match part.name.as_str() {
             "expression" => expression(part)?,
             "rule" => {
@@ -111,7 +112,7 @@ fn condition(rule: &Element) -> Result<Condition, Rejection> {
         });
     }
 
-    match rule.get("boolean-op") {
+    match rule.read("boolean-op") {
         _ if parts.is_empty() => Err(Rejection::EmptyRule),
         None | Some("and") => Ok(Condition::All(parts)),
         Some("or") => Ok(Condition::Any(parts)),
@@ -122,19 +123,19 @@ fn condition(rule: &Element) -> Result<Condition, Rejection> {
 /// Translates an `<expression>` of a rule. An invalid expression is a `Rejection`. A valid one that cannot be
 /// evaluated here becomes `Condition::Unsupported`, which is reported when the rule is evaluated.
 fn expression(element: &Element) -> Result<Condition, Rejection> {
-    let attribute = element.get("attribute").ok_or(Rejection::IncompleteExpression("attribute"))?.to_owned();
-    // `get` marks an attribute as read. These two are read before the early returns, so that they are not
-    // reported as unknown.
-    let value = element.get("value");
-    let value_type = element.get("type");
-    if element.get("value-source").is_some_and(|source| source != "literal") {
-        // Mark the element and all its content as read, so that the rest of it is not also reported as
-        // unknown.
+    let attribute = element.read("attribute").ok_or(Rejection::IncompleteExpression("attribute"))?.to_owned();
+
+    // An attribute that is never read is reported as unsupported, so read these before any early return.
+    let value = element.read("value");
+    let value_type = element.read("type");
+
+    // With another source, `value` names a parameter of the resource, in place of the value to compare with.
+    if element.read("value-source").is_some_and(|source| source != "literal") {
         element.mark_all_read();
         return Ok(Condition::Unsupported("a parameter of the resource".to_owned()));
     }
 
-    let operator = match element.get("operation").unwrap_or_default() {
+    let operator = match element.read("operation").unwrap_or_default() {
         "defined" => return Ok(Condition::Defined(attribute)),
         "not_defined" => return Ok(Condition::NotDefined(attribute)),
         other => Operator::parse(other).ok_or_else(|| Rejection::InvalidOperation(other.to_owned()))?,

@@ -29,9 +29,9 @@ struct Reader<'a> {
     report: &'a mut Report,
 }
 
-/// Reads a `<cib>` or its `<configuration>`.
+/// Reads a `<cib>` or its `<configuration>`. Each part that no step has read is then reported as an error.
 pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, InvalidInput> {
-    let configuration = match (root.name.as_str(), root.children(&["configuration"]).as_slice()) {
+    let configuration = match (root.name.as_str(), root.read_children(&["configuration"]).as_slice()) {
         ("cib", [configuration]) => *configuration,
         ("cib", _) => return Err(InvalidInput::ConfigurationCount),
         ("configuration", _) => root,
@@ -39,7 +39,7 @@ pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, Inval
     };
 
     // Mark the attributes of the root as read. They are version counters and the state of the last election.
-    root.attributes().for_each(drop);
+    root.read_attributes().for_each(drop);
 
     let mut reader = Reader {
         index: BTreeMap::new(),
@@ -48,29 +48,29 @@ pub(super) fn read(root: &Element, report: &mut Report) -> Result<Cluster, Inval
         cluster: Cluster::default(),
         report,
     };
-    configuration.index(&mut reader.index);
-    reader.configuration(configuration);
-    for status in root.children(&["status"]) {
-        reader.status(status);
+    configuration.add_to_index(&mut reader.index);
+    reader.read_configuration(configuration);
+    for status in root.read_children(&["status"]) {
+        reader.read_transient_attributes(status);
     }
 
     // A part that the reader does not know may be a restriction, so it must not be dropped silently.
     let mut unread = Vec::new();
-    root.unread(&mut unread);
+    root.list_unread(&mut unread);
     for part in unread {
-        reader.report.unknown(&part);
+        reader.report.error_unsupported(&part);
     }
     Ok(reader.cluster)
 }
 
 /// Returns the named children of all sections with this name.
 fn entries<'a>(parent: &'a Element, section: &str, names: &[&str]) -> Vec<&'a Element> {
-    parent.children(&[section]).into_iter().flat_map(|section| section.children(names)).collect()
+    parent.read_children(&[section]).into_iter().flat_map(|section| section.read_children(names)).collect()
 }
 
 impl<'a> Reader<'a> {
     /// Reads the sections in an order in which each can refer to the earlier ones.
-    fn configuration(&mut self, configuration: &'a Element) {
+    fn read_configuration(&mut self, configuration: &'a Element) {
         let resource_defaults = self.properties_and_defaults(configuration);
         for node in entries(configuration, "nodes", &["node"]) {
             self.node(node);
@@ -100,7 +100,7 @@ impl<'a> Reader<'a> {
         options::normalize_properties(&mut self.cluster.properties);
 
         let mut resource_defaults = self.merge(entries(configuration, "rsc_defaults", &["meta_attributes"]));
-        options::check_meta("resource defaults", &resource_defaults, self.report);
+        options::report_unsupported_meta("resource defaults", &resource_defaults, self.report);
         self.cluster.operation_defaults =
             self.merge(entries(configuration, "op_defaults", &["meta_attributes"]));
 
@@ -124,8 +124,8 @@ impl<'a> Reader<'a> {
                 .warn(format!("alert {}: Pacemaker's alert agents are not called; use `notify`", alert.id()));
         }
 
-        for acls in configuration.children(&["acls"]) {
-            if !acls.children(&["acl_role", "acl_target", "acl_group", "acl_user"]).is_empty() {
+        for acls in configuration.read_children(&["acls"]) {
+            if !acls.read_children(&["acl_role", "acl_target", "acl_group", "acl_user"]).is_empty() {
                 self.report
                     .warn("ACLs are not imported; access depends on the roles of certificates".to_owned());
             }
@@ -136,12 +136,12 @@ impl<'a> Reader<'a> {
     /// Reports an element as a whole.
     fn reject(&mut self, element: &Element, cause: impl Display, fix: &str) {
         element.mark_all_read();
-        self.report.error(format!("{}: {cause}; {fix}", element.place()));
+        self.report.error(format!("{}: {cause}; {fix}", element.label()));
     }
 
     /// Follows the `id-ref` of an element, if it has one.
     fn resolve(&mut self, element: &'a Element) -> Option<&'a Element> {
-        let Some(id) = element.get("id-ref") else { return Some(element) };
+        let Some(id) = element.read("id-ref") else { return Some(element) };
         let target = self.index.get(&(element.name.as_str(), id)).copied();
         let target = target.filter(|target| target.peek("id-ref").is_none());
         if target.is_none() {
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the attribute sets of an element that have this name.
     fn pairs(&mut self, parent: &'a Element, name: &str) -> Pairs {
-        self.merge(parent.children(&[name]))
+        self.merge(parent.read_children(&[name]))
     }
 
     /// Merges attribute sets. The highest score wins, then the first set (`pcmk__cmp_nvpair_blocks`,
@@ -161,10 +161,10 @@ impl<'a> Reader<'a> {
         let sets = self.sort_by_priority(sets);
 
         let mut pairs = Pairs::new();
-        for pair in sets.into_iter().flat_map(|set| set.children(&["nvpair"])) {
+        for pair in sets.into_iter().flat_map(|set| set.read_children(&["nvpair"])) {
             // A pair with an `id-ref` takes the value of another pair, and may give it its own name.
             let Some(source) = self.resolve(pair) else { continue };
-            match (pair.get("name").or(source.get("name")), source.get("value")) {
+            match (pair.read("name").or(source.read("name")), source.read("value")) {
                 (None, _) => self.reject(pair, "it has no name", "correct it in the input"),
                 // Pacemaker treats a missing value and `#default` as not set.
                 (Some(_), None | Some("#default")) => {}
@@ -181,13 +181,13 @@ impl<'a> Reader<'a> {
         let mut scored = Vec::new();
         for set in sets {
             let Some(set) = self.resolve(set) else { continue };
-            if !set.children(&["rule"]).is_empty() {
+            if !set.read_children(&["rule"]).is_empty() {
                 let cause = "its values apply only on the hosts or at the times that a rule selects, which \
                              is not supported";
                 self.reject(set, cause, "set one value by hand that is right on every host and at all times");
                 continue;
             }
-            match values::score(set.get("score").unwrap_or("0")) {
+            match values::score(set.read("score").unwrap_or("0")) {
                 Some(score) => scored.push((set, score)),
                 None => self.reject(set, "its score is invalid", "correct it in the input"),
             }
@@ -198,10 +198,10 @@ impl<'a> Reader<'a> {
     }
 
     fn node(&mut self, node: &'a Element) {
-        let Some(name) = node.get("uname").filter(|name| self.cluster.node(name).is_none()) else {
+        let Some(name) = node.read("uname").filter(|name| self.cluster.node(name).is_none()) else {
             return self.reject(node, "its name is missing or repeated", "correct it in the input");
         };
-        if let Some(kind) = node.get("type").filter(|kind| !["member", "normal"].contains(kind)) {
+        if let Some(kind) = node.read("type").filter(|kind| !["member", "normal"].contains(kind)) {
             let cause = format!("{name} is a node of type {kind}");
             return self.reject(
                 node,
@@ -212,14 +212,14 @@ impl<'a> Reader<'a> {
 
         skip_utilization(node);
         let attributes = self.pairs(node, "instance_attributes");
-        options::check_node(name, &attributes, self.report);
+        options::report_if_standby_or_maintenance(name, &attributes, self.report);
         let id = node.peek("id").map(str::to_owned);
         self.cluster.nodes.push(Node { name: name.to_owned(), id, attributes });
     }
 
     fn tag(&mut self, tag: &'a Element) {
         // A tag may also name objects that are not resources. Constraints ignore those.
-        let members = tag.children(&["obj_ref"]).into_iter().map(Element::id);
+        let members = tag.read_children(&["obj_ref"]).into_iter().map(Element::id);
         let members = members.filter(|id| self.is_resource(id)).collect();
         self.references.insert(tag.id(), members);
     }
@@ -230,36 +230,44 @@ impl<'a> Reader<'a> {
     }
 
     fn level(&self, level: &Element) -> Result<Level, Rejection> {
-        let target = match (level.get("target"), level.get("target-pattern"), level.get("target-attribute")) {
-            (Some(name), None, None) => {
-                let node = self.cluster.node(name).ok_or_else(|| Rejection::UnknownNode(name.to_owned()))?;
-                Target::Node(node.name.clone())
-            }
-            (None, Some(pattern), None) => Target::Pattern(values::pattern(pattern)?),
-            (None, None, Some(name)) => {
-                if !self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name)) {
-                    return Err(Rejection::UnknownNodeAttribute(name.to_owned()));
+        let target =
+            match (level.read("target"), level.read("target-pattern"), level.read("target-attribute")) {
+                (Some(name), None, None) => {
+                    let node =
+                        self.cluster.node(name).ok_or_else(|| Rejection::UnknownNode(name.to_owned()))?;
+                    Target::Node(node.name.clone())
                 }
-                let value = level.get("target-value").ok_or(Rejection::Missing("target-value"))?;
-                Target::Attribute { name: name.to_owned(), value: value.to_owned() }
-            }
-            _ => return Err(Rejection::TargetCount),
-        };
+                (None, Some(pattern), None) => Target::Pattern(values::pattern(pattern)?),
+                (None, None, Some(name)) => {
+                    if !self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name)) {
+                        return Err(Rejection::UnknownNodeAttribute(name.to_owned()));
+                    }
+                    let value = level.read("target-value").ok_or(Rejection::Missing("target-value"))?;
+                    Target::Attribute { name: name.to_owned(), value: value.to_owned() }
+                }
+                _ => return Err(Rejection::TargetCount),
+            };
 
-        let index = level.get("index").and_then(|index| index.parse().ok()).ok_or(Rejection::InvalidIndex)?;
-        let devices = level.get("devices").ok_or(Rejection::Missing("devices"))?;
+        let index =
+            level.read("index").and_then(|index| index.parse().ok()).ok_or(Rejection::InvalidIndex)?;
+        let devices = level.read("devices").ok_or(Rejection::Missing("devices"))?;
         Ok(Level { target, index, devices: devices.split(',').map(|id| id.trim().to_owned()).collect() })
     }
 
     /// Reads the transient node attributes, which can put a node in standby. The rest of the status section
     /// is history and is ignored.
-    fn status(&mut self, status: &Element) {
-        for node in status.children(&["node_state"]) {
+    fn read_transient_attributes(&mut self, status: &Element) {
+        for node in status.read_children(&["node_state"]) {
             let sets = entries(node, "transient_attributes", &["instance_attributes"]);
-            let pairs = sets.into_iter().flat_map(|set| set.children(&["nvpair"]));
-            let pairs = pairs.filter_map(|pair| Some((pair.get("name")?.into(), pair.get("value")?.into())));
+            let pairs = sets.into_iter().flat_map(|set| set.read_children(&["nvpair"]));
+            let pairs =
+                pairs.filter_map(|pair| Some((pair.read("name")?.into(), pair.read("value")?.into())));
             let attributes: Pairs = pairs.collect();
-            options::check_node(node.get("uname").unwrap_or(node.id()), &attributes, self.report);
+            options::report_if_standby_or_maintenance(
+                node.read("uname").unwrap_or(node.id()),
+                &attributes,
+                self.report,
+            );
             self.cluster.transient_attributes.extend(attributes.into_keys());
         }
         status.mark_all_read();
@@ -269,5 +277,5 @@ impl<'a> Reader<'a> {
 /// Ignores the utilization of an element. It has an effect only with a `placement-strategy`, which the import
 /// reports.
 fn skip_utilization(element: &Element) {
-    element.children(&["utilization"]).into_iter().for_each(Element::mark_all_read);
+    element.read_children(&["utilization"]).into_iter().for_each(Element::mark_all_read);
 }

@@ -23,7 +23,7 @@ impl<'a> Reader<'a> {
             entries(configuration, "resources", &["primitive", "group", "clone", "master", "bundle"])
         {
             self.top_level.push(element.id());
-            self.resource(element, &inherited);
+            self.read_resource(element, &inherited);
         }
         for template in templates {
             if self.references.get(template.id()).is_some_and(Vec::is_empty) {
@@ -32,40 +32,42 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn resource(&mut self, element: &'a Element, inherited: &Inherited) {
+    fn read_resource(&mut self, element: &'a Element, inherited: &Inherited) {
         let id = element.id();
         if id.is_empty() || self.references.contains_key(id) {
             return self.reject(element, "its id is missing or repeated", "correct it in the input");
         }
         self.references.insert(id, vec![id]);
         match element.name.as_str() {
-            "primitive" => self.primitive(element, inherited),
+            "primitive" => self.read_primitive(element, inherited),
             "bundle" => self.reject(element, "containers are not supported", "run it as a systemd unit"),
-            _ => self.container(element, inherited),
+            _ => self.read_group_or_clone(element, inherited),
         }
     }
 
     /// Overrides inherited settings with those of an element.
-    fn inherit(&mut self, element: &'a Element, inherited: &mut Inherited) {
+    fn override_with(&mut self, element: &'a Element, inherited: &mut Inherited) {
         skip_utilization(element);
         let meta = self.pairs(element, "meta_attributes");
-        options::check_meta(&format!("{} {}", element.name, element.id()), &meta, self.report);
+        options::report_unsupported_meta(&format!("{} {}", element.name, element.id()), &meta, self.report);
         inherited.meta.extend(meta);
         inherited.parameters.extend(self.pairs(element, "instance_attributes"));
     }
 
     /// Reads a group or a clone, and the resources inside it.
-    fn container(&mut self, element: &'a Element, inherited: &Inherited) {
+    fn read_group_or_clone(&mut self, element: &'a Element, inherited: &Inherited) {
         let is_group = element.name == "group";
+
+        // The members inherit the container's parameters and meta attributes.
         let mut inherited = inherited.clone();
         inherited.ancestors.push(element.id().to_owned());
-        self.inherit(element, &mut inherited);
+        self.override_with(element, &mut inherited);
 
         // The members are the primitives that the children append to the cluster.
         let primitives_before = self.cluster.primitives.len();
         let devices_before = self.cluster.fence_devices.len();
-        for child in element.children(if is_group { &["primitive"] } else { &["primitive", "group"] }) {
-            self.resource(child, &inherited);
+        for child in element.read_children(if is_group { &["primitive"] } else { &["primitive", "group"] }) {
+            self.read_resource(child, &inherited);
         }
         let members: Vec<String> =
             self.cluster.primitives[primitives_before..].iter().map(|member| member.id.clone()).collect();
@@ -78,7 +80,7 @@ impl<'a> Reader<'a> {
             self.report.error(format!(
                 "{}: it mixes fence devices and resources; check that the resources do not depend on the \
                  devices",
-                element.place()
+                element.label()
             ));
         }
 
@@ -97,9 +99,9 @@ impl<'a> Reader<'a> {
     /// Reads a primitive, applies its template and what it inherits from its group or clone, and adds it to
     /// the cluster. The class `stonith` goes to the fence devices. A primitive with an unknown template is
     /// reported and left out.
-    fn primitive(&mut self, element: &'a Element, inherited: &Inherited) {
+    fn read_primitive(&mut self, element: &'a Element, inherited: &Inherited) {
         let mut template = None;
-        if let Some(name) = element.get("template") {
+        if let Some(name) = element.read("template") {
             template = self.index.get(&("template", name)).copied();
             if template.is_none() {
                 return self.reject(
@@ -115,20 +117,21 @@ impl<'a> Reader<'a> {
         // The template overrides the enclosing group and clone, and the primitive overrides the template.
         let mut inherited = inherited.clone();
         for source in template.into_iter().chain([element]) {
-            self.inherit(source, &mut inherited);
+            self.override_with(source, &mut inherited);
         }
 
         // An operation of the primitive replaces those of the template with the same name.
-        let mut operations = self.operations(element);
+        let mut operations = self.read_operations(element);
         if let Some(template) = template {
-            let mut defaults = self.operations(template);
+            let mut defaults = self.read_operations(template);
             defaults.retain(|default| operations.iter().all(|own| own.name != default.name));
             operations.extend(defaults);
         }
 
+        // With a template, only the template names the resource agent.
         let agent = template.unwrap_or(element);
         let [class, provider, kind] =
-            ["class", "provider", "type"].map(|name| agent.get(name).unwrap_or_default().to_owned());
+            ["class", "provider", "type"].map(|name| agent.read(name).unwrap_or_default().to_owned());
         let Inherited { ancestors, parameters, meta } = inherited;
         let primitive = Primitive {
             id: element.id().to_owned(),
@@ -140,6 +143,7 @@ impl<'a> Reader<'a> {
             operations,
             ancestors,
         };
+
         if primitive.class == "stonith" {
             self.cluster.fence_devices.push(primitive);
         } else {
@@ -147,14 +151,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn operations(&mut self, element: &'a Element) -> Vec<Operation> {
+    fn read_operations(&mut self, element: &'a Element) -> Vec<Operation> {
         let mut operations = Vec::new();
-        for list in element.children(&["operations"]) {
+        for list in element.read_children(&["operations"]) {
             let Some(list) = self.resolve(list) else { continue };
-            for operation in list.children(&["op"]) {
+            for operation in list.read_children(&["op"]) {
                 let mut settings = self.pairs(operation, "instance_attributes");
                 settings.extend(self.pairs(operation, "meta_attributes"));
-                settings.extend(operation.attributes().map(|(name, value)| (name.into(), value.into())));
+                settings.extend(operation.read_attributes().map(|(name, value)| (name.into(), value.into())));
                 let name = settings.remove("name").unwrap_or_default();
                 operations.push(Operation { name, settings });
             }

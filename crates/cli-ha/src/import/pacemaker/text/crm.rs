@@ -104,7 +104,7 @@ impl Parser {
             "rsc_defaults" => ("rsc_defaults", named_set("meta_attributes", words, line)?),
             "op_defaults" => ("op_defaults", named_set("meta_attributes", words, line)?),
             "fencing_topology" => {
-                for level in levels(words, line)? {
+                for level in fencing_levels(words, line)? {
                     self.sections.add("fencing-topology", level);
                 }
                 return Some(());
@@ -209,7 +209,7 @@ fn fill_containers(
                 Some(member) => container.element.push(member.element),
                 None => report.error(format!(
                     "{}: its member {id} is missing; import the output of `cibadmin -Q` instead",
-                    container.element.place()
+                    container.element.label()
                 )),
             }
         }
@@ -221,7 +221,7 @@ fn take_if_kind(slot: &mut Option<Resource>, kinds: &[&str]) -> Option<Resource>
     slot.take_if(|resource| kinds.contains(&resource.element.name.as_str()))
 }
 
-fn clause_element(word: &Word) -> Option<&'static str> {
+fn element_name_of_keyword(word: &Word) -> Option<&'static str> {
     CLAUSES.iter().find(|(keyword, _)| word.is(keyword)).map(|(_, name)| *name)
 }
 
@@ -229,12 +229,15 @@ fn clause_element(word: &Word) -> Option<&'static str> {
 /// Returns `None` if a clause is not understood.
 fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
     let line = element.line;
-    let (head, rest) = words.split_at(words.iter().take_while(|word| clause_element(word).is_none()).count());
-    let mut plain = Vec::new();
+    let first_clause = words.iter().take_while(|word| element_name_of_keyword(word).is_none()).count();
+    let (head, rest) = words.split_at(first_clause);
+
+    // Before the first clause, `name=value` and `$name=value` are attributes of the element itself.
+    let mut plain_words = Vec::new();
     for word in head {
         match word.pair() {
             Some((name, value)) => element.set(name.trim_start_matches('$'), value),
-            None => plain.push(word.text.clone()),
+            None => plain_words.push(word.text.clone()),
         }
     }
 
@@ -242,9 +245,9 @@ fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
     // preceding `op`.
     let mut operation_list = Element::new("operations", line);
     let mut operations: Vec<Element> = Vec::new();
-    for clause in rest.chunk_by(|_, next| clause_element(next).is_none()) {
+    for clause in rest.chunk_by(|_, next| element_name_of_keyword(next).is_none()) {
         let (keyword, words) = clause.split_first()?;
-        let name = clause_element(keyword)?;
+        let name = element_name_of_keyword(keyword)?;
         match keyword.text.as_str() {
             "operations" => set_attributes(&mut operation_list, words)?,
             "op" => {
@@ -260,13 +263,14 @@ fn clauses(element: &mut Element, words: &[Word]) -> Option<Vec<String>> {
         }
     }
 
+    // A list without operations matters only if it has an id, or refers to another list.
     if !operations.is_empty()
         || operation_list.peek("id-ref").is_some()
         || operation_list.peek("id").is_some()
     {
         element.push(operation_list.with_children(operations));
     }
-    Some(plain)
+    Some(plain_words)
 }
 
 /// Sets `name=value` and `$name=value` as attributes.
@@ -343,28 +347,28 @@ fn node(words: &[Word], line: usize) -> Option<Element> {
 }
 
 /// Parses `[NODE: | pattern:REGEX | attr:NAME=VALUE] DEVICE[,DEVICE]...`, repeated. Returns one element per
-/// level, or `None` if an `attr:` has no `=`.
-fn levels(words: &[Word], line: usize) -> Option<Vec<Element>> {
+/// level, or `None` if an `attr:` has no `=`. Each word of devices is one level.
+fn fencing_levels(words: &[Word], line: usize) -> Option<Vec<Element>> {
     // Levels without a target are for all nodes.
-    let mut target = vec![("target-pattern", ".*")];
+    let mut target_attributes = vec![("target-pattern", ".*")];
     let mut index = 0_usize;
 
     // A target applies to all following levels, and restarts their numbering.
     let mut levels = Vec::new();
     for Word { text, .. } in words {
         if let Some(pattern) = text.strip_prefix("pattern:").filter(|pattern| !pattern.is_empty()) {
-            target = vec![("target-pattern", pattern)];
+            target_attributes = vec![("target-pattern", pattern)];
             index = 0;
         } else if let Some(node) = text.strip_suffix(':') {
-            target = vec![("target", node)];
+            target_attributes = vec![("target", node)];
             index = 0;
         } else if let Some(attribute) = text.strip_prefix("attr:") {
             let (name, value) = attribute.split_once('=')?;
-            target = vec![("target-attribute", name), ("target-value", value)];
+            target_attributes = vec![("target-attribute", name), ("target-value", value)];
             index = 0;
         } else {
             index += 1;
-            levels.push(fencing_level(&index.to_string(), text, &target, line));
+            levels.push(fencing_level(&index.to_string(), text, &target_attributes, line));
         }
     }
     Some(levels)

@@ -22,6 +22,7 @@ pub(super) fn location(mut element: Element, words: &[Word]) -> Option<Element> 
     let (subject, mut rest) = words.split_first()?;
     if subject.is("{") {
         let end = rest.iter().position(|word| word.is("}"))?;
+        // In a location constraint, the text after a member's colon is its role.
         let sets = sets(&rest[..end], "role", element.line)?;
         element = element.with_children(sets);
         rest = &rest[end + 1..];
@@ -33,9 +34,9 @@ pub(super) fn location(mut element: Element, words: &[Word]) -> Option<Element> 
 
     // The words before the first `rule` are options, and may end with a score and a node.
     let mut parts = rest.split(|word| word.is("rule"));
-    match without_options(&mut element, parts.next()?).as_slice() {
+    match extract_options(&mut element, parts.next()?).as_slice() {
         [] => {}
-        [weight, node] => element = element.with("score", score(weight)?).with("node", &node.text),
+        [score_word, node] => element = element.with("score", score(score_word)?).with("node", &node.text),
         _ => return None,
     }
     for words in parts {
@@ -45,7 +46,7 @@ pub(super) fn location(mut element: Element, words: &[Word]) -> Option<Element> 
 }
 
 /// Sets the words `name=value` as attributes, and returns the others.
-fn without_options(element: &mut Element, words: &[Word]) -> Vec<Word> {
+fn extract_options(element: &mut Element, words: &[Word]) -> Vec<Word> {
     words.iter().filter_map(Word::pair).for_each(|(name, value)| element.set(name, value));
     words.iter().filter(|word| word.pair().is_none()).cloned().collect()
 }
@@ -58,14 +59,16 @@ fn rule(mut words: &[Word], line: usize) -> Option<Element> {
         words = &words[1..];
     }
 
+    // A rule with `$id-ref` has nothing else.
     let Some(first) = words.first() else { return Some(rule) };
+
+    // crmsh omits the score if it is infinite.
     match (score(first), first.text.strip_suffix(':')) {
         (Some(score), _) => rule.set("score", score),
         (None, Some(attribute)) => rule.set("score-attribute", attribute),
         (None, None) => rule.set("score", "INFINITY"),
     }
-    // Skip the first word if it was the score or the attribute.
-    let words = &words[usize::from(first.text.ends_with(':'))..];
+    let words = if first.text.ends_with(':') { &words[1..] } else { words };
 
     // Without parentheses, a rule can have only one kind of operator.
     let operator = if words.iter().any(|word| word.is("or")) { "or" } else { "and" };
@@ -87,15 +90,15 @@ pub(super) fn order(mut element: Element, words: &[Word]) -> Option<Element> {
         (None, Some(kind)) => element.set("kind", kind),
         (None, None) => {}
     }
-    let words = &words[usize::from(first.text.ends_with(':'))..];
+    let words = if first.text.ends_with(':') { &words[1..] } else { words };
     related(element, words, "action", [("first", "first-action"), ("then", "then-action")])
 }
 
 /// Parses `SCORE: RESOURCE[:ROLE]... [node-attribute=NAME]`.
 pub(super) fn colocation(element: Element, words: &[Word]) -> Option<Element> {
-    let (weight, words) = words.split_first()?;
+    let (score_word, words) = words.split_first()?;
     related(
-        element.with("score", score(weight)?),
+        element.with("score", score(score_word)?),
         words,
         "role",
         [("rsc", "rsc-role"), ("with-rsc", "with-rsc-role")],
@@ -112,7 +115,7 @@ fn related(
 ) -> Option<Element> {
     let end = words.iter().rposition(|word| word.pair().is_none())? + 1;
     let (words, options) = words.split_at(end);
-    without_options(&mut element, options);
+    extract_options(&mut element, options);
 
     // Exactly two resources form a constraint without sets.
     if words.len() != sides.len() || words[0].is(SET_MARKER) {
@@ -129,10 +132,12 @@ fn related(
     Some(element)
 }
 
-/// Parses resource sets. `qualifier` is the attribute of a set for the text after a member's colon.
+/// Parses resource sets, such as `a:start b:start ( c d )`. `qualifier` is `action` or `role`: the attribute
+/// of a set that gets the text after its members' colons.
 fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>> {
     let mut sets = Vec::new();
     while let Some((first, rest)) = words.split_first() {
+        // The marker only shows that sets follow, and is not a resource.
         if first.is(SET_MARKER) {
             words = rest;
             continue;
@@ -143,7 +148,7 @@ fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>
         if let Some(bracket) = closing_bracket(first) {
             // `( a b )` is not sequential. `[ a b ]` also has `require-all=false`, which the import ignores.
             let end = rest.iter().position(|word| word.is(bracket))?;
-            members = without_options(&mut set, &rest[..end]);
+            members = extract_options(&mut set, &rest[..end]);
             if set.peek("sequential").is_none() {
                 set.set("sequential", "false");
             }

@@ -40,10 +40,10 @@ impl Parser<'_> {
 
     /// Adds a top-level line of the output, with the lines below it, to the configuration.
     fn section(&mut self, section: &Line) -> Result<(), Unparsed> {
-        match section.head() {
+        match section.before_colon() {
             "Cluster Name" if section.below.is_empty() => {
                 // The lowest score lets a `cluster-name` in the properties take precedence.
-                let name = nvpair("cluster-name", section.rest(), section.number);
+                let name = nvpair("cluster-name", section.after_colon(), section.number);
                 let set = section.element("cluster_property_set").with("score", "-INFINITY");
                 self.sections.add("crm_config", set.with_children([name]));
             }
@@ -53,7 +53,7 @@ impl Parser<'_> {
             // These sections describe Corosync and are irrelevant.
             "Corosync Nodes" | "Quorum" | "UID/GID" => {}
             heading => match cib_section(heading) {
-                Some(name) if section.rest().is_empty() => self.entries(name, section),
+                Some(name) if section.after_colon().is_empty() => self.entries(name, section),
                 _ => return Err(section.unparsed()),
             },
         }
@@ -83,30 +83,32 @@ impl Parser<'_> {
     fn entry(&mut self, name: &str, section: &Line, line: &Line) -> Result<Vec<Element>, Unparsed> {
         Ok(match name {
             "nodes" => {
-                let names: Vec<String> = line.whole().split_whitespace().map(str::to_owned).collect();
+                let names: Vec<String> = line.joined().split_whitespace().map(str::to_owned).collect();
                 self.nodes.extend(names.iter().cloned());
                 names.iter().map(|name| line.element("node").with("uname", name)).collect()
             }
             "resources" => vec![resource(line)?],
             "fencing-topology" => self.levels(line)?,
-            "constraints" => pcs_constraints::parse(section.head(), line, self.report)?,
-            "alerts" => vec![line.element("alert").with("id", first_word(line.rest()))],
+            "constraints" => pcs_constraints::parse(section.before_colon(), line, self.report)?,
+            "alerts" => vec![line.element("alert").with("id", first_word(line.after_colon()))],
             "tags" => {
-                let text = line.whole();
+                let text = line.joined();
                 let members =
                     text.split_whitespace().skip(1).map(|id| line.element("obj_ref").with("id", id));
                 vec![line.element("tag").with("id", first_word(&text)).with_children(members)]
             }
-            _ if line.head().starts_with("Meta Attrs") => vec![attribute_set(line, "meta_attributes")?],
+            _ if line.before_colon().starts_with("Meta Attrs") => {
+                vec![attribute_set(line, "meta_attributes")?]
+            }
             _ => vec![line.element("meta_attributes").with_children(nvpairs(line)?)],
         })
     }
 
     /// Parses `Target (node): oss1` with `Level 1: a b`, or the older `Target: oss1` with `Level 1 - a,b`.
     fn levels(&self, line: &Line) -> Result<Vec<Element>, Unparsed> {
-        let target = line.rest();
+        let target = line.after_colon();
         // The older layout does not show the kind of the target.
-        let attributes = match (line.head(), target.split_once('=')) {
+        let attributes = match (line.before_colon(), target.split_once('=')) {
             ("Target (node)" | "Node", _) => vec![("target", target)],
             ("Target", _) if self.nodes.contains(target) => vec![("target", target)],
             ("Target (attribute)" | "Target", Some((name, value))) => {
@@ -118,7 +120,7 @@ impl Parser<'_> {
 
         let mut levels = Vec::new();
         for level in &line.below {
-            let text = level.whole();
+            let text = level.joined();
             let words: Vec<&str> =
                 text.split([' ', ',', ':']).filter(|word| !["", "-"].contains(word)).collect();
             let ["Level", index, devices @ ..] = words.as_slice() else { return Err(level.unparsed()) };
@@ -150,9 +152,9 @@ fn first_word(text: &str) -> &str {
 /// Parses `a=b c=d`, or the older `a: b`.
 fn nvpairs(line: &Line) -> Result<Vec<Element>, Unparsed> {
     if let Some(name) = first_word(&line.text).strip_suffix(':').filter(|name| !name.contains('=')) {
-        return Ok(vec![nvpair(name, &line.whole_rest(), line.number)]);
+        return Ok(vec![nvpair(name, &line.joined_after_colon(), line.number)]);
     }
-    pairs_in(line, line.tokens(&line.whole())?)
+    pairs_in(line, line.tokens(&line.joined())?)
 }
 
 fn pairs_in(line: &Line, tokens: Vec<Token>) -> Result<Vec<Element>, Unparsed> {
@@ -170,10 +172,10 @@ fn pairs_in(line: &Line, tokens: Vec<Token>) -> Result<Vec<Element>, Unparsed> {
 /// Parses `Attributes: ID score=1` with pairs below it, or the older `Attributes: a=b`.
 fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
     let mut set = line.element(name);
-    let tokens = line.tokens(line.rest())?;
+    let tokens = line.tokens(line.after_colon())?;
     if let Some(Token::Word(id)) = tokens.first() {
         set.set("id", id);
-        if line.apply(line.rest(), &mut set)?.len() > 1 {
+        if line.extract_attributes(line.after_colon(), &mut set)?.len() > 1 {
             return Err(line.unparsed());
         }
     } else {
@@ -181,7 +183,7 @@ fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
     }
 
     for inner in &line.below {
-        if inner.head() == "Rule" || inner.text.starts_with("Rule (") {
+        if inner.before_colon() == "Rule" || inner.text.starts_with("Rule (") {
             // An attribute set with a rule is reported as an error, so the rule need not be parsed.
             set.push(inner.element("rule"));
         } else {
@@ -194,21 +196,22 @@ fn attribute_set(line: &Line, name: &str) -> Result<Element, Unparsed> {
 /// Converts a resource, group or clone, with the lines below it, to its CIB element. The content of a bundle
 /// and of `Utilization` is not parsed.
 fn resource(line: &Line) -> Result<Element, Unparsed> {
-    let name = match line.head() {
+    let name = match line.before_colon() {
         "Resource" => "primitive",
         "Group" => "group",
         "Clone" => "clone",
         "Master" => "master",
-        "Bundle" => return Ok(line.element("bundle").with("id", first_word(line.rest()))),
+        "Bundle" => return Ok(line.element("bundle").with("id", first_word(line.after_colon()))),
         _ => return Err(line.unparsed()),
     };
 
-    let id = first_word(line.rest());
+    // The line is like `Resource: ost0 (class=ocf provider=lustre type=Lustre)`.
+    let id = first_word(line.after_colon());
     let mut element = line.element(name).with("id", id);
-    line.apply_all(&line.rest()[id.len()..], &mut element)?;
+    line.set_only_attributes(&line.after_colon()[id.len()..], &mut element)?;
 
     for part in &line.below {
-        element.push(match part.head() {
+        element.push(match part.before_colon() {
             "Description" => continue,
             "Attributes" => attribute_set(part, "instance_attributes")?,
             "Meta Attrs" | "Meta Attributes" => attribute_set(part, "meta_attributes")?,
@@ -224,11 +227,11 @@ fn resource(line: &Line) -> Result<Element, Unparsed> {
 /// Parses `monitor: ID` with settings below it, or the older `monitor interval=20s (ID)`, which starts on the
 /// heading's line.
 fn operations(heading: &Line) -> Result<Element, Unparsed> {
-    let first = Some((heading, heading.rest().to_owned())).filter(|(_, text)| !text.is_empty());
+    let first = Some((heading, heading.after_colon().to_owned())).filter(|(_, text)| !text.is_empty());
     let mut operations = heading.element("operations");
-    for (line, text) in first.into_iter().chain(heading.below.iter().map(|line| (line, line.whole()))) {
+    for (line, text) in first.into_iter().chain(heading.below.iter().map(|line| (line, line.joined()))) {
         let mut operation = line.element("op");
-        match line.apply(&text, &mut operation)?.as_slice() {
+        match line.extract_attributes(&text, &mut operation)?.as_slice() {
             [name] => operation.set("name", name.trim_end_matches(':')),
             [name, _id] if name.ends_with(':') => operation.set("name", name.trim_end_matches(':')),
             _ => return Err(line.unparsed()),

@@ -14,7 +14,7 @@ pub(super) fn parse(heading: &str, line: &Line, report: &mut Report) -> Result<V
         Some("Ticket") => return Ok(vec![line.element("rsc_ticket")]),
         _ => return Err(line.unparsed()),
     };
-    match (name, line.head()) {
+    match (name, line.before_colon()) {
         (_, "Resource Sets") => line.below.iter().map(|line| inline_sets(name, line)).collect(),
         (_, "Set Constraint") => Ok(nested_sets(name, line, report)?.into_iter().collect()),
         ("rsc_location", "Resource") => locations_of(line, "rsc"),
@@ -35,7 +35,7 @@ fn as_strs(words: &[String]) -> Vec<&str> {
 /// resource and for its action or role.
 fn pair(name: &str, line: &Line, separator: &str, sides: [(&str, &str); 2]) -> Result<Element, Unparsed> {
     let mut element = line.element(name);
-    let words = line.apply(&line.whole(), &mut element)?;
+    let words = line.extract_attributes(&line.joined(), &mut element)?;
     let words = as_strs(&words);
     let parts: Vec<&[&str]> = words.split(|word| *word == separator).collect();
     if parts.len() != sides.len() {
@@ -61,15 +61,15 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
     let mut element = line.element("rsc_location");
     let mut text = line.text.clone();
     for part in &line.below {
-        if part.head() == "Rules" {
+        if part.before_colon() == "Rules" {
             element = element.with_children(rules(part)?);
         } else {
-            text = text + " " + &part.whole();
+            text = text + " " + &part.joined();
         }
     }
 
     // Remove the optional words before the id: the role, `resource` and `pattern`.
-    let words = line.apply(&text, &mut element)?;
+    let words = line.extract_attributes(&text, &mut element)?;
     let words = as_strs(&words);
     let after_resource = match words.as_slice() {
         ["resource", rest @ ..] => rest,
@@ -80,7 +80,7 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
         _ => return Err(line.unparsed()),
     };
 
-    // A resource may also be named `pattern`.
+    // A resource may also be named `pattern`. Only the quotes in the original line tell the two apart.
     let (attribute, from_id) = match after_resource {
         ["pattern", rest @ ..] if line.text.contains("resource pattern '") => ("rsc-pattern", rest),
         _ => ("rsc", after_resource),
@@ -100,16 +100,16 @@ fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
 fn locations_of(resource: &Line, attribute: &str) -> Result<Vec<Element>, Unparsed> {
     let mut locations = Vec::new();
     for part in &resource.below {
-        match part.head() {
+        match part.before_colon() {
             "Constraint" | "Constraint (expired)" => {
-                let location = part.element("rsc_location").with(attribute, resource.rest());
+                let location = part.element("rsc_location").with(attribute, resource.after_colon());
                 locations.push(with_options(location.with_children(rules(part)?), part, "id")?);
             }
             "Enabled on" | "Disabled on" => {
                 // pcs 0.9 prints the node on the same line, and 0.10 prints `Node:` lines below.
-                let same_line = if part.rest().is_empty() { None } else { Some(part) };
+                let same_line = if part.after_colon().is_empty() { None } else { Some(part) };
                 for line in same_line.into_iter().chain(&part.below) {
-                    let location = line.element("rsc_location").with(attribute, resource.rest());
+                    let location = line.element("rsc_location").with(attribute, resource.after_colon());
                     locations.push(with_options(location, line, "node")?);
                 }
             }
@@ -121,7 +121,7 @@ fn locations_of(resource: &Line, attribute: &str) -> Result<Vec<Element>, Unpars
 
 /// Adds the options of a line to an element. The line's only plain word becomes the attribute `name`.
 fn with_options(mut element: Element, line: &Line, name: &str) -> Result<Element, Unparsed> {
-    let words = line.apply(line.rest(), &mut element)?;
+    let words = line.extract_attributes(line.after_colon(), &mut element)?;
     let [word] = words.as_slice() else { return Err(line.unparsed()) };
     Ok(element.with(name, word))
 }
@@ -133,13 +133,13 @@ fn rules(parent: &Line) -> Result<Vec<Element>, Unparsed> {
 
 fn rule_or_expression(line: &Line) -> Result<Element, Unparsed> {
     // A remark in parentheses may follow the keyword, as in `Rule (expired):`.
-    match line.head().split(" (").next() {
+    match line.before_colon().split(" (").next() {
         Some("Rule") => {
             let mut rule = line.element("rule");
-            line.apply_all(line.rest(), &mut rule)?;
+            line.set_only_attributes(line.after_colon(), &mut rule)?;
             Ok(rule.with_children(rules(line)?))
         }
-        Some("Expression") if line.below.iter().any(|inner| inner.head() == "Date Spec") => {
+        Some("Expression") if line.below.iter().any(|inner| inner.before_colon() == "Date Spec") => {
             Ok(line.element("date_expression"))
         }
         Some("Expression") => {
@@ -151,7 +151,7 @@ fn rule_or_expression(line: &Line) -> Result<Element, Unparsed> {
 
 fn words_without_id(line: &Line) -> Result<Vec<String>, Unparsed> {
     let mut words = Vec::new();
-    for token in line.tokens(&line.whole_rest())? {
+    for token in line.tokens(&line.joined_after_colon())? {
         match token {
             Token::Word(word) => words.push(word),
             Token::Pair(name, value) => words.push(format!("{name}={value}")),
@@ -165,16 +165,16 @@ fn words_without_id(line: &Line) -> Result<Vec<String>, Unparsed> {
 fn inline_sets(name: &str, line: &Line) -> Result<Element, Unparsed> {
     let mut constraint = line.element(name);
     let mut sets: Vec<Element> = Vec::new();
-    let text = line.whole();
+    let text = line.joined();
     let (members, options) = text.split_once(" setoptions").unwrap_or((&text, ""));
-    line.apply_all(options, &mut constraint)?;
+    line.set_only_attributes(options, &mut constraint)?;
     for token in line.tokens(members)? {
         if matches!(&token, Token::Word(word) if word == "set") {
             sets.push(line.element("resource_set"));
             continue;
         }
         let set = sets.last_mut().ok_or(line.unparsed())?;
-        if let Some(id) = token.apply(set) {
+        if let Some(id) = token.extract_attributes(set) {
             set.push(resource_ref(&id, line.number));
         }
     }
@@ -187,13 +187,13 @@ fn inline_sets(name: &str, line: &Line) -> Result<Element, Unparsed> {
 /// pcs 0.11.6 to 0.12.2 sort the members by name (`format_list` in `pcs/cli/constraint/output/set.py`), and
 /// the output does not show the version. Only members that are not sorted are certainly in their real order.
 fn nested_sets(name: &str, line: &Line, report: &mut Report) -> Result<Option<Element>, Unparsed> {
-    let mut constraint = line.element(name).with("id", line.rest());
+    let mut constraint = line.element(name).with("id", line.after_colon());
     let mut set_count = 0;
     let mut may_be_reordered = false;
     for part in &line.below {
         // The other lines have the options of the constraint.
-        if part.head() != "Resource Set" {
-            part.apply_all(&part.whole(), &mut constraint)?;
+        if part.before_colon() != "Resource Set" {
+            part.set_only_attributes(&part.joined(), &mut constraint)?;
             continue;
         }
 
@@ -204,11 +204,12 @@ fn nested_sets(name: &str, line: &Line, report: &mut Report) -> Result<Option<El
         constraint.push(set.with_children(members.iter().map(|id| resource_ref(id, part.number))));
     }
 
+    // A wrong order of the members would change the meaning, so such a constraint is left out.
     if may_be_reordered && depends_on_member_order(&constraint, set_count) {
         report.error(format!(
             "{}: pcs prints the members of a set sorted by name, so their order is unknown; import the \
              output of `cibadmin -Q` instead",
-            constraint.place()
+            constraint.label()
         ));
         return Ok(None);
     }
@@ -220,10 +221,12 @@ fn nested_set(heading: &Line) -> Result<(Element, Vec<String>), Unparsed> {
     let mut set = heading.element("resource_set");
     let mut members = Vec::new();
     for line in &heading.below {
-        if line.head() == "Resources" {
-            members.extend(line.whole_rest().split(',').map(|id| id.trim().trim_matches('\'').to_owned()));
+        if line.before_colon() == "Resources" {
+            members.extend(
+                line.joined_after_colon().split(',').map(|id| id.trim().trim_matches('\'').to_owned()),
+            );
         } else {
-            line.apply_all(&line.whole(), &mut set)?;
+            line.set_only_attributes(&line.joined(), &mut set)?;
         }
     }
     Ok((set, members))

@@ -28,23 +28,23 @@ pub(super) enum Token {
 
 impl Line {
     /// Returns the text before the first colon: `Attributes` for `Attributes: a=b`.
-    pub(super) fn head(&self) -> &str {
+    pub(super) fn before_colon(&self) -> &str {
         self.text.split_once(':').map_or(&self.text, |(head, _)| head)
     }
 
     /// Returns the text after the first colon: `a=b` for `Attributes: a=b`.
-    pub(super) fn rest(&self) -> &str {
+    pub(super) fn after_colon(&self) -> &str {
         self.text.split_once(':').map_or("", |(_, rest)| rest.trim())
     }
 
     /// Returns the line joined with all lines nested below it, because pcs wraps long lines.
-    pub(super) fn whole(&self) -> String {
-        self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.whole())
+    pub(super) fn joined(&self) -> String {
+        self.below.iter().fold(self.text.clone(), |text, line| text + " " + &line.joined())
     }
 
-    /// Returns [`Self::rest`] joined with all nested lines.
-    pub(super) fn whole_rest(&self) -> String {
-        self.below.iter().fold(self.rest().to_owned(), |text, line| text + " " + &line.whole())
+    /// Returns [`Self::after_colon`] joined with all nested lines.
+    pub(super) fn joined_after_colon(&self) -> String {
+        self.below.iter().fold(self.after_colon().to_owned(), |text, line| text + " " + &line.joined())
     }
 
     pub(super) fn unparsed(&self) -> Unparsed {
@@ -80,19 +80,23 @@ impl Line {
     }
 
     /// Sets the pairs and the id in `text` as attributes of an element, and returns the other words.
-    pub(super) fn apply(&self, text: &str, element: &mut Element) -> Result<Vec<String>, Unparsed> {
-        Ok(self.tokens(text)?.into_iter().filter_map(|token| token.apply(element)).collect())
+    pub(super) fn extract_attributes(
+        &self,
+        text: &str,
+        element: &mut Element,
+    ) -> Result<Vec<String>, Unparsed> {
+        Ok(self.tokens(text)?.into_iter().filter_map(|token| token.extract_attributes(element)).collect())
     }
 
-    /// Like [`Self::apply`], for a text that must have no other words.
-    pub(super) fn apply_all(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
-        if self.apply(text, element)?.is_empty() { Ok(()) } else { Err(self.unparsed()) }
+    /// Like [`Self::extract_attributes`], for a text that must have no other words.
+    pub(super) fn set_only_attributes(&self, text: &str, element: &mut Element) -> Result<(), Unparsed> {
+        if self.extract_attributes(text, element)?.is_empty() { Ok(()) } else { Err(self.unparsed()) }
     }
 }
 
 impl Token {
     /// Sets a pair or an id as an attribute of `element`. If the token is a plain word, returns it instead.
-    pub(super) fn apply(self, element: &mut Element) -> Option<String> {
+    pub(super) fn extract_attributes(self, element: &mut Element) -> Option<String> {
         match self {
             Self::Word(word) => return Some(word),
             Self::Pair(name, value) => element.set(&name, &value),
