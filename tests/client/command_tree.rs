@@ -217,7 +217,10 @@ fn the_top_level_help_fits_one_screen_and_lists_every_noun() {
 #[test]
 fn every_example_in_the_help_parses() {
     let root = tree::command(Program::Ctool);
-    let mut examples = run(program("ctool")).out.split_once("Examples:").unwrap().1.to_owned();
+    let overview = run(program("ctool")).out;
+    let mut examples: String =
+        overview.split_inclusive('\n').filter(|line| line.starts_with("  ctool ")).collect();
+    assert!(!examples.is_empty(), "{overview}");
     let mut commands = vec![&root];
     while let Some(command) = commands.pop() {
         examples += &format!("{}\n", command.get_after_help().cloned().unwrap_or_default());

@@ -11,8 +11,11 @@ use socket2::{Domain, Socket, Type};
 
 fn failed(got: &Run, reason: &str) {
     assert_eq!((got.code, got.stdout.as_str()), (Some(1), ""), "{got:?}");
-    let printed = got.stderr.lines().find_map(|line| line.strip_prefix("coordinatool-client: "));
-    assert!(printed.is_some_and(|printed| printed.contains(reason)), "{}", got.stderr);
+    assert!(
+        got.stderr.lines().any(|line| line.starts_with("coordinatool-client: ") && line.contains(reason)),
+        "{}",
+        got.stderr
+    );
 }
 
 /// Returns a socket that is bound to a free port but not listening yet.
@@ -70,7 +73,9 @@ fn a_connection_failure_is_logged_once() {
     let (_socket, port) = silent_socket();
     let got = run(port, &["--timeout", "3"], b"");
     failed(&got, "gave up after 3 s");
-    assert_eq!(got.stderr.matches("retrying for up to 3 s").count(), 1, "{}", got.stderr);
+    assert!(got.stderr.contains("retrying for up to 3 s"), "{}", got.stderr);
+    // The address appears in one warning, and in the final error.
+    assert_eq!(got.stderr.matches(&format!("127.0.0.1:{port}")).count(), 2, "{}", got.stderr);
 }
 
 /// `localhost` may have several addresses, and the server listens on only one.

@@ -29,6 +29,19 @@ fn ctool(configuration: &Path, words: &str) -> Run {
     finish(command(configuration, words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
+/// Returns the output of a successful command with `--json`.
+#[track_caller]
+fn json_of(run: &Run) -> Value {
+    assert_eq!(run.code, Some(0), "{run:#?}");
+    serde_json::from_str(&run.stdout).unwrap()
+}
+
+/// Returns whether the log of `hsm events --json` has an event that `is_wanted` accepts.
+fn has_event(events: &Process, is_wanted: impl Fn(&Value) -> bool) -> bool {
+    events.log().lines().filter_map(|line| serde_json::from_str(line).ok()).any(|event| is_wanted(&event))
+}
+
+/// Checks the exit code, and that the output has these texts.
 #[track_caller]
 fn assert_run(run: &Run, code: i32, parts: &[&str]) {
     let words: Vec<&str> = run.stdout.split_whitespace().chain(run.stderr.split_whitespace()).collect();
@@ -157,7 +170,7 @@ fn a_wait_continues_after_a_takeover() {
     let replies =
         vec![success(json!({})), movers(1), None, error("standby", "no daemon is active yet"), movers(0)];
     let mock = MockApi::start(view(None, true), replies);
-    assert_run(&mock.run("mover drain m --wait"), 0, &["mover m is drained and idle"]);
+    assert_eq!(json_of(&mock.run("mover drain m --wait --json"))["running"], 0);
 }
 
 #[test]
@@ -204,13 +217,25 @@ fn commands_follow_two_real_daemons() {
     let on_standby =
         |words: &str| ctool(empty, &format!("{words} --socket {}", group.api_socket(1).display()));
 
-    let rows = [format!("{first} active healthy"), format!("{second} standby healthy")];
-    assert_run(&on_standby("hsm status"), 0, &[&rows[0], &rows[1], "are not shown"]);
-    assert_run(&on_standby(&format!("hsm status {alice}")), 0, &[&rows[0], &rows[1], "queued 0 restore"]);
+    let assert_roles = |status: &Value| {
+        let daemons = status["failover"]["daemons"].as_array().unwrap();
+        for (name, role) in [(&first, "active"), (&second, "standby")] {
+            let daemon = daemons.iter().find(|daemon| daemon["name"] == name.as_str()).unwrap();
+            assert!(daemon["role"] == role && daemon["healthy"] == true, "{status}");
+        }
+    };
+    let without_certificate = json_of(&on_standby("hsm status --json"));
+    assert_roles(&without_certificate);
+    assert!(without_certificate["queue_unavailable"].is_string(), "{without_certificate}");
+    let redirected = json_of(&on_standby(&format!("hsm status --json {alice}")));
+    assert_roles(&redirected);
+    assert_eq!(redirected["queued"]["restore"], 0);
     assert_run(&on_standby("hsm lock"), 1, &[&format!("run this command on {first}"), "client certificate"]);
     let distrusted = on_standby(&format!("hsm lock --certificate {}/alice.crt", other_tls.display()));
     assert_run(&distrusted, 1, &["certificate verification failed"]);
-    assert_run(&ctool(&listed, &format!("status {alice}")), 0, &[&rows[0], "queued 0 restore"]);
+    let overview = json_of(&ctool(&listed, &format!("status --json {alice}")));
+    assert_roles(&overview["hsm"][0]);
+    assert_eq!(overview["hsm"][0]["queued"]["restore"], 0);
     let doctor = ctool(&listed, &format!("doctor --only hsm --server {second} {alice}"));
     assert!(doctor.stdout.contains(&format!("{first} is active; healthy standbys: {second}")), "{doctor:#?}");
     assert_run(&ctool(&listed, &format!("-H {second}")), 0, &["clients_connected"]);
@@ -221,14 +246,14 @@ fn commands_follow_two_real_daemons() {
         std::fs::read_to_string(mock.configuration()).unwrap() + &format!("host {first},{second}\n");
     std::fs::write(mock.configuration(), with_hosts).unwrap();
     assert_run(&mock.run(&format!("hsm lock {alice}")), 1, &["may have been executed"]);
-    assert_run(&mock.run(&format!("hsm status --json {alice}")), 0, &[r#""lock": "unlocked""#]);
+    assert_eq!(json_of(&mock.run(&format!("hsm status --json {alice}")))["lock"], "unlocked");
 
     assert_run(&on_standby(&format!("hsm switchover --to hsm9 {alice}")), 1, &["no standby named hsm9"]);
     let switched = on_standby(&format!("hsm switchover --to {second} {alice}"));
     assert_run(&switched, 0, &[&format!("{second} is now the active daemon")]);
     group.wait_standby(0, 1);
-    let upload = ctool(&listed, &format!("hsm reconcile /dev/null {alice}"));
-    assert_run(&upload, 0, &["0 requests listed"]);
+    let upload = ctool(&listed, &format!("hsm reconcile /dev/null --json {alice}"));
+    assert_eq!(json_of(&upload)["listed"], 0);
 
     // An event stream and a drain outlast a daemon that hangs, although its connections stay open.
     let gate = Gate::closed_for_all(&bed, "all");
@@ -240,12 +265,14 @@ fn commands_follow_two_real_daemons() {
         let words = format!("{words} --server {second},{first} {alice}");
         Process::spawn(name, command(empty, &words), &bed.log_path(name))
     };
-    let events = spawn("events", "hsm events");
+    let events = spawn("events", "hsm events --json");
     let mut drain = spawn("drain", "mover drain m1 --wait");
-    bed.wait("the stream shows the drain", || events.log().contains("drained"));
+    bed.wait("the stream shows the drain", || has_event(&events, |event| event["what"] == "drained"));
     group.process(1).freeze();
     assert_run(&ctool(empty, &format!("mover list --server {second},{first} {alice}")), 0, &["m1"]);
-    bed.wait("the stream follows the new daemon", || events.log().contains("no_standby"));
+    bed.wait("the stream follows the new daemon", || {
+        has_event(&events, |event| event["alert"]["kind"] == "no_standby")
+    });
     assert!(drain.is_running(), "{}", drain.log());
     gate.open();
     let status = bed.wait_for("the drain has ended", || drain.status());

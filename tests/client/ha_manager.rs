@@ -135,7 +135,8 @@ fn a_file_that_changed_is_loaded_or_refused() {
     assert!(ran.out.contains("ost1"), "{ran:?}");
     let ran = live.ha(&["reload", "-y"]);
     assert!(ran.code == Some(0) && ran.out.ends_with("done\n"), "{ran:?}");
-    assert!(live.ha(&["reload", "--dry-run"]).out.contains("the configuration is unchanged"));
+    let preview: Value = serde_json::from_str(&live.good(&["reload", "--dry-run", "--json"])).unwrap();
+    assert_eq!(preview["difference"], serde_json::json!([]), "{preview}");
     std::fs::write(live.path("ha.yaml"), text.replace("oss1, failover", "oss3, failover")).unwrap();
     let ran = live.ha(&["reload"]);
     assert_eq!(ran.code, Some(64), "{ran:?}");
@@ -177,16 +178,31 @@ fn halo_output_matches_the_original() {
 fn a_manager_may_restart() {
     let mut live = Live::start();
     let mut command = program("coordinatool-client");
-    command.args(["ha", "events", "--follow"]).env("COORDINATOOL_HA_SOCKET", live.path("ha.sock"));
+    command.args(["ha", "events", "--follow", "--json"]).env("COORDINATOOL_HA_SOCKET", live.path("ha.sock"));
     let follow = Process::spawn("follow", command, &live.path("followed"));
     let file = live.path("followed");
     let followed = || std::fs::read_to_string(&file).unwrap_or_default();
-    poll(wait_limit(), || followed().contains("epoch 1").then_some(())).expect("past events should be shown");
+    let start_times = || -> Vec<i64> {
+        let log = followed();
+        let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events
+            .filter(|event| event["event"] == "manager_started")
+            .map(|event| event["at"].as_i64().unwrap())
+            .collect()
+    };
+    let first = poll(wait_limit(), || start_times().first().copied()).expect("past events should be shown");
+
+    // The log also has standard error, whose lines start with the program's name.
     live.manager.signal(harness::Signal::KILL);
-    poll(wait_limit(), || followed().contains("lost the connection to the HA manager").then_some(()))
-        .expect("the lost connection should be reported");
+    poll(wait_limit(), || {
+        followed().lines().any(|line| line.starts_with("coordinatool-client: ")).then_some(())
+    })
+    .expect("the lost connection should be reported");
+
     let again = Live::spawn(&live.directory);
-    poll(wait_limit(), || followed().contains("epoch 2").then_some(())).expect("new events should be shown");
-    assert_eq!(followed().matches("epoch 1").count(), 1, "{}", followed());
+    let second = poll(wait_limit(), || start_times().into_iter().find(|time| *time != first))
+        .expect("new events should be shown");
+    assert_eq!(start_times(), [first, second], "{}", followed());
+    assert!(followed().contains("lost the connection to the HA manager"), "{}", followed());
     drop((follow, again));
 }

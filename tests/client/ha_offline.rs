@@ -291,10 +291,13 @@ fn certificates_are_issued_and_shown() {
     assert_eq!(ha(&["ca", "issue", "oss[1-2]", "--dir", dir, "--renew", "--also", "x"]).code, Some(2));
     let ran = ha(&["ca", "show", "--dir", dir]);
     assert_eq!(ran.code, Some(0), "{ran:?}");
-    let rows: Vec<Vec<&str>> = ran.out.lines().map(|line| line.split_whitespace().collect()).collect();
-    let roles: Vec<_> = rows.iter().skip(1).map(|row| (row[0], row[1])).collect();
+    assert!(ran.out.contains("oss2") && ran.out.contains("10.0.0.1"), "{ran:?}");
+    let shown = ha(&["ca", "show", "--json", "--dir", dir]).out;
+    let rows: Vec<serde_json::Value> = serde_json::from_str(&shown).unwrap();
+    let roles: Vec<_> =
+        rows.iter().map(|row| (row["name"].as_str().unwrap(), row["role"].as_str().unwrap())).collect();
     assert_eq!(roles, [("ca", "authority"), ("mgmt", "manager"), ("oss1", "agent"), ("oss2", "agent")]);
-    assert_eq!(rows[3].last(), Some(&"10.0.0.1"));
+    assert_eq!(rows[2]["also"], serde_json::json!(["10.0.0.1"]));
     // A server has the CA certificate but not the CA key.
     std::fs::remove_file(Path::new(dir).join("ca.key")).unwrap();
     assert_eq!(ha(&["ca", "show", "--dir", dir]).code, Some(0));

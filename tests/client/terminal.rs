@@ -102,9 +102,11 @@ fn help_lists_specific_options_first() {
         (&["ha", "maintenance", "--help"], "--for", "--socket"),
     ] {
         let help = run(client(&daemon, arguments)).out;
-        let help = help.split("Examples:").next().unwrap();
-        let at =
-            |option: &str| help.rfind(&format!("{option} ")).or_else(|| help.rfind(&format!("{option}\n")));
+        // clap prints a long option after the six columns for its short form.
+        let at = |option: &str| {
+            help.lines()
+                .position(|line| line.get(6..).and_then(|rest| rest.split(' ').next()) == Some(option))
+        };
         assert!(at(own).unwrap() < at(common).unwrap(), "{arguments:?}: {help}");
     }
 }
