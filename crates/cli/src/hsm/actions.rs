@@ -7,20 +7,20 @@ use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::progress::Countdown;
 use coordinatool_cli_common::table::columns;
-use coordinatool_cli_common::text::{count, now};
-use coordinatool_hsm_api::{CancelReport, DeadLetter, Lock, Mover, Select};
+use coordinatool_cli_common::text::count;
+use coordinatool_hsm_api::{CancelReport, Lock, Mover, Select};
 use coordinatool_http_client::address::segment;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::selection::url_query;
+use super::retry_results::BeforeRetry;
 use crate::options::common::JsonOption;
 use crate::options::hsm::{
     CancelOptions, DrainOptions, FailedRequestsOptions, LimitOptions, MoverOptions, ResumeOptions,
     RetryOptions,
 };
 use crate::outcome::{CommandError, CommandResult, Outcome, parse_response, print_json};
-use crate::output::{reports, tables};
+use crate::output::reports;
 
 /// Timeout for a command. It is long because the daemon processes millions of requests in slices.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -42,7 +42,9 @@ fn confirm(question: &str) -> Result<bool, CommandError> {
 
 /// Polls until `done` returns true, and keeps polling during a restart or a takeover.
 /// `done` must be idempotent.
-async fn wait_until(mut done: impl AsyncFnMut() -> Result<bool, ApiError>) -> Result<(), CommandError> {
+pub(super) async fn wait_until(
+    mut done: impl AsyncFnMut() -> Result<bool, ApiError>,
+) -> Result<(), CommandError> {
     let mut warned = false;
     loop {
         match done().await {
@@ -319,40 +321,22 @@ pub async fn forget(api: &Api, options: FailedRequestsOptions) -> CommandResult 
     Ok(if selected == 0 { Outcome::Nothing } else { Outcome::Done })
 }
 
-/// The state of a failed request that is being retried.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RetryState {
-    InProgress,
-    /// The request failed again, or the MDT rejected it.
-    Failed,
-}
-
-/// Compares a failed request before and after the retry command.
-fn retry_state(before: &DeadLetter, now: &DeadLetter) -> RetryState {
-    let over = !now.trying && !now.asking && now.retry.is_none();
-    if over && (now.failures > before.failures || now.refused.is_some()) {
-        RetryState::Failed
-    } else {
-        RetryState::InProgress
-    }
-}
-
-/// Runs `ctool request retry`. With `--wait`, the outcome is a failure if any request failed again.
+/// Runs `ctool request retry`. With `--wait`, the outcome is a failure unless all requests have succeeded.
 pub async fn retry(api: &Api, options: RetryOptions) -> CommandResult {
-    let RetryOptions { letters: options, wait } = options;
-    let json = options.plain.json;
-    let select = require_selection(options.which.resolve()?, options.all, "retry")?;
+    let RetryOptions { letters: FailedRequestsOptions { which: filters, all, plain: output }, wait } =
+        options;
+    let select = require_selection(filters.resolve()?, all, "retry")?;
     if select.user.is_some() {
         return Err(CommandError::Usage(
             "cannot filter failed requests by --user: the daemon does not store their owners".to_owned(),
         ));
     }
 
-    // A new failure shows only in comparison with the state before the retry.
-    let before = if wait { list_failed_requests(api, &select, &[]).await? } else { Vec::new() };
+    // A result shows only in comparison with the state before the retry.
+    let before = if wait { Some(BeforeRetry::query(api, &select).await?) } else { None };
     let (mut response, selected) = command_failed_requests(api, "retry", &select).await?;
 
-    if json {
+    if output.json {
         // After a wait, the only JSON object is printed at the end.
         if selected == 0 || !wait {
             print_json(&response)?;
@@ -365,89 +349,24 @@ pub async fn retry(api: &Api, options: RetryOptions) -> CommandResult {
     if selected == 0 {
         return Ok(Outcome::Nothing);
     }
-    if !wait {
-        return Ok(Outcome::Done);
-    }
+    let Some(before) = before else { return Ok(Outcome::Done) };
 
-    let failed = wait_for_retries(api, &select, &before).await?;
-    let succeeded = before.len() - failed.len();
-    if json {
-        response["ended"] = json!(succeeded);
-        response["failed"] = json!(failed);
+    let results = before.wait_for_results(api).await?;
+    results.warn_about_unverified();
+    if output.json {
+        response["ended"] = json!(results.succeeded);
+        response["failed"] = json!(results.failed);
+        response["removed"] = json!(results.removed);
         print_json(&response)?;
     } else {
-        print(&format!("{} succeeded\n", count(succeeded as u64, "request")));
-        if !failed.is_empty() {
-            let table = tables::failed_requests(&failed, now(), columns());
-            print(&format!("{} failed again:\n{table}", failed.len()));
-        }
+        print(&results.render());
     }
-    Ok(if failed.is_empty() { Outcome::Done } else { Outcome::Failed })
-}
-
-async fn list_failed_requests(
-    api: &Api,
-    select: &Select,
-    parameters: &[(&str, String)],
-) -> Result<Vec<DeadLetter>, ApiError> {
-    api.get(&format!("/api/v1/hsm/dead-letters{}", url_query(select, parameters))).await
-}
-
-/// Waits until each of the requests in `before` has succeeded or failed again, and returns the latter. There
-/// is no timeout. A request that is no longer listed counts as successful.
-async fn wait_for_retries(
-    api: &Api,
-    select: &Select,
-    before: &[DeadLetter],
-) -> Result<Vec<DeadLetter>, CommandError> {
-    let mut failed = Vec::new();
-    let mut countdown = Countdown::start("still being retried");
-    wait_until(async || {
-        // With `trying`, a request stays in the list until it has succeeded.
-        let listed = list_failed_requests(api, select, &[("trying", "true".to_owned())]).await?;
-
-        let mut in_progress = 0;
-        failed.clear();
-        for old in before {
-            let Some(new) = listed.iter().find(|new| is_same_request(old, new)) else { continue };
-            match retry_state(old, new) {
-                RetryState::InProgress => in_progress += 1,
-                RetryState::Failed => failed.push(new.clone()),
-            }
-        }
-
-        countdown.update(in_progress);
-        Ok(in_progress == 0)
-    })
-    .await?;
-    Ok(failed)
-}
-
-/// The cookie is not compared, because a resubmitted request gets a new one.
-fn is_same_request(one: &DeadLetter, other: &DeadLetter) -> bool {
-    one.fid == other.fid && one.action == other.action && one.archive_id == other.archive_id
+    Ok(if results.failed.is_empty() && results.removed.is_empty() { Outcome::Done } else { Outcome::Failed })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_new_failure_is_distinguished_from_a_running_retry() {
-        let before = DeadLetter { failures: 2, ..DeadLetter::default() };
-        let state = |change: fn(&mut DeadLetter)| {
-            let mut now = before.clone();
-            change(&mut now);
-            retry_state(&before, &now)
-        };
-        assert_eq!(state(|_| ()), RetryState::InProgress, "the retry has not started yet");
-        assert_eq!(state(|now| now.trying = true), RetryState::InProgress);
-        assert_eq!(state(|now| now.asking = true), RetryState::InProgress);
-        let planned = |now: &mut DeadLetter| (now.failures, now.retry) = (3, Some(1));
-        assert_eq!(state(planned), RetryState::InProgress, "an automatic retry is scheduled");
-        assert_eq!(state(|now| now.failures = 3), RetryState::Failed);
-        assert_eq!(state(|now| now.refused = Some(22)), RetryState::Failed);
-    }
 
     #[test]
     fn selecting_everything_requires_all() {

@@ -8,9 +8,12 @@ pub mod capacity;
 pub mod events;
 pub(crate) mod failover;
 pub mod live;
+#[cfg(test)]
+mod mock_daemon;
 pub mod queries;
 pub mod reconcile;
 pub mod record;
+mod retry_results;
 pub mod selection;
 pub mod which_daemon;
 
