@@ -13,6 +13,7 @@ use coordinatool_http_client::address::segment;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::previewed::PreviewedRequests;
 use super::retry_results::BeforeRetry;
 use crate::options::common::JsonOption;
 use crate::options::hsm::{
@@ -26,6 +27,8 @@ use crate::output::reports;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CANCEL_PATH: &str = "/api/v1/hsm/cancel";
+/// The `progress` of a finished cancel, in thousandths.
+const PROGRESS_COMPLETE: u32 = 1000;
 
 /// Prompts for confirmation on the terminal.
 fn confirm(question: &str) -> Result<bool, CommandError> {
@@ -87,44 +90,117 @@ async fn preview_cancel<T: DeserializeOwned>(
     api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await
 }
 
-/// Runs `ctool request cancel`. The filters are applied again after the confirmation, so matching requests
-/// that have arrived since the preview are cancelled too. `--wait` has no timeout.
+/// Runs `ctool request cancel`. `--wait` has no timeout.
 pub async fn cancel(api: &Api, options: CancelOptions) -> CommandResult {
+    cancel_with_prompt(api, &options, confirm).await
+}
+
+/// Shows the selected requests, and cancels them if `prompt` returns true. Requests that have arrived since
+/// the preview are not cancelled. With `--yes`, it cancels all matching requests at once.
+pub(super) async fn cancel_with_prompt(
+    api: &Api,
+    options: &CancelOptions,
+    prompt: impl FnOnce(&str) -> Result<bool, CommandError>,
+) -> CommandResult {
+    let select = cancel_selection(options)?;
+    if options.yes {
+        let response = send_cancel(api, &select, options.examples).await?;
+        return report_and_wait(api, &response, vec![select], options).await;
+    }
+    if options.dry_run {
+        let selected = show_selected(api, &select, options).await?;
+        return Ok(if selected == 0 { Outcome::Nothing } else { Outcome::Done });
+    }
+
+    // A cancel cannot be undone, so the user sees the selected requests first. They are listed before the
+    // preview, so that the list cannot have a request that arrived after it.
+    let previewed = PreviewedRequests::list(api, &select).await?;
+    let selected = show_selected(api, &select, options).await?;
+    if selected == 0 {
+        return Ok(Outcome::Nothing);
+    }
+    if !prompt(&format!("Cancel {}? [y/N] ", if selected == 1 { "it" } else { "them" }))? {
+        print("aborted; no changes were made\n");
+        return Ok(Outcome::Usage);
+    }
+
+    let selections = previewed.narrow_selection(api, &select).await?;
+    let response = cancel_each(api, &selections).await?;
+    report_and_wait(api, &response, selections, options).await
+}
+
+fn cancel_selection(options: &CancelOptions) -> Result<Select, CommandError> {
     let mut select = options.which.resolve()?;
     if options.waiting || options.running {
         select.running = Some(options.running);
     }
-    let select = require_selection(select, options.all, "cancel")?;
+    require_selection(select, options.all, "cancel")
+}
 
-    // A cancel cannot be undone, so the user sees the selected requests first.
-    if !options.yes {
-        let selected = show_selected(api, &select, &options).await?;
-        if selected == 0 {
-            return Ok(Outcome::Nothing);
-        }
-        if options.dry_run {
-            return Ok(Outcome::Done);
-        }
-        if !confirm(&format!("Cancel {}? [y/N] ", if selected == 1 { "it" } else { "them" }))? {
-            print("aborted; no changes were made\n");
-            return Ok(Outcome::Usage);
-        }
+/// Cancels the selected requests. Returns the daemon's report, with this many examples.
+async fn send_cancel(api: &Api, select: &Select, examples: usize) -> Result<Value, ApiError> {
+    let body = json!({"select": select, "preview": false, "examples": examples});
+    api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await
+}
+
+/// Cancels the requests of several selections, and returns the sum of the daemon's reports.
+async fn cancel_each(api: &Api, selections: &[Select]) -> Result<Value, CommandError> {
+    // The preview has already shown the examples.
+    let examples = 0;
+    let mut total = CancelReport { progress: PROGRESS_COMPLETE, ..CancelReport::default() };
+    for select in selections {
+        let report: CancelReport = parse_response(&send_cancel(api, select, examples).await?)?;
+        total.selected += report.selected;
+        total.waiting += report.waiting;
+        total.running += report.running;
+        total.cancelling += report.cancelling;
+    }
+    Ok(json!(total))
+}
+
+/// Prints the report of a cancel. With `--wait`, then waits until no request matches any of the `selections`.
+async fn report_and_wait(
+    api: &Api,
+    response: &Value,
+    selections: Vec<Select>,
+    options: &CancelOptions,
+) -> CommandResult {
+    let report: CancelReport = parse_response(response)?;
+    if options.plain.json {
+        print_json(response)?;
+    } else {
+        print_cancelled(&report);
     }
 
-    if cancel_selected(api, &select, &options).await? == 0 {
+    if report.selected == 0 {
         return Ok(Outcome::Nothing);
     }
-
     if options.wait {
-        let mut countdown = Countdown::start("left to cancel");
-        wait_until(async || {
-            let remaining: CancelReport = preview_cancel(api, &select, 0).await?;
-            countdown.update(remaining.selected);
-            Ok(remaining.selected == 0)
-        })
-        .await?;
+        wait_until_none_matches(api, selections).await?;
     }
     Ok(Outcome::Done)
+}
+
+async fn wait_until_none_matches(api: &Api, mut selections: Vec<Select>) -> Result<(), CommandError> {
+    let mut countdown = Countdown::start("left to cancel");
+    wait_until(async || {
+        // A selection without requests is not queried again.
+        let mut unfinished = Vec::new();
+        let mut remaining = 0;
+        for select in &selections {
+            let examples = 0;
+            let report: CancelReport = preview_cancel(api, select, examples).await?;
+            if report.selected > 0 {
+                remaining += report.selected;
+                unfinished.push(select.clone());
+            }
+        }
+        selections = unfinished;
+
+        countdown.update(remaining);
+        Ok(remaining == 0)
+    })
+    .await
 }
 
 /// Prints the requests that a cancel would select, and returns their number.
@@ -141,28 +217,18 @@ async fn show_selected(api: &Api, select: &Select, options: &CancelOptions) -> R
     Ok(report.selected)
 }
 
-/// Cancels the selected requests, prints the result, and returns their number.
-async fn cancel_selected(api: &Api, select: &Select, options: &CancelOptions) -> Result<u64, CommandError> {
-    // Without `--yes`, the preview has already shown the examples.
-    let examples = if options.yes { options.examples } else { 0 };
-    let body = json!({"select": select, "preview": false, "examples": examples});
-    let response: Value = api.post_waiting(CANCEL_PATH, &body, COMMAND_TIMEOUT).await?;
-    let report: CancelReport = parse_response(&response)?;
-
-    if options.plain.json {
-        print_json(&response)?;
-    } else if report.selected == 0 {
-        print("no matching requests\n");
-    } else {
-        print(&format!("cancelled {}", reports::cancellation(&report, columns())));
-        if report.running > report.cancelling {
-            print(
-                "running requests end when their movers stop them; a mover that cannot cancel runs \
-                 them to completion\n",
-            );
-        }
+fn print_cancelled(report: &CancelReport) {
+    if report.selected == 0 {
+        return print("no matching requests\n");
     }
-    Ok(report.selected)
+
+    print(&format!("cancelled {}", reports::cancellation(report, columns())));
+    if report.running > report.cancelling {
+        print(
+            "running requests end when their movers stop them; a mover that cannot cancel runs them to \
+             completion\n",
+        );
+    }
 }
 
 /// Sends the API command `verb` (`drain`, `undrain` or `release`) for a mover. With `wait`, also waits until

@@ -10,6 +10,7 @@ pub(crate) mod failover;
 pub mod live;
 #[cfg(test)]
 mod mock_daemon;
+mod previewed;
 pub mod queries;
 pub mod reconcile;
 pub mod record;
