@@ -244,12 +244,12 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct FakeSurroundings {
+    struct FakeSource {
         variables: Vec<(&'static str, &'static str)>,
         files: Vec<(&'static str, &'static str)>,
     }
 
-    impl SettingsSource for FakeSurroundings {
+    impl SettingsSource for FakeSource {
         fn variable(&self, name: &str) -> Option<OsString> {
             self.variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into())
         }
@@ -262,7 +262,7 @@ mod tests {
         }
     }
 
-    fn resolve(options: &Options, world: &FakeSurroundings) -> Result<(Settings, Vec<String>), String> {
+    fn resolve(options: &Options, world: &FakeSource) -> Result<(Settings, Vec<String>), String> {
         let mut warnings = Vec::new();
         let settings =
             Settings::resolve(options, world, &mut warnings).map_err(|problem| problem.to_string())?;
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn command_line_beats_environment_beats_file_beats_default() {
-        let mut world = FakeSurroundings::default();
+        let mut world = FakeSource::default();
         let mut options = Options::default();
         assert_eq!(resolve(&options, &world), Ok((Settings::default(), vec![])));
 
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn an_explicit_configuration_file_must_exist() {
-        let mut world = FakeSurroundings::default();
+        let mut world = FakeSource::default();
         let named = Options { config: Some("/no".into()), ..Options::default() };
         assert!(resolve(&named, &world).unwrap_err().starts_with("/no: "));
         world.variables.push(("COORDINATOOL_CONF", "/other"));
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn bad_values_stop_and_unknown_keys_warn_with_the_line() {
-        let mut world = FakeSurroundings::default();
+        let mut world = FakeSource::default();
         world.files.push((
             "/etc/coordinatool.conf",
             "redis_host\nredis_port x\narchive_on_hosts_ch a 1 b\nhots a\nport\n\nclient_id m\n",
