@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,7 @@ pub fn put(transaction: &mut Transaction, key: &str, document: &impl Serialize) 
     Ok(())
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct MdtIndex(pub u32);
 
 /// The progress of the reader of one changelog.
@@ -64,10 +65,10 @@ pub struct Cursor {
     pub is_engine_clock_ahead: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
     pub time: Timestamp,
-    /// The value of [`Cursor::gaps`] that includes this gap.
+    /// Numbers the gaps of one changelog, from 1.
     pub number: u64,
     pub cause: String,
 }
@@ -141,16 +142,16 @@ impl IndexerState {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Scan {
     pub number: ScanNumber,
     pub started: Timestamp,
     pub ended: Option<Timestamp>,
     pub ended_uptime: Uptime,
-    /// [`Cursor::gaps`] at the start.
+    /// For each MDT, the number of gaps that its changelog had had when the scan started.
     pub gaps: BTreeMap<MdtIndex, u64>,
-    /// [`Controls::scan_requests`] at the start.
+    /// The number of the last request for a scan when this scan started.
     pub requests: u64,
     pub entries: u64,
     /// Present once all directories are listed. Rows up to this FID that the scan missed have been checked.
@@ -172,7 +173,7 @@ pub struct Controls {
     pub scan_requests: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     Active,
@@ -196,12 +197,12 @@ impl Controls {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleState {
-    /// The definition for which the deferrals were made.
+    /// Identifies the version of the rule to which this state applies. Pass it to `enable`.
     pub definition: String,
-    /// [`Controls::run_requests`] at the start of the current or last run.
+    /// The number of the last request for a run when the current or last run started.
     pub run_requests: u64,
     pub next_run: Timestamp,
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
@@ -227,7 +228,7 @@ impl RuleState {
 
 /// OSTs whose usage did not change when a run took files from them, for example because a snapshot keeps the
 /// data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnfreedSpace {
     /// One OST, or all whose sum the watermark tests.
     pub osts: BTreeSet<OstIndex>,
@@ -239,7 +240,7 @@ pub struct UnfreedSpace {
 }
 
 /// Why a rule cannot proceed at present.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Blocked {
     #[error("the index may be incomplete until a scan has finished")]
@@ -260,12 +261,13 @@ pub enum Blocked {
     Error(String),
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunReport {
     pub started: Timestamp,
     pub ended: Option<Timestamp>,
     #[serde(flatten, with = "crate::run_end_fields")]
+    #[schemars(with = "crate::run_end_fields::Fields")]
     pub end: Option<RunEnd>,
     /// The files that the run took from the index, within its caps and watermarks.
     pub selected: Amount,
@@ -277,7 +279,7 @@ pub struct RunReport {
     pub last_error: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum RunEnd {
     #[error("completed")]
@@ -286,8 +288,12 @@ pub enum RunEnd {
     DryRun,
     #[error("below the watermark")]
     BelowWatermark,
+    /// In JSON, this is `completed` with an `end_detail`.
+    #[schemars(skip)]
     #[error("still above the low watermark; the next run continues")]
     AboveWatermark,
+    /// In JSON, this is `out_of_candidates` with an `end_detail`.
+    #[schemars(skip)]
     #[error("stopped because the OSTs free no space")]
     SpaceNotFreed,
     #[error("too few eligible files to reach the low watermark")]

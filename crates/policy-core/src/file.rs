@@ -1,6 +1,7 @@
 //! The attributes of files and directories.
 
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_RELEASED};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Fid;
@@ -50,7 +51,7 @@ pub struct Hsm {
     pub archive: ArchiveId,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HsmState {
     /// No archive request has succeeded.
@@ -201,7 +202,7 @@ pub struct Entry {
 }
 
 /// Numbers the scans of an index, from 1.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct ScanNumber(pub u32);
 
 /// An entry as the index stores it.
@@ -231,7 +232,7 @@ pub struct Details {
 }
 
 /// A number of files and their total size.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Amount {
     pub files: u64,
     pub bytes: u64,

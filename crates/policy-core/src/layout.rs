@@ -1,8 +1,9 @@
 //! The placement of a file's data, and the state of the OSTs.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct OstIndex(pub u32);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

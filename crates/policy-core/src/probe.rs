@@ -1,15 +1,16 @@
 //! The result of a probe: some changes of a file on one MDT, which must appear in that MDT's changelog.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangelogFault {
     /// A name such as `lustre-MDT0000`.
     pub mdt: String,
     pub missing: MissingRecords,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingRecords {
     /// An MDT records nothing unless it has a changelog user.

@@ -1,5 +1,6 @@
 //! Finds the protections of a policy that protect nothing, because their path or pool does not exist.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::condition::{Condition, Predicate};
@@ -7,17 +8,18 @@ use crate::file::FileType;
 use crate::policy::{Action, Policy};
 use crate::ports::{FileSystem, Result};
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EmptyProtection {
-    /// `None` for `exclude`.
+    /// The name of the rule. There is none for `exclude`.
     pub rule: Option<String>,
     /// The comparison that matches no file.
     pub condition: String,
     pub cause: Cause,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "EmptyProtectionCause")]
 pub enum Cause {
     #[error("{0:?} does not exist; correct the path, or create it")]
     MissingPath(String),

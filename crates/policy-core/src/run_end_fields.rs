@@ -1,20 +1,23 @@
 //! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do
 //! not know.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::documents::RunEnd;
 
-#[derive(Serialize, Deserialize)]
-struct Fields {
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub(crate) struct Fields {
     /// The closest value that all versions know.
     end: Option<RunEnd>,
+    /// The exact end, if `end` has no value for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     end_detail: Option<Detail>,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "RunEndDetail")]
 enum Detail {
     AboveWatermark,
     SpaceNotFreed,

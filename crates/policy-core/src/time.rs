@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A larger difference between two clocks is a fault of one of them.
 pub(crate) const MAX_CLOCK_STEP: Duration = Duration::from_secs(300);
 
 /// Seconds since the Unix epoch. Lustre keeps file times in whole seconds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
@@ -59,7 +60,7 @@ impl From<Timestamp> for RecordTime {
 
 /// The seconds for which an engine has run on this index. Grace periods are measured in uptime, so that a
 /// wrong system clock cannot shorten them.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Uptime(pub u64);
 
 impl Uptime {

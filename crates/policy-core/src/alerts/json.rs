@@ -4,12 +4,13 @@
 use std::ops::Deref;
 
 use coordinatool_base::alert::{AlertId, Severity as Level};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertKind, PolicyAlert, SuggestedAction};
 
 /// Dereferences to the released fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "AlertJson", into = "AlertJson")]
 pub struct StatusAlert {
     /// Its `started_ms` is 0 if the engine is too old to report a start time.
@@ -18,7 +19,7 @@ pub struct StatusAlert {
 }
 
 /// The fields that every version of the engine reports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Alert {
     pub kind: AlertKind,
     pub severity: Severity,
@@ -29,8 +30,9 @@ pub struct Alert {
 }
 
 /// The values of the JSON field `severity` and of the metrics' label.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "PolicyAlertSeverity")]
 pub enum Severity {
     Warning,
     Error,
@@ -83,14 +85,21 @@ impl Deref for StatusAlert {
     }
 }
 
-/// An older engine sends only the released fields.
-#[derive(Serialize, Deserialize)]
+/// A condition that needs an administrator. An older engine sends only `kind`, `severity`, `subject` and
+/// `message`.
+#[derive(Serialize, Deserialize, JsonSchema)]
 struct AlertJson {
     #[serde(flatten)]
     released: Alert,
+    #[schemars(with = "AlertId")]
     id: Option<AlertId>,
+    #[schemars(with = "Level")]
     level: Option<Level>,
+    /// When the engine first saw the condition, in milliseconds since the Unix epoch.
+    #[schemars(with = "i64")]
     started_ms: Option<i64>,
+    /// The same text as `message`.
+    #[schemars(with = "String")]
     text: Option<String>,
     suggested_action: Option<SuggestedAction>,
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use coordinatool_base::alert::{self, AlertId};
 use coordinatool_base::duration::span;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::action::SuggestedAction;
@@ -29,7 +30,7 @@ const MAX_SILENCE: Duration = Duration::from_secs(900);
 
 pub type PolicyAlert = alert::Alert<AlertKind, SuggestedAction>;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
     UnarchivedData,

@@ -5,6 +5,7 @@ mod summary;
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::{self, StatusAlert};
@@ -19,13 +20,16 @@ use crate::time::Timestamp;
 /// An index that is further behind the file system counts as incomplete.
 pub(crate) const MAX_INDEX_LAG: Duration = Duration::from_secs(3600);
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PolicyStatus")]
 pub struct Status {
     pub time: Timestamp,
     pub engine: EngineStatus,
-    /// `None` unless the engine is active and can read its index. The next four fields are then empty too.
+    /// Null unless the engine is active and can read its index. `headline`, `changelogs`, `paused` and
+    /// `rules` are then empty too.
     pub index: Option<IndexStatus>,
-    /// `None` until the first survey has ended.
+    /// The totals of the last survey, which is a pass over the whole index. Null until the first one has
+    /// ended.
     pub headline: Option<Headline>,
     /// Empty in scan-only mode.
     pub changelogs: Vec<ChangelogStatus>,
@@ -37,7 +41,7 @@ pub struct Status {
 }
 
 /// The part of the status that is not in the index.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EngineStatus {
     pub fsname: String,
@@ -50,7 +54,7 @@ pub struct EngineStatus {
     pub problems: Vec<Problem>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Problem {
     /// Also a failure to become active, or to read the index.
@@ -79,7 +83,7 @@ pub enum Problem {
     Unknown,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct IndexStatus {
     /// A scan has finished since the last gap, every file could be read, and the lag is at most an hour.
@@ -100,7 +104,7 @@ pub struct IndexStatus {
     pub refreshed: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChangelogStatus {
     pub mdt: MdtIndex,
     /// Empty until the changelog has been read once.
@@ -114,12 +118,12 @@ pub struct ChangelogStatus {
     pub gap: Option<Gap>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleStatus {
     pub name: String,
     pub action: String,
     pub description: String,
-    /// The rule is a dry run until it is enabled with [`RuleState::definition`].
+    /// The rule is a dry run until it is enabled with its `definition`.
     pub destructive: bool,
     pub mode: Mode,
     #[serde(flatten)]

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Fid;
@@ -20,7 +21,7 @@ const TOP_OWNERS: usize = 20;
 const MAX_OWNERS: usize = 200_000;
 
 /// The regular files in the index. Bytes are file sizes, not allocated blocks.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Usage {
     pub headline: Headline,
@@ -31,7 +32,7 @@ pub struct Usage {
     pub by_project: Owners,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Headline {
     /// The start of the survey. All ages are relative to it.
@@ -48,7 +49,7 @@ pub struct Headline {
     pub deleted_with_copy: Amount,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Unarchived {
     #[serde(flatten)]
     pub amount: Amount,
@@ -56,13 +57,13 @@ pub struct Unarchived {
 }
 
 /// The file that has lacked a copy for the longest time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Oldest {
     pub fid: Fid,
     pub since: Timestamp,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Tally {
     pub files: u64,
@@ -71,7 +72,7 @@ pub struct Tally {
     pub unarchived_bytes: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AgeClass {
     /// The class ends where the next one starts.
     pub min_days: u32,
@@ -80,7 +81,7 @@ pub struct AgeClass {
 }
 
 /// Users or projects.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Owners {
     /// Largest first.
     pub top: Vec<Owner>,
@@ -88,7 +89,7 @@ pub struct Owners {
     pub others: Tally,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Owner {
     pub id: u32,
     #[serde(flatten)]

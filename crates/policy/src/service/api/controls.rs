@@ -5,6 +5,7 @@ use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_http::envelope::Problem;
 use coordinatool_policy_core::documents::{Controls, Mode};
 use coordinatool_policy_core::policy::{Policy, Rule};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 #[derive(Debug)]
@@ -25,8 +26,11 @@ pub(super) enum RuleCommand {
     Disable,
 }
 
-#[derive(Debug, Serialize)]
+/// The result of a command. The engine has stored the command when it responds.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "CommandReply")]
 pub(super) struct Reply {
+    /// The effect of the command, for people.
     pub message: String,
     /// The number with which a client recognizes the requested run or scan in the status.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -18,10 +18,12 @@ use coordinatool_http::envelope::{self, Problem, good, no_such_verb};
 use coordinatool_http::{body, serve};
 use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::ports::{Error, Transaction};
+use coordinatool_policy_core::status::Status;
 use coordinatool_policy_core::survey::Usage;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use self::controls::{Command, RuleCommand};
+use self::controls::{Command, Reply, RuleCommand};
 pub(super) use self::sockets::start;
 use super::engine::{Engine, Role};
 use super::term::Term;
@@ -31,19 +33,32 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/policy/status",
         "Get the state of the engine, the index and the rules, and the alerts",
         &[],
-    ),
-    read("/api/v1/policy/usage", "Get the usage by HSM state, age, user and project", &[]),
-    act("/api/v1/policy/pause", "Pause all rules", &[]),
-    act("/api/v1/policy/resume", "End the pause of all rules", &[]),
-    act("/api/v1/policy/scan", "Request a scan of the file system", &[]),
-    act("/api/v1/policy/rules/{name}/run", "Request a run of a rule", &[]),
-    act("/api/v1/policy/rules/{name}/pause", "Pause a rule", &[]),
-    act("/api/v1/policy/rules/{name}/resume", "Resume a rule", &[]),
-    act("/api/v1/policy/rules/{name}/enable", "End the dry-run mode of a rule", &[("definition", "string")]),
-    act("/api/v1/policy/rules/{name}/disable", "Return a rule to dry-run mode", &[]),
+    )
+    .returns::<Status>(),
+    read("/api/v1/policy/usage", "Get the usage by HSM state, age, user and project", &[])
+        .returns::<Option<Usage>>(),
+    act("/api/v1/policy/pause", "Pause all rules", &[]).returns::<Reply>(),
+    act("/api/v1/policy/resume", "End the pause of all rules", &[]).returns::<Reply>(),
+    act("/api/v1/policy/scan", "Request a scan of the file system", &[]).returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/run", "Request a run of a rule", &[]).returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/pause", "Pause a rule", &[]).returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/resume", "Resume a rule", &[]).returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/enable", "End the dry-run mode of a rule", &[])
+        .takes::<Approval>()
+        .returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/disable", "Return a rule to dry-run mode", &[]).returns::<Reply>(),
     read("/api/v1/openapi.json", "Get this document", &[]),
     read("/metrics", "Get the metrics in the Prometheus text format", &[]),
 ];
+
+/// The body of `enable`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Approval {
+    /// The `definition` of the rule in the status. It shows which version of the rule the administrator has
+    /// reviewed.
+    definition: String,
+}
 
 type Operator = coordinatool_http::caller::Operator<Arc<Engine>>;
 type ApiResult = Result<Response, Problem>;
@@ -85,11 +100,6 @@ async fn rule_command(
     Path((name, verb)): Path<(String, String)>,
     bytes: Bytes,
 ) -> ApiResult {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Approval {
-        definition: String,
-    }
     let command = match verb.as_str() {
         "run" => RuleCommand::Run,
         "pause" => RuleCommand::Pause,
