@@ -106,7 +106,7 @@ impl FileSystem for PosixTree {
         unreachable!("no rule acts")
     }
 
-    fn locate(&self, _: &[Fid]) -> Vec<Result<Directory>> {
+    fn look_up_directories(&self, _: &[Fid]) -> Vec<Result<Directory>> {
         unreachable!("no file is deleted")
     }
 

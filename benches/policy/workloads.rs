@@ -41,7 +41,7 @@ pub fn select(engine: &Engine, rows: u64) {
 
 pub fn refresh(engine: &Engine, files: &Synthetic, random: &mut Random) {
     let run = |name: &str, changed: Vec<Node>, before_each_batch: &dyn Fn()| {
-        let changes: Vec<_> = changed.iter().map(|file| Change::Touched(file.fid())).collect();
+        let changes: Vec<_> = changed.iter().map(|file| Change::ReadAgain(file.fid())).collect();
         let mut transaction = Transaction::default();
         transaction.enqueue(Queue::Changes, &changes);
         engine.index.commit(&transaction).unwrap();
@@ -96,9 +96,9 @@ fn select_candidates(engine: &Engine, rule: &str) {
     let policy = config::parse(&text, &NoAccounts).unwrap().config.policy;
     let decider = Decider { policy: &policy, rule: &policy.rules[0], now: NOW };
     let mut selection = Selection::new(None);
-    while selection.advance(&decider, &engine.index).unwrap() == Step::Busy {}
+    while selection.read_next_page(&decider, &engine.index).unwrap() == Step::Busy {}
     let selected = selection.finish(&decider.rule.limits, &engine.index).unwrap();
-    assert!(selected.nominated.due.files > 0 && selected.nominated.uncertain.files == 0);
+    assert!(selected.nominated.eligible.files > 0 && selected.nominated.uncertain.files == 0);
 }
 
 /// Returns the number of records.

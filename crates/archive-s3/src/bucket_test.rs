@@ -51,13 +51,14 @@ impl BucketTest {
         let request = S3Request::to_object(&client.settings, Method::PUT, &key, "")
             .creating(&Headers::new())
             .with_data(INTENDED.len() as u64, &digests);
-        let receipt = client.call(Retry::Briefly, "write", &key, async |session| {
-            match request.send(session, Bytes::from_static(DAMAGED)).await {
-                Ok(response) => receipt_of(&response).map(Some),
-                Err(failure) if failure.is_digest_mismatch() => Ok(None),
-                Err(failure) => Err(failure),
-            }
-        })?;
+        let receipt =
+            client.call_with_retries(Retry::Briefly, "write", &key, async |session| {
+                match request.send(session, Bytes::from_static(DAMAGED)).await {
+                    Ok(response) => receipt_of(&response).map(Some),
+                    Err(failure) if failure.is_digest_mismatch() => Ok(None),
+                    Err(failure) => Err(failure),
+                }
+            })?;
         let Some(receipt) = receipt else { return Ok(DamagedUpload::Rejected) };
 
         if let Err(error) = client.delete(&key) {
@@ -86,7 +87,7 @@ impl BucketTest {
         }
 
         // The mover's key need not have the permission for that request, but it can read the marker.
-        let marker = self.client.call(Retry::Briefly, "read", MARKER, async |session| {
+        let marker = self.client.call_with_retries(Retry::Briefly, "read", MARKER, async |session| {
             if_found(session.head(&self.client.settings.path(MARKER)).await)
         })?;
         Ok(marker.is_some_and(|marker| marker.meta.version.is_some_and(|id| id != "null")))
@@ -96,10 +97,9 @@ impl BucketTest {
     fn configuration(&self, name: &str) -> Result<Option<Bytes>> {
         let request = S3Request::to_bucket(&self.client.settings, Method::GET, &format!("?{name}="));
         let verb = format!("read the {name} configuration of");
-        match self
-            .client
-            .call(Retry::Briefly, &verb, "", async |session| request.fetch(session, Bytes::new()).await)
-        {
+        match self.client.call_with_retries(Retry::Briefly, &verb, "", async |session| {
+            request.fetch(session, Bytes::new()).await
+        }) {
             Ok(document) => Ok(Some(document)),
             Err(Error::Other { .. }) => Ok(None),
             Err(error) => Err(error),

@@ -40,6 +40,16 @@ pub(crate) enum Retry<'a> {
     Transfer(&'a Control),
 }
 
+impl<'a> Retry<'a> {
+    /// Returns the handle through which the HSM request can be cancelled.
+    fn control(self) -> Option<&'a Control> {
+        match self {
+            Self::Briefly => None,
+            Self::Transfer(control) => Some(control),
+        }
+    }
+}
+
 /// The growing delays between the attempts of a request.
 #[derive(Default)]
 pub(crate) struct BackOff(Duration);
@@ -95,7 +105,7 @@ impl Client {
 
     /// Runs `work`, and repeats it with exponential back-off after a transient failure, until the time limit
     /// of `retry`. Blocks meanwhile. `verb` and `key` only describe the work in messages.
-    pub(crate) fn call<T>(
+    pub(crate) fn call_with_retries<T>(
         &self,
         retry: Retry<'_>,
         verb: &str,
@@ -104,14 +114,15 @@ impl Client {
     ) -> Result<T> {
         // The time limit of a transfer starts at its first failure, because the transfer itself can take
         // longer.
-        let (control, mut deadline) = match retry {
-            Retry::Briefly => (None, Some(Instant::now() + BRIEF_RETRY_TIME)),
-            Retry::Transfer(control) => (Some(control), None),
+        let mut deadline = match retry {
+            Retry::Briefly => Some(Instant::now() + BRIEF_RETRY_TIME),
+            Retry::Transfer(_) => None,
         };
+        let control = retry.control();
 
         let mut back_off = BackOff::default();
         loop {
-            let failure = match self.attempt(control, &mut work) {
+            let failure = match self.call_once(control, &mut work) {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
@@ -126,6 +137,7 @@ impl Client {
             }
 
             tracing::debug!("cannot {operation}: {failure}; retrying");
+            // A cancel of the HSM request interrupts the wait.
             match control {
                 Some(control) => control.sleep(delay)?,
                 None => std::thread::sleep(delay),
@@ -134,7 +146,7 @@ impl Client {
     }
 
     /// Runs `work` once.
-    pub(crate) fn attempt<T>(
+    pub(crate) fn call_once<T>(
         &self,
         control: Option<&Control>,
         work: impl AsyncFnOnce(&Session) -> AttemptResult<T>,
@@ -190,7 +202,7 @@ impl Client {
         options: &PaginatedListOptions,
     ) -> Result<(Vec<Listed>, Option<String>)> {
         let prefix = &self.settings.prefix;
-        let page = self.call(Retry::Briefly, "list", start, async |session| {
+        let page = self.call_with_retries(Retry::Briefly, "list", start, async |session| {
             Ok(session.store.list_paginated(Some(&format!("{prefix}{start}")), options.clone()).await?)
         })?;
         let objects = page.result.objects.iter().filter_map(|object| {
@@ -206,7 +218,7 @@ impl Client {
 
     /// Returns an object without its content.
     pub(crate) fn head(&self, key: &str) -> Result<Object> {
-        self.call(Retry::Briefly, "look up", key, async |session| {
+        self.call_with_retries(Retry::Briefly, "look up", key, async |session| {
             let found = session.head(&self.settings.path(key)).await?;
             Ok(Object { size: found.meta.size, headers: found.attributes, content: None })
         })
@@ -214,7 +226,7 @@ impl Client {
 
     /// Returns a small object with its content.
     pub(crate) fn get(&self, key: &str) -> Result<Option<Object>> {
-        self.call(Retry::Briefly, "read", key, async |session| {
+        self.call_with_retries(Retry::Briefly, "read", key, async |session| {
             let Some(found) = if_found(session.store.get(&self.settings.path(key)).await)? else {
                 return Ok(None);
             };
@@ -230,7 +242,7 @@ impl Client {
 
     /// Like [`Self::head`], for an object that may not exist.
     pub(crate) fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
-        self.call(Retry::Briefly, "look up", key, async |session| {
+        self.call_with_retries(Retry::Briefly, "look up", key, async |session| {
             let found = if_found(session.head(&self.settings.path(key)).await)?;
             Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
         })
@@ -260,7 +272,7 @@ impl Client {
             .creating(headers)
             .with_data(data.content_length() as u64, &digests);
 
-        self.call(retry, "write", key, async |session| {
+        self.call_with_retries(retry, "write", key, async |session| {
             let receipt = receipt_of(&request.send(session, data.clone()).await?)?;
             if receipt.confirms(&Receipt::expected_for(&digests))
                 || self.read_back(session, key).await? == digests
@@ -290,7 +302,7 @@ impl Client {
             }
         }
 
-        self.call(Retry::Briefly, "delete", key, async |session| {
+        self.call_with_retries(Retry::Briefly, "delete", key, async |session| {
             if_found(session.store.delete(&self.settings.path(key)).await).map(drop)
         })
     }

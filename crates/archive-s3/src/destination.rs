@@ -119,10 +119,15 @@ impl S3 {
     /// Describes an object, usually with one request. Returns `None` if it does not exist.
     ///
     /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
-    /// the content if `size`, the expected length, is at most `MAX_PREFETCHED_BYTES`.
-    fn fetch(&self, key: Key, size: u64, purpose: Purpose) -> Result<Option<CopyInfo>> {
+    /// the content if `expected_bytes` is at most `MAX_PREFETCHED_BYTES`.
+    fn describe_and_prefetch(
+        &self,
+        key: Key,
+        expected_bytes: u64,
+        purpose: Purpose,
+    ) -> Result<Option<CopyInfo>> {
         let name = key.to_string();
-        let object = if purpose == Purpose::Read && size <= MAX_PREFETCHED_BYTES {
+        let object = if purpose == Purpose::Read && expected_bytes <= MAX_PREFETCHED_BYTES {
             match self.client.get(&name) {
                 Err(error @ Error::Unavailable(_)) => return Err(error),
                 // An object in cold storage cannot be read, but its version is still needed to judge the
@@ -135,6 +140,8 @@ impl S3 {
         };
         let Some(object) = object else { return Ok(None) };
 
+        // The object of a sparse file omits the holes. Callers need the size of the file, and not that of the
+        // object.
         let mut copy = self.describe(key, &object);
         if let Some(size) = download::packed_file_size(&self.client, key, object.size, &object.headers)? {
             copy.attributes.size = size;
@@ -182,7 +189,8 @@ impl S3 {
     /// if all its copies are in the trash or displaced, which means marked as those of an earlier file with
     /// its FID.
     fn list_fids(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
-        // `z` sorts after the name of every copy.
+        // A copy in the trash stays at its key, and has an entry under another prefix. Both listings have the
+        // same order, so they are merged in one pass. `z` sorts after the name of every copy of `after`.
         let start = after.map(|fid| keys::directory(fid) + "z");
         let mut objects = self.client.list(COPIES, start.clone()).peekable();
         let mut trash = trash::entries_after(&self.client, start);
@@ -192,19 +200,22 @@ impl S3 {
         while fids.len() < limit
             && let Some(object) = objects.next()
         {
+            // Skip objects that are not copies, such as those with a copy's path or layout.
             let name = object?.key;
             let Some(key) = Key::parse(&name) else { continue };
 
-            // Both listings have the same order.
             while next_trashed.as_ref().is_some_and(|entry| entry.key.to_string() < name) {
                 next_trashed = trash.next().transpose()?;
             }
             let is_trashed = next_trashed.as_ref().is_some_and(|entry| entry.key == key);
 
-            // The mark sorts before the other side objects.
+            // A displaced copy is marked by an object that directly follows it in the listing.
             let mark = displaced::mark_of(key);
             let is_displaced = matches!(objects.peek(), Some(Ok(next)) if next.key == mark);
-            if !is_trashed && !is_displaced && Some(key.fid) != fids.last().copied().or(after) {
+
+            // The copies of one file are adjacent.
+            let previous_fid = fids.last().copied().or(after);
+            if !is_trashed && !is_displaced && previous_fid != Some(key.fid) {
                 fids.push(key.fid);
             }
         }
@@ -273,8 +284,9 @@ impl Destination for S3 {
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
         self.prefetched.lock().retain(|(key, _)| key.fid != fid);
         if let Some(Version { generation, checksum, size, .. }) = reference
-            && let Some(copy) =
-                self.unless_down(|| self.fetch(Key::new(fid, generation, checksum), size, purpose))?
+            && let Some(copy) = self.unless_down(|| {
+                self.describe_and_prefetch(Key::new(fid, generation, checksum), size, purpose)
+            })?
         {
             return Ok(Some(copy));
         }
@@ -286,7 +298,7 @@ impl Destination for S3 {
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);
         let best = usable.max_by_key(|copy| (is_referenced(copy.key), !copy.is_displaced));
         let Some(ListedCopy { key, size, .. }) = best else { return Ok(None) };
-        match self.fetch(key, size, purpose)? {
+        match self.describe_and_prefetch(key, size, purpose)? {
             None => Err(Error::Unavailable(format!(
                 "{} is listed, but cannot be found",
                 self.client.settings.location(&key.to_string())
@@ -303,7 +315,7 @@ impl Destination for S3 {
 
         let mut copies = Vec::new();
         for ListedCopy { key, size, .. } in listed {
-            copies.extend(self.fetch(key, size, Purpose::Inspect)?);
+            copies.extend(self.describe_and_prefetch(key, size, Purpose::Inspect)?);
         }
         Ok(copies)
     }
@@ -365,7 +377,7 @@ impl Destination for S3 {
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
         let mut copies = Vec::new();
         for entry in trash::entries_of(&self.client, fid)? {
-            match self.fetch(entry.key, 0, Purpose::Inspect)? {
+            match self.describe_and_prefetch(entry.key, 0, Purpose::Inspect)? {
                 Some(copy) => copies.push(Trashed { copy, since: entry.since }),
                 // Its deletion was interrupted. A failure only leaves that to the next caller.
                 None => drop(self.delete_objects(entry.key)),

@@ -45,7 +45,7 @@ impl<'a> Download<'a> {
                 })?;
         }
 
-        self.write(0, content)?;
+        self.hash_and_write(0, content)?;
         Ok(self.hasher.finish())
     }
 
@@ -71,9 +71,10 @@ impl<'a> Download<'a> {
         // The response for the first range has the length. The other ranges may be beyond the object's end.
         let size = self.packing.file_size();
         if size > MIN_PART_BYTES {
-            let object = client.call(Retry::Transfer(self.control), "look up", key, async |session| {
-                session.head(&client.settings.path(key)).await
-            })?;
+            let object =
+                client.call_with_retries(Retry::Transfer(self.control), "look up", key, async |session| {
+                    session.head(&client.settings.path(key)).await
+                })?;
             if object.meta.size != size {
                 return Err(wrong_length(client, key, size));
             }
@@ -91,8 +92,9 @@ impl<'a> Download<'a> {
     /// chunk.
     fn read_range(&self, client: &Client, key: &str, mut remaining: Range<u64>) -> Result<()> {
         let expected_length = self.packing.object_length();
-        client.call(Retry::Transfer(self.control), "read", key, async |session| {
+        client.call_with_retries(Retry::Transfer(self.control), "read", key, async |session| {
             let response = get_range(client, session, key, remaining.clone()).await?;
+            // The range is beyond the object's end, or the object has another length than the copy must have.
             let Some(response) = response.filter(|response| response.meta.size == expected_length) else {
                 return Err(wrong_length(client, key, expected_length).into());
             };
@@ -100,21 +102,22 @@ impl<'a> Download<'a> {
             // The pieces from the network have any length. Collect them into chunks, so that each write is
             // large.
             let mut body = response.into_stream();
-            let mut received = Bytes::new();
+            let mut unconsumed = Bytes::new();
             let mut chunk = Vec::new();
             for range in parts::split(remaining.clone(), CHUNK_BYTES as u64) {
                 let length = (range.end - range.start) as usize;
                 chunk.clear();
                 chunk.reserve_exact(length);
                 while chunk.len() < length {
-                    if received.is_empty() {
+                    if unconsumed.is_empty() {
                         let next = body.try_next().await?;
-                        received = next.ok_or_else(|| Failure::transport("the response is too short"))?;
+                        unconsumed = next.ok_or_else(|| Failure::transport("the response is too short"))?;
                     }
-                    chunk.extend_from_slice(&received.split_to(received.len().min(length - chunk.len())));
+                    chunk.extend_from_slice(&unconsumed.split_to(unconsumed.len().min(length - chunk.len())));
                 }
 
-                session.blocking(|| self.write(range.start, &chunk))?;
+                session.blocking(|| self.hash_and_write(range.start, &chunk))?;
+                // A retry runs this closure again, and requests only what is left.
                 remaining.start = range.end;
             }
             Ok(())
@@ -122,7 +125,7 @@ impl<'a> Download<'a> {
     }
 
     /// `offset` is that of the chunk in the object.
-    fn write(&self, offset: u64, chunk: &[u8]) -> Result<()> {
+    fn hash_and_write(&self, offset: u64, chunk: &[u8]) -> Result<()> {
         for (file_offset, piece) in self.packing.pieces(offset..offset + chunk.len() as u64) {
             let data = &chunk[piece];
             self.hasher.add(file_offset, data);
@@ -167,7 +170,7 @@ fn read_packing(client: &Client, key: &str, retry: Retry<'_>) -> Result<Option<P
 
 /// Returns the first `length` bytes of an object, or all of a shorter one.
 fn read_start(client: &Client, key: &str, length: u64, retry: Retry<'_>) -> Result<Bytes> {
-    client.call(retry, "read", key, async |session| {
+    client.call_with_retries(retry, "read", key, async |session| {
         match get_range(client, session, key, 0..length).await? {
             Some(response) => Ok(response.bytes().await?),
             None => Ok(Bytes::new()),

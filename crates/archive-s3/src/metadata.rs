@@ -40,7 +40,8 @@ pub(crate) fn encode(
     let Attributes { size, mode, uid, gid, atime, mtime } = metadata.attributes;
     let mut fields = vec![
         ("checksum", checksum.to_string()),
-        // With the file's size here, a mover that cannot unpack the object could take it for the rewritten
+        // The object of a sparse file is packed: it omits the holes. This field is the length of the object.
+        // With the file's size here, an older mover that cannot unpack it could take it for the rewritten
         // copy of another tool, and skip the checksum.
         ("size", packing.object_length().to_string()),
         ("mode", format!("{mode:o}")),
@@ -52,20 +53,23 @@ pub(crate) fn encode(
     if packing.is_packed() {
         fields.push((SPARSE_SIZE, size.to_string()));
     }
+    // Older objects of this FID then belong to another file, and must not go to the trash.
     if metadata.is_first_archive() {
         fields.push((FIRST_ARCHIVE, "1".to_owned()));
     }
 
+    // S3 limits the size of the headers. A longer value goes into an object of its own, and its header says
+    // so.
     let path = metadata.path.as_ref().map(|path| path.as_os_str().as_bytes());
     let path = path.map(|bytes| (PATH, bytes, percent_encode(bytes, PATH_ESCAPES).to_string()));
     let layout = metadata.layout.as_deref().map(|bytes| (LAYOUT, bytes, BASE64_STANDARD.encode(bytes)));
     let mut side_objects = Vec::new();
-    for (name, bytes, text) in path.into_iter().chain(layout) {
-        if text.len() <= MAX_FIELD_BYTES {
-            fields.push((name, text));
+    for (name, raw_value, header_value) in path.into_iter().chain(layout) {
+        if header_value.len() <= MAX_FIELD_BYTES {
+            fields.push((name, header_value));
         } else {
             fields.push((name, IN_SIDE_OBJECT.to_owned()));
-            side_objects.push((name, bytes.to_vec()));
+            side_objects.push((name, raw_value.to_vec()));
         }
     }
 
@@ -77,8 +81,8 @@ pub(crate) fn encode(
     Encoded { headers, side_objects }
 }
 
-/// Describes an object of `size` bytes. One that has lost its metadata is still verified, by its key, and
-/// appears as a file that only root can access.
+/// Describes the copy in an object of `size` bytes. Its checksum and generation are part of its key, so it
+/// can be verified even if it has lost its headers. It then appears as a file that only root can access.
 pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyInfo {
     let mode = field(headers, "mode").and_then(|text| u32::from_str_radix(text, 8).ok());
     let attributes = Attributes {
@@ -103,8 +107,9 @@ pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -
         location,
         attributes,
         version: Some(version),
-        retimed: false,
-        has_marked_mtime: false,
+        // These three are the traces of other copytools, which write only to directories.
+        mtime_was_reset: false,
+        has_mover_mtime_mark: false,
         copied_reference: None,
     }
 }

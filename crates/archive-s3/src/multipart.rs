@@ -87,51 +87,65 @@ impl<'a> Upload<'a> {
             request = request.header("x-amz-checksum-algorithm", "SHA256");
         }
 
-        let id = client.call(Retry::Transfer(control), "start uploading", &name, async |session| {
-            let document = request.fetch(session, Bytes::new()).await?;
-            xml::element(&document, "UploadId").ok_or_else(|| Failure::unexpected_document(&document))
-        })?;
+        let id = client.call_with_retries(
+            Retry::Transfer(control),
+            "start uploading",
+            &name,
+            async |session| {
+                let document = request.fetch(session, Bytes::new()).await?;
+                xml::element(&document, "UploadId").ok_or_else(|| Failure::unexpected_document(&document))
+            },
+        )?;
         Ok(Self { client, control, key, id, uses_sha256, recorded_at: Mutex::default(), state: State::Open })
     }
 
-    /// Streams a part. Each attempt calls `chunks` for the data.
+    /// Uploads one part without holding it in memory. Each attempt calls `read_chunks` for the data.
     ///
-    /// `index` starts at 0. `length` and `digests` must describe exactly that data. This also writes the
-    /// upload's record if it is missing or due for renewal.
+    /// `index` starts at 0. `length` and `digests` must describe exactly that data.
     pub(crate) fn send_part<C: Iterator<Item = Result<Bytes>>>(
         &self,
         index: usize,
         length: u64,
         digests: &Digests,
-        chunks: impl Fn() -> C,
+        read_chunks: impl Fn() -> C,
     ) -> Result<Receipt> {
-        self.renew_record()?;
+        // A small object in the bucket shows that this upload is active. Otherwise the cleanup would abort
+        // it.
+        self.mark_as_active()?;
         let request = self.part_request(index).with_data(length, digests);
         let name = self.key.to_string();
 
-        self.client.call(Retry::Transfer(self.control), "upload a part of", &name, async |session| {
-            let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
-            let body = StreamBody::new(futures_util::stream::poll_fn(move |task| receiver.poll_recv(task)));
-            let request = request.sign(session).await?.map(|_| body);
+        self.client.call_with_retries(
+            Retry::Transfer(self.control),
+            "upload a part of",
+            &name,
+            async |session| {
+                // The body of the request is the receiving end of a channel.
+                let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+                let body =
+                    StreamBody::new(futures_util::stream::poll_fn(move |task| receiver.poll_recv(task)));
+                let request = request.sign(session).await?.map(|_| body);
 
-            let mut chunks = chunks();
-            let feed = async move {
-                while let Some(chunk) = session.blocking(|| chunks.next()) {
-                    if sender.send(Ok::<_, Infallible>(Frame::data(chunk?))).await.is_err() {
-                        // The connection is closed, and the request reports the cause.
-                        break;
+                // Reading the file blocks, and runs alongside the request.
+                let mut chunks = read_chunks();
+                let feed_body = async move {
+                    while let Some(chunk) = session.blocking(|| chunks.next()) {
+                        if sender.send(Ok::<_, Infallible>(Frame::data(chunk?))).await.is_err() {
+                            // The connection is closed, and the request reports the cause.
+                            break;
+                        }
                     }
-                }
-                Ok(())
-            };
-            let ((), response) = tokio::try_join!(feed, session.transport.send(request))?;
-            receipt_of(&response)
-        })
+                    Ok(())
+                };
+                let ((), response) = tokio::try_join!(feed_body, session.transport.send(request))?;
+                receipt_of(&response)
+            },
+        )
     }
 
     /// Copies a range of another object within the server.
     pub(crate) fn copy_part(&self, index: usize, source: Key, range: Range<u64>) -> Result<Receipt> {
-        self.renew_record()?;
+        self.mark_as_active()?;
         let settings = &self.client.settings;
         let source = format!("{}/{}", settings.bucket, settings.encoded_key(&source.to_string()));
         let request = self
@@ -139,7 +153,7 @@ impl<'a> Upload<'a> {
             .header("x-amz-copy-source", source)
             .header("x-amz-copy-source-range", format!("bytes={}-{}", range.start, range.end - 1));
 
-        self.client.call(
+        self.client.call_with_retries(
             Retry::Transfer(self.control),
             "copy a part to",
             &self.key.to_string(),
@@ -152,7 +166,7 @@ impl<'a> Upload<'a> {
         S3Request::to_object(&self.client.settings, Method::PUT, &self.key.to_string(), &query)
     }
 
-    fn renew_record(&self) -> Result<()> {
+    fn mark_as_active(&self) -> Result<()> {
         // The lock is held during the request, so that no part is sent before the record exists.
         let mut recorded_at = self.recorded_at.lock();
         if recorded_at.is_none_or(|time| time.elapsed() > RECORD_INTERVAL) {
@@ -162,7 +176,8 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    /// Makes the object visible. Succeeds only on evidence that it is the intended one.
+    /// Asks the server to assemble the parts, which makes the object visible. Succeeds only if the server's
+    /// receipt or a download shows that it is the intended one.
     ///
     /// A server can be silent for minutes while it assembles the parts, and reject a second request
     /// meanwhile. So the mover waits for the object as long as the server responds to lookups.
@@ -182,10 +197,11 @@ impl<'a> Upload<'a> {
         let mut back_off = BackOff::default();
         loop {
             let send = async |session: &_| request.fetch_receipt(session, body.clone()).await;
-            let failure = match client.attempt(Some(control), send) {
+            let failure = match client.call_once(Some(control), send) {
                 Ok(receipt) => {
+                    // From now on, dropping the upload no longer aborts it.
                     self.state = State::Completed;
-                    if self.is_stored(intended, Some(&receipt))? {
+                    if self.verify_stored_object(intended, Some(&receipt))? {
                         return Ok(());
                     }
                     let cause = "the server has stored other bytes than the mover sent";
@@ -194,14 +210,16 @@ impl<'a> Upload<'a> {
                 Err(failure) => failure,
             };
 
-            // An earlier request makes the upload's id unknown, on some servers before the object appears.
+            // After an earlier request, "not found" is no failure: some servers forget the upload's id before
+            // the object appears.
             let may_be_completing = self.state == State::Completing && failure.is_not_found();
             if !failure.is_transient() && !may_be_completing {
                 return Err(failure.into_error(&operation));
             }
             self.state = State::Completing;
 
-            if self.is_stored(intended, None)? {
+            // The request can have succeeded although its response was lost.
+            if self.verify_stored_object(intended, None)? {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -209,7 +227,7 @@ impl<'a> Upload<'a> {
             }
             tracing::debug!("cannot {operation}: {failure}; waiting for the object");
             control.sleep(back_off.next_delay())?;
-            self.renew_record()?;
+            self.mark_as_active()?;
         }
     }
 
@@ -231,11 +249,14 @@ impl<'a> Upload<'a> {
     /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its
     /// content. The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to
     /// replace.
-    fn is_stored(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
+    fn verify_stored_object(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
         let name = self.key.to_string();
-        let found = self.client.call(Retry::Transfer(self.control), "look up", &name, async |session| {
-            if_found(session.head(&self.client.settings.path(&name)).await)
-        })?;
+        let found = self.client.call_with_retries(
+            Retry::Transfer(self.control),
+            "look up",
+            &name,
+            async |session| if_found(session.head(&self.client.settings.path(&name)).await),
+        )?;
         if found.is_none_or(|object| object.meta.size != intended.length) {
             return Ok(false);
         }
@@ -288,7 +309,7 @@ pub(crate) fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64>
 
 fn abort(client: &Client, key: Key, id: &str) -> Result<()> {
     let name = key.to_string();
-    client.call(Retry::Briefly, "abort the upload of", &name, async |session| {
+    client.call_with_retries(Retry::Briefly, "abort the upload of", &name, async |session| {
         if_found(session.store.abort_multipart(&client.settings.path(&name), &id.to_owned()).await)
     })?;
     client.delete(&record(key))

@@ -42,8 +42,7 @@ pub(crate) fn in_parallel<T: Send + Sync>(
     control: &Control,
     work: impl Fn(usize, Range<u64>) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    // The calling thread is the first stream. Its memory is reserved throughout, so the file always makes
-    // progress.
+    // The calling thread works too. Its memory is reserved throughout, so the file always makes progress.
     let _memory = control.reserve(STREAM_MEMORY_BYTES + parts.len() * PART_MEMORY_BYTES)?;
     let queue = PartQueue {
         parts,
@@ -54,21 +53,25 @@ pub(crate) fn in_parallel<T: Send + Sync>(
     };
 
     thread::scope(|scope| {
-        let mut extra_streams: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
+        let mut helpers: Vec<thread::ScopedJoinHandle<'_, ()>> = Vec::new();
         loop {
-            // An extra stream ends when other requests need its memory, so replace the ended ones before each
+            // A helper thread ends when other requests need its memory, so replace the ended ones before each
             // part.
-            extra_streams.extract_if(.., |stream| stream.is_finished()).for_each(join);
-            for _ in extra_streams.len() + 1..MAX_STREAMS.min(queue.remaining()) {
-                let stream = thread::Builder::new().spawn_scoped(scope, || queue.run_extra_stream(control));
-                extra_streams.extend(stream);
+            helpers.extract_if(.., |helper| helper.is_finished()).for_each(join);
+            let running_threads = helpers.len() + 1;
+            let useful_threads = MAX_STREAMS.min(queue.remaining());
+            for _ in running_threads..useful_threads {
+                // If a thread cannot be started, the others do its work.
+                if let Ok(helper) = thread::Builder::new().spawn_scoped(scope, || queue.run_helper(control)) {
+                    helpers.push(helper);
+                }
             }
 
             if queue.process_next().is_break() {
                 break;
             }
         }
-        extra_streams.into_iter().for_each(join);
+        helpers.into_iter().for_each(join);
     });
 
     match queue.first_error.into_inner() {
@@ -106,7 +109,7 @@ impl<T, Work: Fn(usize, Range<u64>) -> Result<T>> PartQueue<'_, T, Work> {
     }
 
     /// Reserves its memory for each part anew, and ends if none is free.
-    fn run_extra_stream(&self, control: &Control) {
+    fn run_helper(&self, control: &Control) {
         while let Some(_memory) = control.try_reserve(STREAM_MEMORY_BYTES) {
             if self.process_next().is_break() {
                 return;

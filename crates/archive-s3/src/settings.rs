@@ -135,6 +135,8 @@ pub enum SettingsError {
 }
 
 impl Settings {
+    /// Parses `s3://BUCKET/PREFIX?OPTIONS`.
+    ///
     /// An option in the URL overrides its environment variables, and an empty variable counts as unset.
     /// `fsname` ends the prefix of all keys, unless the URL has the option `fsname`. Without an endpoint, the
     /// server is that of AWS in the given region.
@@ -144,20 +146,21 @@ impl Settings {
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         let options = parse_options(query)?;
-        let get = |option: &str, variables: &[&str]| {
+        let option_or_variable = |option: &str, variables: &[&str]| {
             options.get(option).cloned().or_else(|| variables.iter().find_map(|name| variable(name)))
         };
 
         let fsname = parse_name("fsname", options.get("fsname").map_or(fsname, String::as_str))?;
-        let region = get("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+        let region = option_or_variable("region", &["AWS_REGION", "AWS_DEFAULT_REGION"]);
         let region = region.map(|text| parse_name("the region", &text)).transpose()?;
-        let endpoint = get("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+        let endpoint = option_or_variable("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
             .or_else(|| Some(format!("https://s3.{}.amazonaws.com", region.as_ref()?)))
             .ok_or(SettingsError::NoServer)?;
 
         let bucket = parse_name("the bucket", bucket)?;
         let addressing = parse_addressing(&options)?;
         let mut endpoint = parse_origin("endpoint", &endpoint)?;
+        // With this style, the bucket is part of the host name instead of the path.
         if addressing == Addressing::VirtualHost {
             endpoint = virtual_host(&endpoint, &bucket)?;
         }
@@ -170,7 +173,7 @@ impl Settings {
             proxy: options.get("proxy").map(|text| parse_proxy(text)).transpose()?,
             region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
             credentials: credential_source(&options, &variable)?,
-            ca: get("ca", &["AWS_CA_BUNDLE"]).map(PathBuf::from),
+            ca: option_or_variable("ca", &["AWS_CA_BUNDLE"]).map(PathBuf::from),
             storage_class: options.get("storage_class").map(|text| parse_storage_class(text)).transpose()?,
             encryption: parse_encryption(&options)?,
             old_versions: parse_old_versions(&options)?,

@@ -112,13 +112,16 @@ impl Transport {
         *request.uri_mut() = self.request_target(request.uri())?;
         let host = HeaderValue::from_str(authority(&self.origin)).map_err(Failure::transport)?;
         request.headers_mut().extend([(HOST, host), (USER_AGENT, AGENT)]);
+        // Both bodies report their traffic to `activity`, so that only a silent server times out.
         let request = request.map(|body| self.activity.clone().observe(body));
 
+        // Reuse the last connection, unless it has been idle so long that the server may have closed it.
         let failed = |error: io::Error| Failure::transport(format!("{}: {error}", self.origin));
         let mut connection = match self.idle.as_ref().and_then(|idle| idle.lock().take()) {
             Some((connection, since)) if since.elapsed() < MAX_IDLE_TIME => connection,
             _ => self.open().await.map_err(failed)?,
         };
+
         let response = connection.stream(request).await.map_err(|error| failed(error.into()))?;
         let status = response.status();
         if !status.is_success() {
@@ -163,7 +166,8 @@ impl Transport {
         }
     }
 
-    /// Connects to a proxy. For HTTPS, the proxy then opens a tunnel to the server.
+    /// Connects to a proxy. For HTTPS, the proxy then opens a tunnel to the server. Plain HTTP requests go to
+    /// the proxy itself.
     async fn connect_through(&self, proxy: &str) -> io::Result<TcpStream> {
         let (name, port) = host_and_port(proxy)?;
         let mut stream = connect_tcp((&*name.to_str(), port)).await?;
@@ -173,7 +177,8 @@ impl Transport {
 
         let (name, port) = host_and_port(&self.origin)?;
         let host = name.to_str();
-        let server = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let is_ipv6_address = host.contains(':');
+        let server = if is_ipv6_address { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         stream.write_all(format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n\r\n").as_bytes()).await?;
 
         // Read single bytes, because everything after the empty line belongs to the tunnel.
@@ -187,6 +192,7 @@ impl Transport {
 
         let response = String::from_utf8_lossy(&response);
         let status_line = response.lines().next().unwrap_or_default();
+        // The line has the form `HTTP/1.1 200 Connection established`.
         match status_line.split(' ').nth(1) {
             Some(status) if status.starts_with('2') => Ok(stream),
             _ => Err(io::Error::other(format!("CONNECT was refused: {status_line}"))),

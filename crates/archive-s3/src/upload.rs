@@ -75,23 +75,19 @@ fn store_in_parts(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, contr
 /// A large object is copied within the server. It is downloaded only to verify it, if the server's receipts
 /// do not prove that the parts are right.
 pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Control) -> Result<()> {
+    // The object of a sparse file omits the holes, and is shorter than the file.
     let name = source.to_string();
-    let object = client.call(Retry::Transfer(control), "look up", &name, async |session| {
+    let object = client.call_with_retries(Retry::Transfer(control), "look up", &name, async |session| {
         session.head(&client.settings.path(&name)).await
     })?;
     let length = object.meta.size;
     let file_size = download::packed_file_size(client, source, length, &object.attributes)?.unwrap_or(length);
 
-    let mut encoded = Encoded { headers: object.attributes, side_objects: Vec::new() };
-    if let Some(class) = &client.settings.storage_class {
-        encoded.headers.insert(Attribute::StorageClass, class.clone().into());
-    }
-    for field in metadata::side_fields(&encoded.headers) {
-        encoded.side_objects.extend(client.content(&source.side_object(field))?.map(|value| (field, value)));
-    }
+    let encoded = read_metadata(client, source, object.attributes)?;
     put_side_objects(client, key, &encoded, control)?;
 
-    // S3 copies ranges only from objects of more than 5 MB.
+    // S3 copies ranges only from objects of more than 5 MB, so a small object is downloaded and uploaded
+    // again.
     if length <= MAX_BUFFERED_BYTES as u64 {
         let _memory = control.reserve(length as usize)?;
         let content = read_verified(client, source, file_size, control)?.into();
@@ -102,7 +98,8 @@ pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Contro
     let upload = Upload::begin(client, key, &encoded.headers, Parts::CopiedInServer, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| upload.copy_part(index, source, part))?;
 
-    // If the parts are not known to be right, the source may be damaged, and then no retry can succeed.
+    // The parts are known to be right if their ETags add up to that of the source. Otherwise check the source
+    // first: if it is damaged, no retry can succeed.
     let receipt = Receipt::expected_for_copy(&object.meta.e_tag.unwrap_or_default(), &parts);
     if receipt.is_none() {
         verify_source(client, source, || Download::new(file_size, None, control).read_object(client, &name))?;
@@ -110,12 +107,25 @@ pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Contro
     upload.complete(&parts, &Intended { length, file_size, checksum: source.checksum, receipt })
 }
 
+/// Returns the metadata for a duplicate of `source`. This reads its side objects, which hold the values that
+/// are too long for `headers`.
+fn read_metadata(client: &Client, source: Key, headers: object_store::Attributes) -> Result<Encoded> {
+    let mut encoded = Encoded { headers, side_objects: Vec::new() };
+    if let Some(class) = &client.settings.storage_class {
+        encoded.headers.insert(Attribute::StorageClass, class.clone().into());
+    }
+    for field in metadata::side_fields(&encoded.headers) {
+        encoded.side_objects.extend(client.content(&source.side_object(field))?.map(|value| (field, value)));
+    }
+    Ok(encoded)
+}
+
 fn read_verified(client: &Client, source: Key, file_size: u64, control: &Control) -> Result<Bytes> {
     let name = source.to_string();
     let mut content = Bytes::new();
     verify_source(client, source, || {
         content.clear();
-        content = client.call(Retry::Transfer(control), "read", &name, async |session| {
+        content = client.call_with_retries(Retry::Transfer(control), "read", &name, async |session| {
             Ok(session.store.get(&client.settings.path(&name)).await?.bytes().await?)
         })?;
         Download::new(file_size, None, control).read_memory(&content)

@@ -44,7 +44,7 @@ fn list(client: &Client, key: &str) -> Result<Vec<String>> {
     let path = client.settings.path(key);
     let query = format!("?max-keys={VERSIONS_PER_PAGE}&prefix={}&versions=", segment(path.as_ref()));
     let request = S3Request::to_bucket(&client.settings, Method::GET, &query);
-    client.call(Retry::Briefly, "list the versions of", key, async |session| {
+    client.call_with_retries(Retry::Briefly, "list the versions of", key, async |session| {
         let document = request.fetch(session, Bytes::new()).await?;
         xml::version_ids(&document, path.as_ref()).ok_or_else(|| Failure::unexpected_document(&document))
     })
@@ -53,7 +53,7 @@ fn list(client: &Client, key: &str) -> Result<Vec<String>> {
 fn delete(client: &Client, key: &str, id: &str) -> Result<()> {
     let query = format!("?versionId={}", segment(id));
     let request = S3Request::to_object(&client.settings, Method::DELETE, key, &query);
-    client.call(Retry::Briefly, "delete a version of", key, async |session| {
+    client.call_with_retries(Retry::Briefly, "delete a version of", key, async |session| {
         if_found(request.fetch(session, Bytes::new()).await).map(drop)
     })
 }

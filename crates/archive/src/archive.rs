@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 
 use crate::error::overall_error;
-use crate::owner::{Claim, Ownership};
-use crate::restore::Located;
-use crate::selection::{self, select};
+use crate::owner::{Ownership, RecordOwner};
+use crate::restore::RestoreSources;
+use crate::selection::{self, judge_copies};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
     Adopt, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata, NewCopy,
@@ -95,8 +95,8 @@ impl Archive {
         let destination = &*self.destinations[index];
         destination.probe(adopt)?;
 
-        let claim = if adopt == Adopt::Never { Claim::Never } else { Claim::IfItsCopiesMatch };
-        self.ownership[index].verify(destination, &*self.files, claim)
+        let when = if adopt == Adopt::Never { RecordOwner::Never } else { RecordOwner::IfCopiesMatch };
+        self.ownership[index].verify(destination, &*self.files, when)
     }
 
     /// Gives a destination without an owner to the file system, whatever it holds. Only an administrator's
@@ -104,15 +104,15 @@ impl Archive {
     pub fn adopt_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
         let destination = &*self.destinations[index];
         destination.probe(adopt)?;
-        self.ownership[index].verify(destination, &*self.files, Claim::Always)
+        self.ownership[index].verify(destination, &*self.files, RecordOwner::Always)
     }
 
-    /// Makes a durable copy of `file` the current one in every destination, and returns the reference that
-    /// the file must get before Lustre learns of the success.
+    /// Makes a durable copy of `file` the current one in every destination. Returns its version, which the
+    /// caller must store as the file's reference before Lustre learns of the success.
     ///
-    /// `unchanged` must fail with [`Error::Changed`] if the file's data version differs from the one that was
-    /// read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is right for
-    /// a released file, whether or not Lustre learns of this archive.
+    /// `check_unchanged` must fail with [`Error::Changed`] if the file's data version differs from the one
+    /// that was read before `metadata`. Every copy is therefore a consistent snapshot, and the newest one is
+    /// right for a released file, whether or not Lustre learns of this archive.
     ///
     /// The destinations are written one after the other. If the second one fails, the first keeps its new
     /// copy.
@@ -121,37 +121,47 @@ impl Archive {
         fid: Fid,
         file: &File,
         metadata: &Metadata,
-        unchanged: &(dyn Fn() -> Result<()> + Sync),
+        check_unchanged: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<Version> {
         self.check_writable()?;
+        let generation = self.choose_generation(fid, metadata)?;
 
-        // Without a reference, only the earlier copies can tell which generations the file has had.
-        let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
-        let previous = if has_unknown_copies { self.stat_all(fid) } else { Vec::new() };
-        check_reachable(&previous)?;
-        let generation = Generation::of_archive(Generation::newest(&previous, metadata), self.now());
-
-        // Each destination calls `approve` before it publishes its copy. All must have got the same bytes as
-        // the first.
-        let checksum = OnceLock::new();
+        // Each destination calls `approve` with the checksum of what it has written, before it publishes its
+        // copy. All must have got the same bytes as the first.
+        let first_checksum = OnceLock::new();
         let approve = |written| {
             control.check()?;
-            if *checksum.get_or_init(|| written) == written { unchanged() } else { Err(Error::Changed) }
+            if *first_checksum.get_or_init(|| written) == written {
+                check_unchanged()
+            } else {
+                Err(Error::Changed)
+            }
         };
         for index in self.indexes() {
-            let checksum = checksum.get().copied();
+            let checksum = first_checksum.get().copied();
             let new = NewCopy { fid, file, metadata, generation, checksum, approve: &approve };
             self.store_in(index, &new, control)?;
         }
 
-        let checksum = *checksum.get().ok_or(Error::Changed)?;
+        // A destination cannot succeed without calling `approve`, so the checksum is known.
+        let checksum = *first_checksum.get().ok_or(Error::Changed)?;
         Ok(Version { generation, size: metadata.attributes.size, checksum, mtime: metadata.attributes.mtime })
+    }
+
+    /// Returns a generation above all that the file has had, even if a clock was wrong.
+    fn choose_generation(&self, fid: Fid, metadata: &Metadata) -> Result<Generation> {
+        // Without a reference, only the earlier copies can tell which generations the file has had.
+        let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
+        let previous = if has_unknown_copies { self.stat_all(fid) } else { Vec::new() };
+        check_reachable(&previous)?;
+
+        Ok(Generation::of_archive(Generation::newest(&previous, metadata), self.now()))
     }
 
     /// A full destination empties its trash before it refuses a copy.
     pub(crate) fn store_in(&self, index: usize, new: &NewCopy<'_>, control: &Control) -> Result<()> {
-        self.require_owner(index, Claim::IfItsCopiesMatch)?;
+        self.require_owner(index, RecordOwner::IfCopiesMatch)?;
         let destination = &self.destinations[index];
         match destination.store(new, control) {
             Err(full @ Error::Full(_)) if !self.make_room(index) => Err(full),
@@ -183,11 +193,11 @@ impl Archive {
     }
 
     /// Finds the copies to restore from. Fails if none can be right.
-    pub fn locate(&self, fid: Fid, expected: &Expected) -> Result<Located<'_>> {
-        let locate = || Located::new(self, self.find_all(fid, expected, Purpose::Read), expected);
-        match locate() {
+    pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
+        let search = || RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected);
+        match search() {
             // The search misses a copy that leaves the trash at the same time.
-            Err(error) if error.is_loss() => locate(),
+            Err(error) if error.is_missing_or_damaged() => search(),
             result => result,
         }
     }
@@ -200,7 +210,7 @@ impl Archive {
     /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets
     /// the `version` of the file's reference.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
-        let candidates = select(self.find_all(fid, expected, Purpose::Inspect), expected);
+        let candidates = judge_copies(self.find_all(fid, expected, Purpose::Inspect), expected);
         self.findings(self.destinations.iter().zip(candidates).map(|(destination, candidate)| {
             let candidate = candidate?;
             if depth == Depth::Checksum {
@@ -252,16 +262,16 @@ impl Archive {
 
     /// A change must reach all destinations, so do not start one that cannot finish.
     pub(crate) fn check_writable(&self) -> Result<()> {
-        self.require_owner(0, Claim::IfItsCopiesMatch)?;
+        self.require_owner(0, RecordOwner::IfCopiesMatch)?;
         for index in self.indexes().skip(1) {
             self.destinations[index].probe(Adopt::Never)?;
-            self.require_owner(index, Claim::IfItsCopiesMatch)?;
+            self.require_owner(index, RecordOwner::IfCopiesMatch)?;
         }
         Ok(())
     }
 
-    fn require_owner(&self, index: usize, claim: Claim) -> Result<()> {
-        self.ownership[index].require(&*self.destinations[index], &*self.files, claim)
+    fn require_owner(&self, index: usize, when: RecordOwner) -> Result<()> {
+        self.ownership[index].require(&*self.destinations[index], &*self.files, when)
     }
 
     fn indexes(&self) -> std::ops::Range<usize> {
@@ -296,9 +306,9 @@ impl Archive {
         expected: &Expected,
         purpose: Purpose,
     ) -> Result<Option<CopyInfo>> {
-        self.require_owner(index, Claim::Never)?;
+        self.require_owner(index, RecordOwner::Never)?;
         let destination = &self.destinations[index];
-        let current = destination.find(fid, expected.standing_reference(), purpose)?;
+        let current = destination.find(fid, expected.reference_unless_outdated(), purpose)?;
 
         if selection::may_be_in_trash(current.as_ref(), expected) {
             match trash::search(&**destination, &destination.trashed(fid)?, expected)? {
@@ -328,6 +338,6 @@ fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
 
 /// Fails unless each destination has a copy, or is known to have no usable one.
 pub(crate) fn check_reachable<T>(results: &[Result<T>]) -> Result<()> {
-    let is_unknown = |result: &Result<T>| result.as_ref().is_err_and(|error| !error.is_loss());
+    let is_unknown = |result: &Result<T>| result.as_ref().is_err_and(|error| !error.is_missing_or_damaged());
     if results.iter().any(is_unknown) { Err(overall_error(results)) } else { Ok(()) }
 }

@@ -156,9 +156,9 @@ pub struct CopyInfo {
     pub version: Option<Version>,
     /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
     /// that when it rewrites a copy in place.
-    pub retimed: bool,
+    pub mtime_was_reset: bool,
     /// The copy's mtime has the fraction of a second that only movers with references give it.
-    pub has_marked_mtime: bool,
+    pub has_mover_mtime_mark: bool,
     /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
     pub copied_reference: Option<Version>,
 }
@@ -175,7 +175,7 @@ pub struct Expected {
 
 impl Expected {
     /// Returns the reference, unless the file itself shows that it was archived again without a new one.
-    pub fn standing_reference(&self) -> Option<Version> {
+    pub fn reference_unless_outdated(&self) -> Option<Version> {
         let reference = self.reference?;
         let has_other_size = self.size.is_some_and(|size| size != reference.size);
         let has_later_stamp = self.stamp.is_some_and(|stamp| stamp.generation > reference.generation);

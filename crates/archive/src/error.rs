@@ -91,7 +91,7 @@ impl Error {
     }
 
     /// Returns whether the copy is known to be unusable, so that a retry cannot help.
-    pub fn is_loss(&self) -> bool {
+    pub fn is_missing_or_damaged(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_))
     }
 }
@@ -104,7 +104,7 @@ pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
         return Error::Unavailable(message);
     }
 
-    match errors.iter().find(|error| !error.is_loss()) {
+    match errors.iter().find(|error| !error.is_missing_or_damaged()) {
         Some(&&Error::Other { errno, .. }) => Error::Other { errno, message },
         Some(&error) => error.clone(),
         None if errors.iter().any(|error| matches!(error, Error::Damaged(_))) => Error::Damaged(message),

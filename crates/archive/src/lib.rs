@@ -38,5 +38,5 @@ pub use error::{Error, Result};
 pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence};
 pub use lustreapi_sys::Fid;
 pub use rebind::{Rebind, RebindMode};
-pub use restore::{Located, Restored};
+pub use restore::{RestoreSources, Restored};
 pub use trash::Emptied;

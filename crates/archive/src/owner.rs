@@ -12,10 +12,10 @@ const SAMPLE_PAGE_SIZE: usize = 100;
 
 /// When a destination without a recorded owner becomes the property of the file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum RecordOwner {
     /// The caller only reads, and may do that without an owner.
     Never,
-    IfItsCopiesMatch,
+    IfCopiesMatch,
     /// An administrator has decided it.
     Always,
 }
@@ -32,14 +32,14 @@ impl Ownership {
         &self,
         destination: &dyn Destination,
         files: &dyn FileSystem,
-        claim: Claim,
+        when: RecordOwner,
     ) -> Result<()> {
         if self.is_verified.load(Ordering::Relaxed) {
             return Ok(());
         }
 
-        destination.probe(if claim == Claim::Never { Adopt::Never } else { Adopt::IfItHoldsCopies })?;
-        self.verify(destination, files, claim)
+        destination.probe(if when == RecordOwner::Never { Adopt::Never } else { Adopt::IfItHoldsCopies })?;
+        self.verify(destination, files, when)
     }
 
     /// Fails if an available destination belongs to another file system.
@@ -47,13 +47,13 @@ impl Ownership {
         &self,
         destination: &dyn Destination,
         files: &dyn FileSystem,
-        claim: Claim,
+        when: RecordOwner,
     ) -> Result<()> {
         let owner = destination.owner()?;
         let result = match (owner, files.ensure_id()?) {
-            (Some(owner), Some(id)) => compare(destination, owner, id),
-            (None, _) | (_, None) if claim == Claim::Never => return Ok(()),
-            (None, Some(id)) => take_possession(destination, files, id, claim),
+            (Some(owner), Some(id)) => check_same_owner(destination, owner, id),
+            (None, _) | (_, None) if when == RecordOwner::Never => return Ok(()),
+            (None, Some(id)) => record_owner(destination, files, id, when),
             (Some(_), None) => Err(Error::Unavailable(format!(
                 "cannot check that the archive {} belongs to this file system; run as root",
                 destination.name()
@@ -67,7 +67,7 @@ impl Ownership {
     }
 }
 
-fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId) -> Result<()> {
+fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId) -> Result<()> {
     if owner == id {
         return Ok(());
     }
@@ -82,15 +82,16 @@ fn compare(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId)
 
 /// Records `id` as the owner of a destination that has none.
 ///
-/// With `Claim::Always`, any copies are accepted, and a failure to write the owner is an error. Otherwise
-/// this fails if the copies seem to come from another file system, and ignores a failure to write.
-fn take_possession(
+/// `RecordOwner::Always` is an administrator's command: any copies are accepted, and a failure to write the
+/// owner is an error. Otherwise this fails if the copies seem to come from another file system, and ignores a
+/// failure to write.
+fn record_owner(
     destination: &dyn Destination,
     files: &dyn FileSystem,
     id: FileSystemId,
-    claim: Claim,
+    when: RecordOwner,
 ) -> Result<()> {
-    if claim != Claim::Always && holds_only_foreign_copies(destination, files)? {
+    if when != RecordOwner::Always && has_copies_but_none_matches(destination, files)? {
         return Err(Error::Unavailable(format!(
             "the copies in the archive {} belong to no file of this file system; use another archive, or run \
              `coordinatool-mover --adopt` with the usual options if this is the right one",
@@ -99,9 +100,12 @@ fn take_possession(
     }
 
     match destination.set_owner(id) {
-        // Another file system can have claimed the destination at the same time.
-        Ok(()) => destination.owner()?.map_or(Ok(()), |owner| compare(destination, owner, id)),
-        Err(error) if claim == Claim::Always => Err(error),
+        // Another file system can have recorded its id at the same time, and the first one wins.
+        Ok(()) => match destination.owner()? {
+            Some(recorded_owner) => check_same_owner(destination, recorded_owner, id),
+            None => Ok(()),
+        },
+        Err(error) if when == RecordOwner::Always => Err(error),
         // A full or read-only archive can still serve restores.
         Err(error) => {
             tracing::debug!("{error}");
@@ -113,13 +117,13 @@ fn take_possession(
 /// Returns whether the destination has copies, and none of them matches a living file of this file system.
 ///
 /// Only the first `MAX_SAMPLED_COPIES` are examined. The result is also true if all of these belong to
-/// deleted files, and it is false for an empty destination.
-fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSystem) -> Result<bool> {
-    let mut after = None;
+/// deleted files: they look the same as the copies of another file system, so an administrator must decide.
+fn has_copies_but_none_matches(destination: &dyn Destination, files: &dyn FileSystem) -> Result<bool> {
+    let mut last_listed = None;
     for _ in 0..MAX_SAMPLED_COPIES / SAMPLE_PAGE_SIZE {
-        let fids = destination.list(after, SAMPLE_PAGE_SIZE)?;
+        let fids = destination.list(last_listed, SAMPLE_PAGE_SIZE)?;
         let Some(last) = fids.last() else { break };
-        after = Some(*last);
+        last_listed = Some(*last);
 
         for fid in fids {
             // The copy of a deleted file is no evidence, and neither is a damaged one.
@@ -136,7 +140,7 @@ fn holds_only_foreign_copies(destination: &dyn Destination, files: &dyn FileSyst
         }
     }
 
-    let has_copies = after.is_some();
+    let has_copies = last_listed.is_some();
     Ok(has_copies)
 }
 

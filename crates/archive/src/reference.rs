@@ -62,9 +62,10 @@ pub enum Replacement {
 }
 
 impl References {
-    /// Reads the file's references. The current one has the highest number among those that name `fid`.
-    /// Starts again if another mover replaces a reference meanwhile. Fails if it meets a value that it cannot
-    /// parse before it has found the current one.
+    /// Reads the file's references, which are numbered extended attributes that each name an archived
+    /// version. The current one has the highest number among those that name `fid`. Starts again if another
+    /// mover replaces a reference meanwhile. Fails if it meets a value that it cannot parse before it has
+    /// found the current one.
     pub fn read(file: &(impl Xattrs + ?Sized), fid: Fid) -> Result<Self> {
         let failed = |error| Error::lustre("read the file's reference", error);
         let mut previous_numbers = None;
@@ -73,7 +74,8 @@ impl References {
 
             for number in numbers.iter().rev() {
                 let Some(value) = file.get(&xattr_name(*number)).map_err(failed)? else {
-                    // Another mover has replaced this reference, so a new listing must differ.
+                    // Another mover has just replaced this reference, so list them again. If the new list is
+                    // the same, the attribute is unreadable, and a further try would loop forever.
                     if previous_numbers.as_ref() == Some(&numbers) {
                         return Err(failed(Errno::NODATA.into()));
                     }
@@ -81,15 +83,9 @@ impl References {
                     continue 'list;
                 };
 
-                let (owner, version) = decode(&value).map_err(|_| Error::Lustre {
-                    errno: libc::EPROTO,
-                    message: format!(
-                        "{} of {fid} is damaged, or needs a newer coordinatool",
-                        xattr_name(*number)
-                    ),
-                })?;
-                // `cp -a` copies the references of another file along.
-                if owner == fid {
+                // Skip the references of another file, which `cp -a` copies along.
+                let (described_fid, version) = decode(&value).map_err(|_| unparsable(fid, *number))?;
+                if described_fid == fid {
                     return Ok(Self { numbers, current: Some(version) });
                 }
             }
@@ -123,7 +119,7 @@ impl References {
 
     /// Like `replace`, but fails if the new reference is not permitted and the file would keep one with
     /// another checksum. Any other `NotPermitted` is returned, and logged once per process.
-    pub fn replace_or_fail(
+    pub fn replace_or_fail_if_conflicting(
         &self,
         file: &(impl Xattrs + ?Sized),
         fid: Fid,
@@ -134,13 +130,15 @@ impl References {
             return Ok(replacement);
         }
 
+        // A restore would reject the new copy, because the old reference names other content.
         if self.current.is_some_and(|current| current.checksum != version.checksum) {
             let message = "cannot update the file's reference; clear its flags `immutable` and \
                            `append-only` with chattr";
             return Err(Error::Lustre { errno: libc::EPERM, message: message.to_owned() });
         }
 
-        // A mover that does not run as root would repeat this for every file.
+        // Without any conflicting reference, restores still work. Warn only once, because a mover that does
+        // not run as root gets here for every file.
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
             tracing::warn!(
@@ -171,7 +169,7 @@ pub fn store_and_refer(
     for _ in 0..MAX_ATTEMPTS {
         let references = References::read(file, fid)?;
         let version = store(references.current())?;
-        if references.replace_or_fail(file, fid, version)? != Replacement::Overtaken {
+        if references.replace_or_fail_if_conflicting(file, fid, version)? != Replacement::Overtaken {
             return Ok(());
         }
     }
@@ -185,6 +183,11 @@ pub fn current_among(xattrs: &[(&str, Vec<u8>)], fid: Fid) -> Option<Version> {
     let (_, (_, version)) =
         references.filter(|(_, (owner, _))| *owner == fid).max_by_key(|(number, _)| *number)?;
     Some(version)
+}
+
+fn unparsable(fid: Fid, number: u64) -> Error {
+    let message = format!("{} of {fid} is damaged, or needs a newer coordinatool", xattr_name(number));
+    Error::Lustre { errno: libc::EPROTO, message }
 }
 
 fn xattr_name(number: u64) -> String {

@@ -3,28 +3,28 @@
 use std::fs::File;
 
 use crate::error::overall_error;
-use crate::selection::{self, Candidate, select};
+use crate::selection::{self, Candidate, judge_copies};
 use crate::{
     Archive, Checksum, Control, CopyInfo, Destination, Error, Expected, Generation, Metadata, NewCopy,
     Result, Version,
 };
 
 /// The copies of a file, in the order of the destinations.
-pub struct Located<'a> {
+pub struct RestoreSources<'a> {
     archive: &'a Archive,
     expected: Expected,
     copies: Vec<Result<CopyInfo>>,
     candidates: Vec<Result<Candidate>>,
 }
 
-impl<'a> Located<'a> {
+impl<'a> RestoreSources<'a> {
     /// Fails if none of the copies can be right.
     pub(crate) fn new(
         archive: &'a Archive,
         copies: Vec<Result<CopyInfo>>,
         expected: &Expected,
     ) -> Result<Self> {
-        let candidates = select(copies.clone(), expected);
+        let candidates = judge_copies(copies.clone(), expected);
         if candidates.iter().all(Result::is_err) {
             return Err(overall_error(&candidates));
         }
@@ -47,33 +47,38 @@ impl<'a> Located<'a> {
     /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,
     /// `target` can hold wrong data.
     ///
-    /// If no copy is good, this tries the trash with `restore_spare`. A cancel or an error of Lustre ends it
-    /// at once.
+    /// If no copy is good, this tries the trash with `restore_from_trash`. A cancel or an error of Lustre
+    /// ends it at once.
     pub fn restore(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
-        // If either copy could be current, only reading the one without a checksum shows that they agree.
-        let undecided = self
+        // Sometimes either copy could be the current one, and only one has a recorded checksum. Then only the
+        // other one may be used, because reading it shows whether the two agree.
+        let only_allowed_index = self
             .candidates
             .iter()
-            .position(|candidate| matches!(candidate, Ok(Candidate { must_equal: Some(_), .. })));
+            .position(|candidate| matches!(candidate, Ok(Candidate { other_copy_checksum: Some(_), .. })));
 
         for (index, destination) in self.archive.destinations().iter().enumerate() {
             let Ok(candidate) = &self.candidates[index] else { continue };
-            if undecided.is_some_and(|undecided| undecided != index) {
+            if only_allowed_index.is_some_and(|allowed| allowed != index) {
                 continue;
             }
 
             match candidate.read(&**destination, Some(target), control) {
                 Ok(checksum) => {
+                    // Zeros at the end were not written.
                     resize(target, candidate.copy.attributes.size)?;
                     let (copy, verified) = (candidate.copy.clone(), candidate.version);
-                    return Ok(Restored { copy, verified, checksum, located: self });
+                    return Ok(Restored { copy, verified, checksum, sources: self });
                 }
+                // The other copy would not help.
                 Err(error @ (Error::Cancelled | Error::Lustre { .. })) => return Err(error),
+                // The error is kept, so that `Restored::repair` can replace this copy.
                 Err(error) => self.candidates[index] = Err(error),
             }
+            // Discard the bad data, because the next read needs an empty file.
             resize(target, 0)?;
         }
-        self.restore_spare(target, control)
+        self.restore_from_trash(target, control)
     }
 
     /// The last resort of a restore, after the chosen copy of every destination has failed. Tries the copies
@@ -81,30 +86,32 @@ impl<'a> Located<'a> {
     /// or a repair leaves such copies there.
     ///
     /// Nothing is tried if the file has no valid reference, or if another tool may have archived a later
-    /// version. If no spare is good, the error is that of the chosen copies.
-    fn restore_spare(self, target: &File, control: &Control) -> Result<Restored<'a>> {
-        // A destination that has not answered may hold another tool's later version.
+    /// version. If no copy in the trash is good, the error is that of the chosen copies.
+    fn restore_from_trash(self, target: &File, control: &Control) -> Result<Restored<'a>> {
+        // Use the trash only if every destination has answered. An unreachable one may hold another tool's
+        // later version.
         let failure = overall_error(&self.candidates);
-        // `is_loss` means that each copy is known to be missing or damaged, and not merely unreachable.
-        if !failure.is_loss() {
+        if !failure.is_missing_or_damaged() {
             return Err(failure);
         }
 
         for (destination, chosen) in self.archive.destinations().iter().zip(&self.copies) {
             let Ok(chosen) = chosen else { continue };
-            for spare in selection::spares(&self.copies, &destination.trashed(chosen.fid)?, &self.expected) {
-                match spare.read(&**destination, Some(target), control) {
+            for fallback in
+                selection::fallbacks_in_trash(&self.copies, &destination.trashed(chosen.fid)?, &self.expected)
+            {
+                match fallback.read(&**destination, Some(target), control) {
                     Ok(checksum) => {
-                        resize(target, spare.copy.attributes.size)?;
+                        resize(target, fallback.copy.attributes.size)?;
                         return Ok(Restored {
-                            copy: spare.copy,
-                            verified: spare.version,
+                            copy: fallback.copy,
+                            verified: fallback.version,
                             checksum,
-                            located: self,
+                            sources: self,
                         });
                     }
-                    // This spare is bad too. Discard its data, and try the next one.
-                    Err(error) if error.is_loss() => resize(target, 0)?,
+                    // This copy is bad too. Discard its data, and try the next one.
+                    Err(error) if error.is_missing_or_damaged() => resize(target, 0)?,
                     Err(error) => return Err(error),
                 }
             }
@@ -151,17 +158,17 @@ pub struct Restored<'a> {
     /// The version with which the data was compared. `None` for another tool's copy.
     verified: Option<Version>,
     checksum: Checksum,
-    located: Located<'a>,
+    sources: RestoreSources<'a>,
 }
 
 impl Restored<'_> {
     /// Returns the problem of the other destination's copy, if one was noticed.
-    pub fn fault(&self) -> Option<&Error> {
-        self.located.candidates.iter().find_map(|candidate| candidate.as_ref().err())
+    pub fn fault_of_other_copy(&self) -> Option<&Error> {
+        self.sources.candidates.iter().find_map(|candidate| candidate.as_ref().err())
     }
 
     pub fn needs_repair(&self) -> bool {
-        self.fault().is_some_and(Error::is_loss)
+        self.fault_of_other_copy().is_some_and(Error::is_missing_or_damaged)
     }
 
     /// Returns the reference that the file should get, if it has none or an outdated one.
@@ -187,16 +194,16 @@ impl Restored<'_> {
 
     /// Avoids the clock if it can, because a delayed repair must not outrank a later archive.
     fn next_generation(&self, metadata: &Metadata) -> Generation {
-        match Generation::newest(&self.located.copies, metadata) {
+        match Generation::newest(&self.sources.copies, metadata) {
             Some(newest) => newest.advance(1),
-            None => Generation::at(self.located.archive.now()),
+            None => Generation::at(self.sources.archive.now()),
         }
     }
 
     /// Replaces the other destination's missing or damaged copy with the restored data in `file`.
     ///
-    /// Call it before completing the restore, while the file cannot change. `still_running` must fail if
-    /// Lustre has ended the request.
+    /// Call it before completing the restore, while the file cannot change. `check_request_active` must fail
+    /// if Lustre has ended the request.
     ///
     /// Does nothing if no copy is known to be missing or damaged, for example if the other destination is
     /// only unavailable.
@@ -204,24 +211,28 @@ impl Restored<'_> {
         &self,
         file: &File,
         metadata: &Metadata,
-        still_running: &(dyn Fn() -> Result<()> + Sync),
+        check_request_active: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<()> {
-        let Located { archive, candidates, .. } = &self.located;
-        let Some(index) = candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_loss)) else {
+        let RestoreSources { archive, candidates, .. } = &self.sources;
+        let Some(bad_index) =
+            candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_missing_or_damaged))
+        else {
             return Ok(());
         };
 
-        // A bucket finds a copy by the generation of the reference. Without one, the highest generation
-        // counts.
+        // An S3 destination looks a copy up by the generation in the file's reference, so the new copy must
+        // get that one. Without a reference, it takes the highest generation, so the new copy must outrank
+        // the bad one.
         let version = self.version(metadata);
         let generation = match metadata.reference {
             Some(_) => version.generation,
             None => self.next_generation(metadata),
         };
 
-        // With a later mtime of the file, a copy that loses its record would pass for another tool's,
-        // unchecked.
+        // The copy gets the mtime of the archived version, not the file's present one. If it had a later
+        // mtime and then lost its checksum record, it would pass for a later archive by another tool, and be
+        // restored unchecked.
         let mut metadata = metadata.clone();
         metadata.attributes.mtime = version.mtime;
 
@@ -231,9 +242,12 @@ impl Restored<'_> {
             metadata: &metadata,
             generation,
             checksum: Some(self.checksum),
-            approve: &|written| if written == self.checksum { still_running() } else { Err(Error::Changed) },
+            // The copy is published only if it has the restored data, and the restore has not ended.
+            approve: &|written| {
+                if written == self.checksum { check_request_active() } else { Err(Error::Changed) }
+            },
         };
-        archive.store_in(index, &new, control)
+        archive.store_in(bad_index, &new, control)
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Candidate {
     /// From the file's reference, or else from the copy's record.
     pub version: Option<Version>,
     /// The checksum of the other destination's copy, if it is unknown which of the two is current.
-    pub must_equal: Option<Checksum>,
+    pub other_copy_checksum: Option<Checksum>,
 }
 
 impl Candidate {
@@ -32,7 +32,7 @@ impl Candidate {
     }
 
     pub(crate) fn check(&self, actual: Checksum) -> Result<()> {
-        if self.must_equal.is_some_and(|other| other != actual) {
+        if self.other_copy_checksum.is_some_and(|other| other != actual) {
             return Err(conflict(&self.copy));
         }
         match self.version {
@@ -46,13 +46,13 @@ impl Candidate {
 }
 
 /// Judges the copy of each destination.
-pub(crate) fn select(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Result<Candidate>> {
+pub(crate) fn judge_copies(mut copies: Vec<Result<CopyInfo>>, expected: &Expected) -> Vec<Result<Candidate>> {
     for copy in copies.iter_mut().flatten() {
         forget_record_if_rewritten(copy, expected);
     }
 
     let is_outdated = copies.iter().flatten().any(|copy| is_newer_than_reference(copy, expected));
-    let reference = if is_outdated { None } else { expected.standing_reference() };
+    let reference = if is_outdated { None } else { expected.reference_unless_outdated() };
     let rules = Rules { expected, reference };
     (0..copies.len()).map(|index| rules.check_copy(&copies, index)).collect()
 }
@@ -67,15 +67,15 @@ pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -
 
     // Another tool's current copy is later than all in the trash, even if nothing shows that it is the
     // file's.
-    let may_be_later = expected
-        .reference
-        .is_some_and(|reference| is_rival(current, reference) || is_newer_than_reference(current, expected));
-    !may_be_later && select(vec![Ok(current.clone())], expected).iter().all(Result::is_err)
+    let may_be_later = expected.reference.is_some_and(|reference| {
+        may_be_later_version(current, reference) || is_newer_than_reference(current, expected)
+    });
+    !may_be_later && judge_copies(vec![Ok(current.clone())], expected).iter().all(Result::is_err)
 }
 
 /// The copies in the trash that may hold a file's version.
 #[derive(Debug)]
-pub(crate) struct Possible<'a> {
+pub(crate) struct TrashCandidates<'a> {
     /// The one to restore comes first. It is right only if all have the same content.
     pub copies: Vec<&'a CopyInfo>,
     /// Whether anything shows that one of them is the file's version.
@@ -85,58 +85,61 @@ pub(crate) struct Possible<'a> {
 /// Returns the copies in the trash that may hold the file's current version, judged without reading their
 /// data. Call it only if `may_be_in_trash` is true.
 ///
-/// The times of the entries decide nothing. They come from different clocks, and a late request keeps an
-/// early time.
-pub(crate) fn possible_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> Possible<'a> {
-    // The same evidence that outdates the reference in a current copy does so in the trash.
-    let copies = trashed.iter().map(|one| &one.copy);
-    let is_outdated = copies.clone().any(|copy| is_newer_than_reference(copy, expected));
-    let reference = if is_outdated { None } else { expected.standing_reference() };
+/// The times at which the copies entered the trash decide nothing. They come from different clocks, and a
+/// late request keeps an early time.
+pub(crate) fn candidates_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> TrashCandidates<'a> {
+    // The file's reference names its version, unless a copy shows that another tool has archived the file
+    // since.
+    let copies = trashed.iter().map(|entry| &entry.copy);
+    let is_reference_outdated = copies.clone().any(|copy| is_newer_than_reference(copy, expected));
+    let reference = if is_reference_outdated { None } else { expected.reference_unless_outdated() };
     let rules = Rules { expected, reference };
+
+    // Keep the copies that fit the file, and those that may be a later version from another tool.
     let mut possible: Vec<&CopyInfo> = copies
-        .filter(|copy| rules.check_alone(copy).is_ok() || reference.is_some_and(|own| is_rival(copy, own)))
+        .filter(|copy| {
+            rules.check_against_file(copy).is_ok()
+                || reference.is_some_and(|reference| may_be_later_version(copy, reference))
+        })
         .collect();
 
     // Without a reference, nothing but the mtime tells the file's version from one that was removed long ago.
-    let with_mtime: Vec<&CopyInfo> =
-        possible.iter().copied().filter(|copy| rules.has_mtime_of_file(copy)).collect();
-    let is_identified = reference.is_some() || is_outdated || !with_mtime.is_empty();
-    if !with_mtime.is_empty() {
-        // Users can set the mtime back, so it does not rule out a copy whose record shows that it is later.
-        let latest = with_mtime.iter().filter_map(|copy| copy.version).max_by_key(|own| own.generation);
-        possible.retain(|copy| {
-            let is_later = copy.version.is_some() && latest.is_some_and(|latest| is_rival(copy, latest));
-            is_later || rules.has_mtime_of_file(copy)
-        });
+    let has_mtime_match = possible.iter().any(|copy| rules.has_mtime_of_file(copy));
+    if has_mtime_match {
+        rules.narrow_by_mtime(&mut possible);
     }
 
-    // The restore sees only one copy, so that one must carry the evidence, or else a record.
+    // The restore judges only the first copy again. That one must therefore show that the reference is
+    // outdated, if any does, and otherwise have the latest record.
     possible.sort_by_key(|copy| {
-        Reverse((is_newer_than_reference(copy, expected), copy.version.map(|own| own.generation)))
+        Reverse((is_newer_than_reference(copy, expected), copy.version.map(|record| record.generation)))
     });
-    Possible { copies: possible, is_identified }
+    TrashCandidates {
+        copies: possible,
+        is_identified: reference.is_some() || is_reference_outdated || has_mtime_match,
+    }
 }
 
 /// Returns the copies in the trash that a restore may use after the `chosen` ones have turned out to be
 /// damaged.
-pub(crate) fn spares(
+pub(crate) fn fallbacks_in_trash(
     chosen: &[Result<CopyInfo>],
     trashed: &[Trashed],
     expected: &Expected,
 ) -> Vec<Candidate> {
-    let Some(reference) = expected.standing_reference() else { return Vec::new() };
+    let Some(reference) = expected.reference_unless_outdated() else { return Vec::new() };
     let in_trash = trashed.iter().map(|one| &one.copy);
 
     // What seems to be damage can be another tool's later version.
     let mut all_copies = chosen.iter().flatten().chain(in_trash.clone());
-    if all_copies.any(|copy| copy.retimed || is_rival(copy, reference)) {
+    if all_copies.any(|copy| copy.mtime_was_reset || may_be_later_version(copy, reference)) {
         return Vec::new();
     }
 
     let is_chosen = |copy: &CopyInfo| chosen.iter().flatten().any(|other| other.location == copy.location);
     in_trash
         .filter(|copy| may_hold(copy, reference) && !is_chosen(copy))
-        .map(|copy| Candidate { copy: copy.clone(), version: Some(reference), must_equal: None })
+        .map(|copy| Candidate { copy: copy.clone(), version: Some(reference), other_copy_checksum: None })
         .collect()
 }
 
@@ -154,7 +157,7 @@ pub(crate) fn may_describe(record: Version, reference: Version) -> bool {
 }
 
 /// Returns whether `copy` may hold a later version than `reference`, with or without evidence for that.
-fn is_rival(copy: &CopyInfo, reference: Version) -> bool {
+fn may_be_later_version(copy: &CopyInfo, reference: Version) -> bool {
     let may_differ = copy.version.is_none_or(|own| own.checksum != reference.checksum);
     may_differ && copy.attributes.size == reference.size && may_be_from_later_tool(copy, reference)
 }
@@ -164,7 +167,7 @@ fn is_rival(copy: &CopyInfo, reference: Version) -> bool {
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     match copy.version {
         Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),
-        None => !copy.has_marked_mtime,
+        None => !copy.has_mover_mtime_mark,
     }
 }
 
@@ -172,7 +175,7 @@ fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
 fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
     let Attributes { size, mtime, .. } = copy.attributes;
     let resized = copy.version.is_some_and(|version| version.size != size);
-    if (copy.retimed && expected.mtime == Some(mtime)) || (resized && expected.size == Some(size)) {
+    if (copy.mtime_was_reset && expected.mtime == Some(mtime)) || (resized && expected.size == Some(size)) {
         copy.version = None;
     }
 }
@@ -190,6 +193,12 @@ fn is_newer_than_reference(copy: &CopyInfo, expected: &Expected) -> bool {
     has_later_mtime && may_be_from_later_tool(copy, reference)
 }
 
+/// Whether a copy may be restored, given the copy of the other destination.
+enum Usable {
+    Yes,
+    IfChecksumIs(Checksum),
+}
+
 struct Rules<'a> {
     expected: &'a Expected,
     /// `None` if the file has no reference, or an outdated one.
@@ -199,21 +208,24 @@ struct Rules<'a> {
 impl Rules<'_> {
     fn check_copy(&self, copies: &[Result<CopyInfo>], index: usize) -> Result<Candidate> {
         let copy = copies[index].clone()?;
-        self.check_alone(&copy)?;
+        self.check_against_file(&copy)?;
 
         let file_has_other_mtime = self.expected.mtime.is_some_and(|file| file != mtime(&copy));
-        let must_equal = match copies.get(index ^ 1) {
-            Some(Ok(other)) => self.compare(&copy, other)?,
+        let other_copy_checksum = match copies.get(index ^ 1) {
+            Some(Ok(other)) => match self.compare(&copy, other)? {
+                Usable::Yes => None,
+                Usable::IfChecksumIs(checksum) => Some(checksum),
+            },
             // Another copytool may have written a newer copy to the first destination only.
-            Some(Err(error)) if index == 1 && !error.is_loss() && file_has_other_mtime => {
+            Some(Err(error)) if index == 1 && !error.is_missing_or_damaged() && file_has_other_mtime => {
                 return Err(unconfirmed(&copy));
             }
             _ => None,
         };
-        Ok(Candidate { version: self.reference.or(copy.version), copy, must_equal })
+        Ok(Candidate { version: self.reference.or(copy.version), copy, other_copy_checksum })
     }
 
-    fn check_alone(&self, copy: &CopyInfo) -> Result<()> {
+    fn check_against_file(&self, copy: &CopyInfo) -> Result<()> {
         if let Some(version) = copy.version {
             if self.reference.is_some_and(|reference| !may_describe(version, reference)) {
                 return Err(other_version(copy));
@@ -253,41 +265,70 @@ impl Rules<'_> {
             || reference.is_some_and(|own| self.expected.mtime == Some(own.mtime))
     }
 
-    /// Judges `copy` against the copy of the other destination. Fails if `other` shows that `copy` is
-    /// outdated, or if nothing can show which of the two is current. Returns a checksum if `copy` may be used
-    /// only if its data has that checksum, and `None` if there is no such condition.
-    fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Option<Checksum>> {
-        let other_is_usable = self.check_alone(other).is_ok();
+    /// Keeps the copies that have the file's mtime. Users can set the mtime back, so this also keeps a copy
+    /// whose record shows that it is later than these.
+    fn narrow_by_mtime(&self, copies: &mut Vec<&CopyInfo>) {
+        let with_mtime = copies.iter().filter(|copy| self.has_mtime_of_file(copy));
+        let latest = with_mtime.filter_map(|copy| copy.version).max_by_key(|record| record.generation);
+        copies.retain(|copy| {
+            let is_later =
+                copy.version.is_some() && latest.is_some_and(|latest| may_be_later_version(copy, latest));
+            is_later || self.has_mtime_of_file(copy)
+        });
+    }
 
-        // No other tool is involved, so the reference's checksum decides.
-        if self.reference.is_some() && copy.has_marked_mtime && other.has_marked_mtime {
-            return Ok(None);
+    /// Judges `copy` against the copy of the other destination. Fails if `other` shows that `copy` is
+    /// outdated, or if nothing can show which of the two is current.
+    fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Usable> {
+        // Our movers wrote both copies, so the restore only needs to verify the reference's checksum.
+        if self.reference.is_some() && copy.has_mover_mtime_mark && other.has_mover_mtime_mark {
+            return Ok(Usable::Yes);
         }
 
+        // A copy has a `version` if it has a checksum record. The records decide where they can.
+        let other_is_usable = self.check_against_file(other).is_ok();
         match (copy.version, other.version) {
-            // The reference has already decided on a copy with a record.
-            (_, Some(_)) if self.reference.is_some() && !other_is_usable => return Ok(None),
+            // The reference has ruled out the other copy.
+            (_, Some(_)) if self.reference.is_some() && !other_is_usable => Ok(Usable::Yes),
             (None, Some(theirs)) if self.reference.is_none() && self.is_known_to_be_old(theirs) => {
-                return Ok(None);
+                Ok(Usable::Yes)
             }
             (Some(ours), Some(theirs)) => {
-                let superseded = ours.generation < theirs.generation && ours.checksum != theirs.checksum;
-                return if superseded { Err(outdated(copy)) } else { Ok(None) };
+                let is_superseded = ours.generation < theirs.generation && ours.checksum != theirs.checksum;
+                if is_superseded { Err(outdated(copy)) } else { Ok(Usable::Yes) }
             }
-            _ => {}
+            _ => self.compare_by_mtime(copy, other),
+        }
+    }
+
+    /// Like [`Self::compare`], if at least one of the copies has no record. Such a copy has no generation, so
+    /// the mtime is the only evidence of its age.
+    fn compare_by_mtime(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Usable> {
+        let copy_matches_file = self.expected.mtime == Some(mtime(copy));
+        let other_matches_file = self.expected.mtime == Some(mtime(other));
+        if copy_matches_file != other_matches_file {
+            return if copy_matches_file { Ok(Usable::Yes) } else { Err(outdated(copy)) };
         }
 
-        // Another tool's copy has no generation, so the mtime is the only evidence of its age.
-        let file_mtime = self.expected.mtime;
-        match (file_mtime == Some(mtime(copy)), file_mtime == Some(mtime(other))) {
-            (true, false) => Ok(None),
-            (false, true) => Err(outdated(copy)),
-            _ if other_is_usable && (copy.version.is_some() || other.version.is_some()) => {
-                Ok(other.version.map(|version| version.checksum))
+        // Either copy could be current. If one has a record, the restore reads the other and compares the
+        // checksums.
+        let other_is_usable = self.check_against_file(other).is_ok();
+        if other_is_usable {
+            match (copy.version, other.version) {
+                (_, Some(theirs)) => return Ok(Usable::IfChecksumIs(theirs.checksum)),
+                (Some(_), None) => return Ok(Usable::Yes),
+                (None, None) => {}
             }
-            _ if mtime(copy) == mtime(other) || (!other_is_usable && mtime(copy) > mtime(other)) => Ok(None),
-            // Both have lost their records. The first one is right if it has the referenced content.
-            _ if other_is_usable && self.reference.is_some() => Ok(self.reference.map(|own| own.checksum)),
+        }
+
+        // Nothing suggests that the other copy is a later version.
+        if mtime(copy) == mtime(other) || (!other_is_usable && mtime(copy) > mtime(other)) {
+            return Ok(Usable::Yes);
+        }
+
+        match self.reference {
+            // Both have lost their records. This one is right if it has the referenced content.
+            Some(reference) if other_is_usable => Ok(Usable::IfChecksumIs(reference.checksum)),
             _ => Err(conflict(copy)),
         }
     }

@@ -58,7 +58,15 @@ pub(crate) fn seek_data(file: &File, offset: u64) -> rustix::io::Result<u64> {
     seek(file, SeekFrom::Data(offset))
 }
 
-pub(crate) fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
+pub(crate) fn enable_direct_io(file: &File) -> io::Result<()> {
+    set_direct_io(file, true)
+}
+
+pub(crate) fn disable_direct_io(file: &File) -> io::Result<()> {
+    set_direct_io(file, false)
+}
+
+fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
     let mut flags = fcntl_getfl(file)?;
     flags.set(OFlags::DIRECT, enabled);
     Ok(fcntl_setfl(file, flags)?)

@@ -160,9 +160,9 @@ impl Source<'_> {
         // Direct I/O is known to be fast only on local disks (ext4 and XFS). All other targets, including
         // Lustre, are written through the page cache.
         let is_large = self.size >= MIN_DIRECT_WRITE_BYTES;
-        let direct = is_large && sys::is_on_local_disk(target) && sys::set_direct_io(target, true).is_ok();
-        if direct {
-            // Direct writes that extend a file run one at a time.
+        let is_direct = is_large && sys::is_on_local_disk(target) && sys::enable_direct_io(target).is_ok();
+        if is_direct {
+            // Set the length first, because direct writes that extend a file run one at a time.
             target.set_len(self.size).map_err(write_error)?;
         }
 
@@ -171,9 +171,9 @@ impl Source<'_> {
             let length = data.len() as u64;
             control.advance(length)?;
             match write_sparse(target, offset, data) {
-                // Direct I/O rejects the unaligned end of the file.
-                Err(error) if direct && error.kind() == io::ErrorKind::InvalidInput => {
-                    sys::set_direct_io(target, false).and_then(|()| write_sparse(target, offset, data))
+                // Direct I/O rejects the unaligned end of the file, so write that through the page cache.
+                Err(error) if is_direct && error.kind() == io::ErrorKind::InvalidInput => {
+                    sys::disable_direct_io(target).and_then(|()| write_sparse(target, offset, data))
                 }
                 result => result,
             }
@@ -181,15 +181,17 @@ impl Source<'_> {
 
             // Sync after every `FLUSH_INTERVAL_BYTES`. This overlaps write-back with copying, and shortens
             // the caller's final sync, which cannot be cancelled.
-            let unflushed = written.fetch_add(length, Ordering::Relaxed) % FLUSH_INTERVAL_BYTES + length;
-            if !direct && unflushed >= FLUSH_INTERVAL_BYTES {
+            let written_before = written.fetch_add(length, Ordering::Relaxed);
+            let completes_interval = written_before % FLUSH_INTERVAL_BYTES + length >= FLUSH_INTERVAL_BYTES;
+            if !is_direct && completes_interval {
                 target.sync_data().map_err(write_error)?;
             }
             Ok(())
         });
 
-        if direct {
-            sys::set_direct_io(target, false).map_err(write_error)?;
+        // The caller does not expect direct I/O, not even after an error.
+        if is_direct {
+            sys::disable_direct_io(target).map_err(write_error)?;
         }
         result
     }
@@ -200,12 +202,8 @@ impl Source<'_> {
     /// With `Holes::Skip`, `consume` may not get the holes, which count as zeros in the checksum. The call
     /// can block until the memory budget has room for one buffer.
     fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
-        // One chunk takes at most a quarter of the memory budget, and is aligned for direct I/O.
-        let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
-        let chunk_bytes = max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64);
-        let page_bytes = if self.size >= MIN_DIRECT_WRITE_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
-        let buffer_bytes = (chunk_bytes as usize).next_multiple_of(page_bytes);
-
+        let chunk_bytes = self.aligned_chunk_bytes(control);
+        let buffer_bytes = self.buffer_bytes(chunk_bytes);
         let chunks = Chunks::new(self.file, self.size, chunk_bytes, holes).map_err(self.read_error)?;
         let chunks = Mutex::new(chunks);
 
@@ -220,11 +218,12 @@ impl Source<'_> {
         let hasher = RangeHasher::new(self.size);
         let read_bytes = AtomicU64::new(0);
         let ends_with_data = AtomicBool::new(false);
-        let streams = (self.size / chunk_bytes).min(self.streams as u64);
-        in_parallel(&chunks, streams, buffer_bytes, control, &|range, buffer| {
+        let max_threads = (self.size / chunk_bytes).min(self.streams as u64);
+        in_parallel(&chunks, max_threads, buffer_bytes, control, &|range, buffer| {
             control.check()?;
             let data = reader.read(&range, buffer).map_err(self.read_error)?;
             read_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
+            // Zeros are not written, so the caller must know whether writing gave the copy its full length.
             if range.end == self.size {
                 ends_with_data.store(!data.ends_with(&[0]), Ordering::Relaxed);
             }
@@ -238,40 +237,55 @@ impl Source<'_> {
             ends_with_data: ends_with_data.into_inner(),
         })
     }
+
+    /// One chunk takes at most a quarter of the memory budget, and is aligned for direct I/O.
+    fn aligned_chunk_bytes(&self, control: &Control) -> u64 {
+        let max_chunk_bytes = self.chunk_bytes.min(control.memory_bytes() / 4) as u64;
+        max_chunk_bytes.min(self.size).max(1).next_multiple_of(ALIGNMENT as u64)
+    }
+
+    /// The buffers for a large file consist of whole huge pages.
+    fn buffer_bytes(&self, chunk_bytes: u64) -> usize {
+        let page_bytes = if self.size >= MIN_DIRECT_WRITE_BYTES { sys::HUGE_PAGE_BYTES } else { ALIGNMENT };
+        (chunk_bytes as usize).next_multiple_of(page_bytes)
+    }
 }
 
 /// Processes a range of a file with the help of a buffer.
 type Processor<'a> = &'a (dyn Fn(Range<u64>, &mut [u8]) -> Result<()> + Sync);
 
-/// Processes all chunks in up to `streams` threads, each with its own buffer. Stops at the first error.
+/// Processes all chunks in up to `max_threads` threads, each with its own buffer from the memory budget that
+/// all requests share. Stops at the first error.
 fn in_parallel(
     chunks: &Mutex<Chunks<'_>>,
-    streams: u64,
+    max_threads: u64,
     buffer_bytes: usize,
     control: &Control,
     process: Processor<'_>,
 ) -> Result<()> {
     let pass = SharedPass { chunks, buffer_bytes, process, failure: OnceLock::new() };
 
-    // The calling thread is the first stream. It waits for its memory, while the others start only if some is
+    // The calling thread works too. It waits for its memory, while further threads start only if some is
     // free.
     let memory = control.reserve(buffer_bytes)?;
     thread::scope(|scope| {
-        // Other requests can free memory at any time, so try to add streams before every chunk.
-        let mut added_streams = Vec::new();
-        pass.run_stream(memory, &mut || {
-            while (added_streams.len() as u64) + 1 < streams
+        // Other requests can free memory at any time, so try to add threads before every chunk. If a thread
+        // cannot be started, the others do its work.
+        let mut helpers = Vec::new();
+        let mut start_helpers = || {
+            while (helpers.len() as u64) + 1 < max_threads
                 && let Some(memory) = control.try_reserve(buffer_bytes)
-                && let Ok(stream) =
-                    thread::Builder::new().spawn_scoped(scope, || pass.run_stream(memory, &mut || ()))
+                && let Ok(helper) = thread::Builder::new().spawn_scoped(scope, || pass.run_helper(memory))
             {
-                added_streams.push(stream);
+                helpers.push(helper);
             }
-        });
+        };
+        pass.run_stream(memory, &mut start_helpers);
 
-        // Dropping the handle of a thread that is just ending can crash the process (glibc bug 19951).
-        for stream in added_streams {
-            stream.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        // Join explicitly: dropping the handle of a thread that is just ending can crash the process (glibc
+        // bug 19951).
+        for helper in helpers {
+            helper.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
     });
     pass.failure.into_inner().map_or(Ok(()), Err)
@@ -287,6 +301,11 @@ struct SharedPass<'a, 'file, 'process> {
 }
 
 impl SharedPass<'_, '_, '_> {
+    /// Runs an additional thread, which starts no further ones.
+    fn run_helper(&self, memory: Reservation) {
+        self.run_stream(memory, &mut || ());
+    }
+
     /// Processes chunks until none is left, or until a stream has failed.
     fn run_stream(&self, _memory: Reservation, before_chunk: &mut dyn FnMut()) {
         let Ok(mut buffer) = sys::Buffer::new(self.buffer_bytes) else {
@@ -321,7 +340,7 @@ impl<'a> Reader<'a> {
     /// Lustre has one read-ahead window per descriptor (`ll_ras_enter` in llite/rw.c). Threads that share a
     /// descriptor move each other's window, and then fetch single pages. A direct read is one RPC.
     fn direct(file: &'a File) -> Self {
-        Self { file, is_direct: sys::set_direct_io(file, true).is_ok() }
+        Self { file, is_direct: sys::enable_direct_io(file).is_ok() }
     }
 
     /// Returns the data of `range`. The length of `buffer` must be a multiple of [`ALIGNMENT`].
@@ -332,7 +351,7 @@ impl<'a> Reader<'a> {
             match self.file.read_at(&mut buffer[..length.next_multiple_of(ALIGNMENT)], range.start) {
                 Ok(count) if count >= length => return Ok(&buffer[..length]),
                 // The pages may be larger than `ALIGNMENT`. A buffered read also reports a real error.
-                Ok(_) | Err(_) => sys::set_direct_io(self.file, false)?,
+                Ok(_) | Err(_) => sys::disable_direct_io(self.file)?,
             }
         }
 
@@ -345,7 +364,7 @@ impl Drop for Reader<'_> {
     fn drop(&mut self) {
         if self.is_direct {
             // Clearing the flag fails only for an invalid descriptor.
-            let _ = sys::set_direct_io(self.file, false);
+            let _ = sys::disable_direct_io(self.file);
         }
     }
 }

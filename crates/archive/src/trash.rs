@@ -6,7 +6,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::selection::{self, Possible, select};
+use crate::selection::{self, TrashCandidates, judge_copies};
 use crate::{
     Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose, Result,
     Trashed, Version,
@@ -35,7 +35,7 @@ pub(crate) fn search<'a>(
     trashed: &'a [Trashed],
     expected: &Expected,
 ) -> Result<InTrash<'a>> {
-    let Possible { copies, is_identified } = selection::possible_in_trash(trashed, expected);
+    let TrashCandidates { copies, is_identified } = selection::candidates_in_trash(trashed, expected);
     if let Some(best) = copies.first()
         && is_identified
         && (copies.len() == 1 || have_same_content(destination, &copies, expected)?)
@@ -76,6 +76,15 @@ pub(crate) struct Trash<'a> {
     pub emptied: Emptied,
 }
 
+/// The copy of a file that a restore would use.
+struct NeededCopy {
+    needed: selection::Candidate,
+    was_found_in_trash: bool,
+    /// No other copy is current. If one is, the needed copy must stay in the trash: outside the trash of a
+    /// bucket, it would be hidden by a damaged copy that the reference names.
+    has_free_place: bool,
+}
+
 impl Trash<'_> {
     /// Continues after an error that affects one file, such as a locked object, and returns the first one.
     pub(crate) fn empty(&mut self) -> Result<()> {
@@ -95,20 +104,22 @@ impl Trash<'_> {
     /// A needed copy can be moved back out of the trash. While the file has an HSM request, only copies that
     /// are older than its reference and have other content are deleted.
     pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
-        // The listing comes first. Lustre's answers say nothing about a copy that reaches the trash after
-        // them.
+        // List the trash before querying Lustre. The file's state says nothing about a copy that reaches the
+        // trash later.
         let trashed = self.destination.trashed(fid)?;
-        let mut expired: Vec<&Trashed> = trashed.iter().filter(|one| self.is_expired(one)).collect();
+        let mut expired: Vec<&Trashed> = trashed.iter().filter(|entry| self.is_expired(entry)).collect();
         if expired.is_empty() {
             return Ok(());
         }
 
+        // A deleted file needs none of its copies.
         let Some(file) = self.files.inspect(fid)? else { return self.delete_all(&expired) };
 
-        // This is the common case, and it spares the MDT a search of its log.
+        // No request can need a copy that is older than the file's reference and has other content. This is
+        // the common case, and it spares the MDT the search for requests below.
         if let Some(reference) = file.expected.reference {
             let (superseded, others) =
-                expired.into_iter().partition(|one| is_superseded(&one.copy, reference));
+                expired.into_iter().partition(|entry| is_superseded(&entry.copy, reference));
             expired = others;
             self.delete_all(&superseded)?;
         }
@@ -119,10 +130,10 @@ impl Trash<'_> {
             return Ok(());
         }
 
-        // Only flags that were read after the end of all requests are final.
+        // Read the file's state again, because a request can have ended since the first reading.
         match self.files.inspect(fid)? {
             Some(file) if file.copy_state != CopyState::None => {
-                self.keep_needed_copy(fid, &file, &trashed, expired)
+                self.delete_all_but_needed_copy(fid, &file, &trashed, expired)
             }
             _ => self.delete_all(&expired),
         }
@@ -132,65 +143,77 @@ impl Trash<'_> {
     ///
     /// If that copy is among `trashed`, it is moved back out of the trash, unless another copy is in its
     /// place. Nothing is deleted if no copy is clearly the right one. This can read the whole needed copy.
-    fn keep_needed_copy(
+    fn delete_all_but_needed_copy(
         &mut self,
         fid: Fid,
         file: &LivingFile,
         trashed: &[Trashed],
         mut expired: Vec<&Trashed>,
     ) -> Result<()> {
-        // Find the copy that a restore would use. If there is no clear one, delete nothing.
-        let expected = &file.expected;
-        let current = self.destination.find(fid, expected.standing_reference(), Purpose::Inspect)?;
+        let Some(NeededCopy { needed, was_found_in_trash, has_free_place }) =
+            self.find_needed_copy(fid, &file.expected)?
+        else {
+            return Ok(());
+        };
+        let trash_entry = trashed.iter().find(|entry| entry.copy.location == needed.copy.location);
+        let is_outside_trash = !was_found_in_trash && trash_entry.is_none();
+        expired.retain(|entry| entry.copy.location != needed.copy.location);
+
+        // A duplicate may have the same content as the needed copy. Two movers must not each delete the
+        // duplicate that the other one keeps, so it gives way only to a copy that is outside the trash and
+        // not older.
+        let has_duplicates = expired.iter().any(|entry| is_duplicate(&entry.copy, &needed));
+        expired.retain(|entry| {
+            !is_duplicate(&entry.copy, &needed) || (is_outside_trash && !is_later(&entry.copy, &needed.copy))
+        });
+
+        let to_reinstate = if has_free_place { trash_entry } else { None };
+        if expired.is_empty() && to_reinstate.is_none() {
+            return Ok(());
+        }
+
+        // Verify the needed copy first if it could be worse than a duplicate, or if its own record does not
+        // have the required checksum. Without a `version`, there is no checksum to verify.
+        if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
+            match needed.read(self.destination, None, &Control::default()) {
+                Ok(_checksum) => {}
+                Err(error) if error.is_missing_or_damaged() => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+
+        if let Some(entry) = to_reinstate {
+            self.destination.reinstate(entry)?;
+            self.emptied.reinstated += 1;
+        }
+        self.delete_all(&expired)
+    }
+
+    /// Returns the copy that a restore would use, or `None` if there is no clear and good one. An
+    /// administrator may then want any of the copies.
+    fn find_needed_copy(&self, fid: Fid, expected: &Expected) -> Result<Option<NeededCopy>> {
+        let current = self.destination.find(fid, expected.reference_unless_outdated(), Purpose::Inspect)?;
         let listed_again;
         let in_trash = if selection::may_be_in_trash(current.as_ref(), expected) {
-            // The current copy can have reached the trash after the first listing.
+            // The current copy can have reached the trash after the caller's listing.
             listed_again = self.destination.trashed(fid)?;
             search(self.destination, &listed_again, expected)?
         } else {
             InTrash::NothingBetter
         };
-        let needed = match (in_trash, &current) {
-            (InTrash::Copy(needed), _) | (InTrash::NothingBetter, Some(needed)) => needed,
-            (InTrash::Undecided, _) | (InTrash::NothingBetter, None) => return Ok(()),
+
+        let best = match (in_trash, &current) {
+            (InTrash::Copy(best), _) | (InTrash::NothingBetter, Some(best)) => best,
+            (InTrash::Undecided, _) | (InTrash::NothingBetter, None) => return Ok(None),
         };
+        let Some(Ok(needed)) = judge_copies(vec![Ok(best.clone())], expected).pop() else { return Ok(None) };
 
-        // Without a good copy, an administrator may want the others.
-        let Some(Ok(needed)) = select(vec![Ok(needed.clone())], expected).pop() else { return Ok(()) };
-        let is_in_trash = matches!(in_trash, InTrash::Copy(_));
-        let entry = trashed.iter().find(|one| one.copy.location == needed.copy.location);
-        let is_in_place = !is_in_trash && entry.is_none();
-        expired.retain(|one| one.copy.location != needed.copy.location);
-
-        // Two movers must not each delete the duplicate that the other one keeps. A duplicate therefore gives
-        // way only to a copy that is outside the trash and not older.
-        let has_duplicates = expired.iter().any(|one| is_duplicate(&one.copy, &needed));
-        expired.retain(|one| {
-            !is_duplicate(&one.copy, &needed) || (is_in_place && !is_later(&one.copy, &needed.copy))
-        });
-
-        // Outside the trash of a bucket, the needed copy would be hidden by a damaged one that the reference
-        // names.
         let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
-        let returning = if has_free_place { entry } else { None };
-        if expired.is_empty() && returning.is_none() {
-            return Ok(());
-        }
-
-        // Only a read shows that the needed copy is as good as its duplicates, or that it is right despite
-        // its record.
-        if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
-            match needed.read(self.destination, None, &Control::default()) {
-                Err(error) if error.is_loss() => return Ok(()),
-                result => result?,
-            };
-        }
-
-        if let Some(entry) = returning {
-            self.destination.reinstate(entry)?;
-            self.emptied.reinstated += 1;
-        }
-        self.delete_all(&expired)
+        Ok(Some(NeededCopy {
+            needed,
+            was_found_in_trash: matches!(in_trash, InTrash::Copy(_)),
+            has_free_place,
+        }))
     }
 
     fn is_expired(&self, trashed: &Trashed) -> bool {

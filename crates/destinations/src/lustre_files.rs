@@ -15,6 +15,9 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use crate::file_properties::{self, LustreResult};
 
+/// With this size, `expected_copy` accepts a copy of any length.
+const UNKNOWN_SIZE: u64 = 0;
+
 pub struct LustreFiles {
     mount: Mount,
     /// The mount's descriptor keeps it from being replaced by another file system.
@@ -101,14 +104,15 @@ impl FileSystem for LustreFiles {
             CopyState::None
         };
 
-        // The size 0 stands for an unknown one, which is filled in below.
-        let expected = file_properties::expected_copy(&file, fid, 0)?;
+        // The reference and its predecessor, the stamp, are xattrs that name the archived version. The size
+        // depends on them, and is filled in below.
+        let expected = file_properties::expected_copy(&file, fid, UNKNOWN_SIZE)?;
         let has_reference = expected.reference.is_some() || expected.stamp.is_some();
 
-        // The size of a changed file says nothing about its copy.
         let size = match copy_state {
             CopyState::Current if state.is_released() => file_properties::size_of_copy(&file, has_reference)?,
             CopyState::Current => Some(file_properties::current_attributes(&file)?.size),
+            // The size of a changed file says nothing about its copy.
             CopyState::Outdated | CopyState::None => None,
         };
         // An empty file can be a placeholder for `--rebind`, so its copy may have any size.
@@ -143,7 +147,7 @@ impl FileSystem for LustreFiles {
 
         let references = References::read(&file, fid)?;
         let Some(version) = version else { return references.remove(&file) };
-        match references.replace_or_fail(&file, fid, version)? {
+        match references.replace_or_fail_if_conflicting(&file, fid, version)? {
             Replacement::Done | Replacement::NotPermitted => Ok(()),
             Replacement::Overtaken => Err(Error::Changed),
         }

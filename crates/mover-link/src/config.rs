@@ -85,7 +85,8 @@ impl Config {
             }
         }
 
-        // Environment variables override the file.
+        // Environment variables override the file. The file also has the daemon's keys, which a mover
+        // ignores.
         for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
             if let Some(variable) = key.env
                 && let Some(text) = env(variable)

@@ -52,11 +52,14 @@ impl Connection {
         mut feed: impl FnMut(Event<'_>) -> ControlFlow<()>,
     ) -> Result<bool, ConnectionError> {
         let conn = self.conn;
+        // There is no channel until the TCP connection is established.
         let Some(channel) = &mut self.channel else { return self.finish_connecting(feed) };
 
         let mut has_progressed = false;
+        // The limit keeps a peer that never stops sending from starving the caller's other work.
         for _ in 0..MAX_READS {
             let bytes = match net::receive(self.fd, buffer) {
+                // A read of zero bytes means that the peer has closed the connection.
                 Ok(0) if channel.established() => return Err(ConnectionError::Closed),
                 Ok(0) => return Err(ConnectionError::ClosedDuringHandshake),
                 Ok(length) => &buffer[..length],
@@ -68,11 +71,14 @@ impl Connection {
 
             // One read can end the handshake, carry data and fail. Report these in that order, so that no
             // data is lost.
-            let Decrypted { established, plain, failure } = channel.received(bytes);
-            if established {
+            let Decrypted { established: has_handshake_ended, plain: decrypted, failure } =
+                channel.received(bytes);
+            if has_handshake_ended {
+                // Only data can make the caller stop this loop.
                 let _ = feed(Event::Connected { conn });
             }
-            let bytes = if channel.is_plain() { bytes } else { &plain };
+            // Without TLS, the data is passed on without a copy.
+            let bytes = if channel.is_plain() { bytes } else { &decrypted };
             if !bytes.is_empty() && feed(Event::Received { conn, bytes }).is_break() {
                 break;
             }

@@ -53,6 +53,7 @@ impl Servers {
         for server in &self.servers {
             match self.resolve_server(server) {
                 Ok(addresses) => {
+                    // TLS later checks that the server's certificate has this name.
                     let certificate_name = configured_name.unwrap_or(&server.host);
                     found.extend(addresses.into_iter().map(|address| (address, certificate_name.clone())));
                 }
@@ -62,6 +63,8 @@ impl Servers {
                 }
             }
         }
+
+        // This tells a wrong configuration from a name service that is down.
         self.unresolvable = found.is_empty() && !may_succeed_later;
 
         // The previous addresses stay if the name service is down.

@@ -65,7 +65,8 @@ impl EventFifo {
     }
 }
 
-/// Builds the event without `event_time`, which `EventFifo::write` adds.
+/// Builds an event in the format of liblustreapi, such as `ARCHIVE_START`, without `event_time`, which
+/// `EventFifo::write` adds.
 fn request_event(attempt: &Attempt, step: RequestStep) -> Value {
     let item = &attempt.item;
     let mut event = json!({ "source_fid": item.fid.file_name(), "data_fid": item.dfid.file_name() });
@@ -80,6 +81,7 @@ fn request_event(attempt: &Attempt, step: RequestStep) -> Value {
     let step_name = match step {
         RequestStep::Start => "START",
         RequestStep::Running => "RUNNING",
+        // A request ends with an errno, which is 0 for a success.
         RequestStep::End(0) => "FINISH",
         RequestStep::End(libc::ECANCELED) => "CANCEL",
         RequestStep::End(errno) => {

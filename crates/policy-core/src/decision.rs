@@ -20,12 +20,13 @@ const PLACEMENT_DELAY: Duration = Duration::from_secs(3600);
 /// Ordered from the most to the least restrictive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    No(Reason),
+    Ineligible(Reason),
     /// The quiet time or grace period ends at this time.
     NotBefore(Timestamp),
     /// The result depends on an unknown attribute. The index nominates such a file, but no action is taken.
     Unknown,
-    Due,
+    /// The rule acts on the file now.
+    Eligible,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -79,7 +80,7 @@ pub struct Decider<'a> {
 
 impl Decider<'_> {
     /// Decides from the index. Looks up the path only if the result depends on it.
-    pub fn indexed(&self, entry: &Entry, paths: &mut Paths, index: &dyn Index) -> Result<Verdict> {
+    pub fn decide_from_index(&self, entry: &Entry, paths: &mut Paths, index: &dyn Index) -> Result<Verdict> {
         let verdict = self.living(&FileView::indexed(entry));
         if verdict != Verdict::Unknown {
             return Ok(verdict);
@@ -87,7 +88,7 @@ impl Decider<'_> {
         Ok(self.under_indexed_name(entry, paths.of(entry, index)?))
     }
 
-    /// Combines the indexed name with any unknown other names, as [`Self::inspected`] does.
+    /// Combines the indexed name with any unknown other names, as [`Self::decide_from_lustre`] does.
     fn under_indexed_name(&self, entry: &Entry, path: Option<&[u8]>) -> Verdict {
         let verdict = self.living(&FileView { name: Some(&entry.name), path, ..FileView::indexed(entry) });
         match self.rule.action {
@@ -99,7 +100,7 @@ impl Decider<'_> {
 
     /// Decides from the file itself. One name is enough to get a file archived, or to protect it from every
     /// other action.
-    pub fn inspected(&self, file: &Details) -> Verdict {
+    pub fn decide_from_lustre(&self, file: &Details) -> Verdict {
         let under = |path| self.living(&FileView::at(path, &file.attributes, Some(&file.xattrs)));
         let verdicts = file.paths.iter().flatten().map(|path| under(Some(path.as_slice())));
         let combined = match self.rule.action {
@@ -109,33 +110,34 @@ impl Decider<'_> {
         combined.unwrap_or_else(|| under(None))
     }
 
-    /// Decides about the copy of a deleted file. `settled` is [`crate::documents::IndexerState::settled`].
-    pub fn deleted(&self, file: &Deleted, settled: Uptime) -> Verdict {
-        let Action::Remove { grace } = self.rule.action else { return Verdict::No(Reason::Deleted) };
+    /// Decides about the copy of a deleted file. `changes_applied_until` is
+    /// [`crate::documents::IndexerState::settled`].
+    pub fn decide_for_deleted(&self, file: &Deleted, changes_applied_until: Uptime) -> Verdict {
+        let Action::Remove { grace } = self.rule.action else { return Verdict::Ineligible(Reason::Deleted) };
         match file.copy {
-            CopyState::Absent | CopyState::Undeleted(_) | CopyState::OtherName(_) => {
-                return Verdict::No(Reason::LacksCopy);
+            CopyState::Absent | CopyState::Undeleted(_) | CopyState::HardLinkOf(_) => {
+                return Verdict::Ineligible(Reason::LacksCopy);
             }
-            CopyState::Migrated(_) => return Verdict::No(Reason::Migrated),
-            CopyState::Undeleting(_) => return Verdict::No(Reason::Undeleting),
+            CopyState::Migrated(_) => return Verdict::Ineligible(Reason::Migrated),
+            CopyState::Undeleting(_) => return Verdict::Ineligible(Reason::Undeleting),
             CopyState::Kept | CopyState::Removing => {}
         }
 
         let may_have_moved = self.policy.migrate_hsm_allowed != MdtSetting::Off;
         let verdict = match file.evidence {
             Evidence::Pending => Verdict::Unknown,
-            Evidence::Missing if may_have_moved => Verdict::No(Reason::PossiblyMigrated),
+            Evidence::Unproven if may_have_moved => Verdict::Ineligible(Reason::PossiblyMigrated),
             _ => self.selects(&FileView::proven(file)),
         };
         // The extra second makes up for the rounding of both uptimes.
-        let remaining = file.uptime.plus(grace).plus(Duration::from_secs(1)).since(settled);
+        let remaining = file.uptime.plus(grace).plus(Duration::from_secs(1)).since(changes_applied_until);
         self.delayed(verdict, self.now.plus(remaining))
     }
 
     /// Applies only the conditions of the policy, and ignores the file's HSM state and the waiting times.
     pub fn selects(&self, file: &FileView<'_>) -> Verdict {
         if file.name.is_some_and(undelete::is_hidden_name) {
-            return Verdict::No(Reason::Undeleting);
+            return Verdict::Ineligible(Reason::Undeleting);
         }
         let matches = |rule: &Rule| match rule.when.evaluate(file, self.now) {
             Truth::False => Truth::False,
@@ -143,21 +145,21 @@ impl Decider<'_> {
         };
         let own = matches(self.rule);
         if own == Truth::False {
-            return Verdict::No(Reason::NoMatch);
+            return Verdict::Ineligible(Reason::NoMatch);
         }
         let excluded = self.policy.exclude.evaluate(file, self.now);
         let taken = self.policy.rules_ahead_of(self.rule).map(matches).max().unwrap_or(Truth::False);
         match (own, excluded, taken) {
-            (_, Truth::True, _) => Verdict::No(Reason::Excluded),
-            (_, _, Truth::True) => Verdict::No(Reason::EarlierRule),
-            (Truth::True, Truth::False, Truth::False) => Verdict::Due,
+            (_, Truth::True, _) => Verdict::Ineligible(Reason::Excluded),
+            (_, _, Truth::True) => Verdict::Ineligible(Reason::EarlierRule),
+            (Truth::True, Truth::False, Truth::False) => Verdict::Eligible,
             _ => Verdict::Unknown,
         }
     }
 
     fn living(&self, file: &FileView<'_>) -> Verdict {
         if let Some(reason) = obstacle(&self.rule.action, file.attributes) {
-            return Verdict::No(reason);
+            return Verdict::Ineligible(reason);
         }
         let quiet = match self.rule.action {
             Action::Release { .. } | Action::Remove { .. } => return self.selects(file),
@@ -179,7 +181,7 @@ impl Decider<'_> {
                 rule.action,
                 Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { watermark: None, .. }
             ) && obstacle(&rule.action, file.attributes).is_none()
-                && Decider { rule, ..*self }.selects(file) == Verdict::Due
+                && Decider { rule, ..*self }.selects(file) == Verdict::Eligible
         })
     }
 
@@ -234,7 +236,7 @@ impl<'a> FileView<'a> {
     /// Shows a deleted file as the rules see it. Its path counts only if it is proven, and was the only one.
     pub fn proven(file: &'a Deleted) -> Self {
         let recorded = Self::deleted(file);
-        if file.evidence == Evidence::Complete && !file.attributes.has_several_names() {
+        if file.evidence == Evidence::PathProven && !file.attributes.has_several_names() {
             recorded
         } else {
             Self { name: None, path: None, ..recorded }

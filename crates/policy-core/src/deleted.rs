@@ -32,12 +32,12 @@ pub enum Evidence {
     /// The changelogs have not been read far enough yet.
     Pending,
     /// The engine reads no changelogs, or they have a gap. The file may have been moved or changed unnoticed.
-    Missing,
+    Unproven,
     /// The file was deleted, but a directory above it may have had another path at that time.
-    Deletion,
+    DeletionProven,
     /// The file was deleted at this path and time.
     #[default]
-    Complete,
+    PathProven,
 }
 
 /// How well the attributes of a record match those that the file had last. Changelog records show that an
@@ -78,5 +78,5 @@ pub enum CopyState {
     /// The file exists again under this FID. The record remains, so that its hard links can be undeleted too.
     Undeleted(Fid),
     /// The record stands only for one name of the file with this FID, which may exist or be deleted.
-    OtherName(Fid),
+    HardLinkOf(Fid),
 }

@@ -46,17 +46,22 @@ pub struct Cursor {
     /// The last record whose changes are in the index's queue.
     pub position: Option<Position>,
     /// All records from before this time have been read.
-    pub drained: Uptime,
-    /// A value of `drained` after which the reader found the log intact. A purge can look like the end of the
-    /// log.
-    pub confirmed: Uptime,
+    #[serde(rename = "drained")]
+    pub read_to_end_at: Uptime,
+    /// A value of `read_to_end_at` after which the reader found the log intact. A purge can look like the end
+    /// of the log.
+    #[serde(rename = "confirmed")]
+    pub verified_until: Uptime,
     /// A time just after the latest record that has been read.
-    pub read_until: RecordTime,
+    #[serde(rename = "read_until")]
+    pub after_latest_record: RecordTime,
     /// No record from this time up to `position` is missing. `None` if no record has followed the last gap.
-    pub complete_since: Option<RecordTime>,
+    #[serde(rename = "complete_since")]
+    pub gapless_since: Option<RecordTime>,
     /// Counts the events after which records may be missing. The first record is one, because the user may
     /// have been registered only just before it.
-    pub gaps: u64,
+    #[serde(rename = "gaps")]
+    pub gap_count: u64,
     /// The cause of the last gap other than a first record.
     pub last_gap: Option<Gap>,
     /// The MDT does not accept the user, or has recorded nothing since its log was purged.
@@ -78,8 +83,12 @@ impl Cursor {
         format!("changelog/{}", mdt.0)
     }
 
-    pub fn is_complete_since(&self, time: RecordTime) -> bool {
-        self.complete_since.is_some_and(|since| since <= time)
+    pub fn has_been_read(&self) -> bool {
+        !self.user.is_empty()
+    }
+
+    pub fn has_no_gap_since(&self, time: RecordTime) -> bool {
+        self.gapless_since.is_some_and(|since| since <= time)
     }
 }
 
@@ -93,8 +102,8 @@ impl Cursors {
     }
 
     /// Returns whether a scan started after the last gap of every changelog.
-    pub fn are_covered_by(&self, scan: &Scan) -> bool {
-        self.0.iter().all(|(mdt, cursor)| scan.gaps.get(mdt) == Some(&cursor.gaps))
+    pub fn have_no_gap_since_start_of(&self, scan: &Scan) -> bool {
+        self.0.iter().all(|(mdt, cursor)| scan.gaps.get(mdt) == Some(&cursor.gap_count))
     }
 }
 
@@ -107,9 +116,11 @@ pub struct IndexerState {
     /// When this document was last stored.
     pub updated: Timestamp,
     /// All changelog records from before this time have been applied to the index.
-    pub settled: Uptime,
+    #[serde(rename = "settled")]
+    pub changes_applied_until: Uptime,
     /// All files that were deleted before this time have their final paths.
-    pub located: Uptime,
+    #[serde(rename = "located")]
+    pub paths_final_until: Uptime,
     /// The former names that were lost before this time have been deleted from the index.
     pub names_kept_since: RecordTime,
     /// The next value of `names_kept_since`, and the uptime at which a reader had reached that time.
@@ -129,7 +140,7 @@ impl IndexerState {
 
     /// Returns whether every change since the start of a completed scan is in a changelog or in the index.
     pub fn is_complete(&self, cursors: &Cursors) -> bool {
-        self.completed_scan.as_ref().is_some_and(|scan| cursors.are_covered_by(scan))
+        self.completed_scan.as_ref().is_some_and(|scan| cursors.have_no_gap_since_start_of(scan))
             && !cursors.0.values().any(|cursor| cursor.user_lost)
     }
 
@@ -155,7 +166,8 @@ pub struct Scan {
     pub requests: u64,
     pub entries: u64,
     /// Present once all directories are listed. Rows up to this FID that the scan missed have been checked.
-    pub swept: Option<Fid>,
+    #[serde(rename = "swept")]
+    pub checked_up_to: Option<Fid>,
 }
 
 /// The commands of administrators.

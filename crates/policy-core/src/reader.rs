@@ -25,8 +25,8 @@ pub struct Reader {
     mdt: MdtIndex,
     user: String,
     cursor: Cursor,
-    /// Present while the log is open.
-    opened_at: Option<Uptime>,
+    /// Present while the log is open. A *pass* lasts from opening the log until its end.
+    pass_started: Option<Uptime>,
     /// The index of the last record when this reader first reached the end of the log.
     first_end: Option<u64>,
     next_clear: Mono,
@@ -40,7 +40,7 @@ impl Reader {
             mdt,
             user,
             cursor,
-            opened_at: None,
+            pass_started: None,
             first_end: None,
             next_clear: Mono::default(),
             mdt_clock: MdtClock::default(),
@@ -57,17 +57,19 @@ impl Reader {
         clock: &dyn Clock,
     ) -> Result<Step> {
         let now = clock.now();
-        let stored = self.cursor.clone();
+        let committed_cursor = self.cursor.clone();
         let mut transaction = Transaction::default();
 
-        if self.opened_at.is_none() {
+        // The times of fresh records also show whether this host's clock is ahead of the MDT's.
+        let starts_new_pass = self.pass_started.is_none();
+        if starts_new_pass {
             self.mdt_clock.start_pass(now.mono);
         }
-        let step = self.read(changelog, index, now.into(), &mut transaction)?;
+        let step = self.read_records(changelog, index, now.into(), &mut transaction)?;
         self.cursor.is_engine_clock_ahead = self.mdt_clock.is_engine_ahead(now);
 
         // The commit comes before the clear, so that a crash cannot lose records that the MDT no longer has.
-        if self.cursor != stored {
+        if self.cursor != committed_cursor {
             self.commit(index, transaction)?;
         }
         if now.mono >= self.next_clear {
@@ -81,7 +83,7 @@ impl Reader {
     ///
     /// A pass lasts from opening the log until its end. This moves the cursor in memory and adds the changes
     /// to `transaction`, which the caller commits.
-    fn read(
+    fn read_records(
         &mut self,
         changelog: &mut dyn Changelog,
         index: &dyn Index,
@@ -92,10 +94,11 @@ impl Reader {
             self.switch_user(now);
         }
 
-        // A pass starts at the last record of the previous pass, which this reader has not cleared.
+        // A pass starts at the last record of the previous pass, which this reader has left uncleared on
+        // purpose. Without one, it starts at index 0, which is the start of the log.
         let mut expected_first = None;
-        if self.opened_at.is_none() {
-            self.opened_at = Some(documents::load::<IndexerState>(index, IndexerState::KEY)?.uptime);
+        if self.pass_started.is_none() {
+            self.pass_started = Some(documents::load::<IndexerState>(index, IndexerState::KEY)?.uptime);
             expected_first = self.cursor.position;
             changelog.open(expected_first.map_or(0, |position| position.index))?;
         }
@@ -104,15 +107,17 @@ impl Reader {
         match (expected_first, records.as_slice()) {
             // The record is still there, so the MDT has lost nothing that the previous pass has read.
             (Some(expected), [first, rest @ ..]) if first.position == expected => {
-                self.cursor.confirmed = self.cursor.drained;
-                self.accept(rest, now, transaction);
+                self.cursor.verified_until = self.cursor.read_to_end_at;
+                self.enqueue_records(rest, now, transaction);
             }
+            // The record was purged, or the MDT has lost it in a crash and has reused its index.
             (Some(expected), _) => self.restart_after_gap(expected, &records, now),
+            // An empty read is the end of the log.
             (None, []) => {
                 self.finish_pass();
                 return Ok(Step::Idle);
             }
-            (None, records) => self.accept(records, now, transaction),
+            (None, records) => self.enqueue_records(records, now, transaction),
         }
         Ok(Step::Busy)
     }
@@ -134,7 +139,7 @@ impl Reader {
     fn restart_after_gap(&mut self, expected: Position, records: &[Record], now: Timestamp) {
         self.record_gap(now, format!("the last record read, {}, was purged or replaced", expected.index));
         self.cursor.position = None;
-        self.opened_at = None;
+        self.pass_started = None;
         self.first_end = None;
 
         // An MDT that drops its last user purges the log and stops recording. Only a new record can tell that
@@ -144,41 +149,20 @@ impl Reader {
 
     /// Records that all changes from before the start of this pass have been read.
     fn finish_pass(&mut self) {
-        self.cursor.drained = self.opened_at.take().unwrap_or_default();
+        self.cursor.read_to_end_at = self.pass_started.take().unwrap_or_default();
         // Without any record, the next pass has nothing to confirm.
         if self.cursor.position.is_none() {
-            self.cursor.confirmed = self.cursor.drained;
+            self.cursor.verified_until = self.cursor.read_to_end_at;
         }
 
         self.mdt_clock.reach_end();
         self.first_end.get_or_insert(self.last_index());
     }
 
-    /// Moves the cursor past `records`, and adds their changes and lost names to `transaction`. A record
-    /// whose index does not follow that of the previous one counts as a gap, which leads to a scan.
-    fn accept(&mut self, records: &[Record], now: Timestamp, transaction: &mut Transaction) {
+    /// Moves the cursor past `records`, and adds their changes and lost names to `transaction`.
+    fn enqueue_records(&mut self, records: &[Record], now: Timestamp, transaction: &mut Transaction) {
         for record in records {
-            match self.cursor.position.replace(record.position) {
-                // The first record counts as a gap too, because the changelog user may have been registered
-                // only just before it.
-                None => {
-                    self.cursor.gaps += 1;
-                    self.cursor.user_lost = false;
-                }
-                Some(previous) if previous.index.checked_add(1) == Some(record.position.index) => {}
-                Some(previous) => {
-                    self.record_gap(
-                        now,
-                        format!("record {} follows {}", record.position.index, previous.index),
-                    );
-                }
-            }
-
-            // After a gap, the log can repeat older records. The missing ones are later than those already
-            // read.
-            self.cursor.complete_since.get_or_insert(record.position.time.max(self.cursor.read_until));
-            self.cursor.read_until = self.cursor.read_until.max(record.position.time.next());
-
+            self.advance_cursor(record.position, now);
             for lost in &record.lost_names {
                 let former = FormerName { lost: lost.clone(), mdt: self.mdt, until: record.position };
                 transaction.add_former_names.push(former);
@@ -195,6 +179,29 @@ impl Reader {
         transaction.enqueue(Queue::Changes, &changes);
     }
 
+    /// Moves the cursor to the next record. If its index does not follow that of the previous one, this
+    /// counts a gap, which leads to a scan.
+    fn advance_cursor(&mut self, position: Position, now: Timestamp) {
+        match self.cursor.position.replace(position) {
+            // The first record counts as a gap too, because the changelog user may have been registered
+            // only just before it. It also shows that the MDT is recording.
+            None => {
+                self.cursor.gap_count += 1;
+                self.cursor.user_lost = false;
+            }
+            Some(previous) if previous.index.checked_add(1) == Some(position.index) => {}
+            Some(previous) => {
+                self.record_gap(now, format!("record {} follows {}", position.index, previous.index))
+            }
+        }
+
+        // After a gap, the log can repeat older records. The missing ones are later than those already
+        // read.
+        self.cursor.gapless_since.get_or_insert(position.time.max(self.cursor.after_latest_record));
+        self.cursor.after_latest_record = self.cursor.after_latest_record.max(position.time.next());
+    }
+
+    /// Clears all records but the last one read. If the MDT's reply changes `user_lost`, this commits a gap.
     fn clear(&mut self, changelog: &mut dyn Changelog, index: &dyn Index, now: Timestamp) -> Result<()> {
         let Some(up_to) = NonZeroU64::new(self.last_index().saturating_sub(1)) else { return Ok(()) };
         let user_lost = match changelog.clear(&self.user, up_to)? {
@@ -217,10 +224,10 @@ impl Reader {
 
     fn record_gap(&mut self, time: Timestamp, cause: String) {
         tracing::warn!(mdt = self.mdt.0, "changelog records may be missing: {cause}");
-        self.cursor.gaps += 1;
-        self.cursor.complete_since = None;
+        self.cursor.gap_count += 1;
+        self.cursor.gapless_since = None;
         self.mdt_clock.forget_position();
-        self.cursor.last_gap = Some(Gap { time, number: self.cursor.gaps, cause });
+        self.cursor.last_gap = Some(Gap { time, number: self.cursor.gap_count, cause });
     }
 
     fn commit(&self, index: &dyn Index, transaction: Transaction) -> Result<()> {

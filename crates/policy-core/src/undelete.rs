@@ -53,7 +53,7 @@ impl Undeleted {
         } else if attributes.size > 0 || file.accuracy == Accuracy::NeverRead {
             Self::Refused(Refusal::NoCopy)
         } else if attributes.hsm.has(HS_DIRTY)
-            || matches!(file.evidence, Evidence::Pending | Evidence::Missing)
+            || matches!(file.evidence, Evidence::Pending | Evidence::Unproven)
         {
             Self::Empty
         } else {
@@ -93,6 +93,7 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
 /// With a `copy`, the size, the mtime and the archive id are those of the copy. A file whose owner had
 /// changed unread belongs to root. So does one that was never read, unless a copy shows its owner.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
+    // The changelog shows that the access or the owner changed after the last reading, but not the new value.
     let mut attributes = file.attributes.clone();
     match file.accuracy {
         Accuracy::Current => {}
@@ -102,6 +103,8 @@ pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
             attributes.uid = ROOT_UID;
         }
     }
+
+    // A file that the indexer never read has no attributes at all. `file.time` is that of its deletion.
     if file.accuracy == Accuracy::NeverRead {
         attributes.permissions = if attributes.file_type == FileType::Directory { 0o700 } else { 0o600 };
         attributes.atime = file.time;
@@ -109,8 +112,9 @@ pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     }
 
     if let Some(copy) = copy {
-        // The new file keeps the reference, so that a restore rejects a damaged copy. An older version, which
-        // undelete reports, must be readable.
+        // The reference is the xattr with the checksum of the last archived version, and a restore rejects
+        // any other data. If the copy is an older version, the reference would therefore make the file
+        // unreadable.
         if contradicts_reference(copy, &file.attributes) {
             attributes.reference = None;
         }
@@ -181,9 +185,9 @@ impl Undeleter<'_> {
             CopyState::Removing => Ok(Undeleted::Refused(Refusal::Removing)),
             CopyState::Migrated(_) => Ok(Undeleted::Refused(Refusal::Migrated)),
             CopyState::Undeleted(_) => Ok(Undeleted::Refused(Refusal::AlreadyUndeleted)),
-            CopyState::OtherName(fid) => self.restore_link(file, fid, path),
-            CopyState::Undeleting(new) => self.resume(file, new, path),
-            CopyState::Absent | CopyState::Kept => self.start(file, path),
+            CopyState::HardLinkOf(fid) => self.undelete_hard_link(file, fid, path),
+            CopyState::Undeleting(placeholder) => self.resume_undelete(file, placeholder, path),
+            CopyState::Absent | CopyState::Kept => self.start_undelete(file, path),
         }
     }
 
@@ -195,7 +199,7 @@ impl Undeleter<'_> {
             }
             let Some(record) = self.index.deleted_file(fid)? else { break };
             match record.copy {
-                CopyState::Undeleted(next) | CopyState::OtherName(next) | CopyState::Migrated(next) => {
+                CopyState::Undeleted(next) | CopyState::HardLinkOf(next) | CopyState::Migrated(next) => {
                     fid = next
                 }
                 _ => return Ok(LinkedFile::Deleted(Box::new(record))),
@@ -204,10 +208,10 @@ impl Undeleter<'_> {
         Ok(LinkedFile::Lost)
     }
 
-    /// Recreates `name`, which was a hard link of the file `fid`.
+    /// Recreates `link_record`, which stands for a deleted hard link of the file `fid`.
     ///
     /// If that file exists, it gets a new link at `path`. If it is deleted too, it is undeleted at `path`.
-    fn restore_link(&self, name: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
+    fn undelete_hard_link(&self, link_record: &Deleted, fid: Fid, path: &[u8]) -> Result<Undeleted> {
         let (linked_fid, result) = match self.linked_file(fid)? {
             LinkedFile::Lost => return Ok(Undeleted::Refused(Refusal::NoCopy)),
             LinkedFile::Living(living_fid) => match self.rebuilder.link(living_fid, path)? {
@@ -220,37 +224,49 @@ impl Undeleter<'_> {
                 if matches!(result, Undeleted::Refused(_)) {
                     return Ok(result);
                 }
-
-                // The name that it had last is still missing. Its record now stands for that hard link.
-                let state = self.index.deleted_file(file.fid)?.map(|record| record.copy);
-                let Some(state @ CopyState::Undeleted(new)) = state else { return Ok(result) };
-                self.index.swap_copy_state(file.fid, state, Some(CopyState::OtherName(new)))?;
-                (new, result)
+                let Some(new_fid) = self.turn_record_into_hard_link(file.fid)? else { return Ok(result) };
+                (new_fid, result)
             }
         };
 
-        self.index.swap_copy_state(name.fid, name.copy, Some(CopyState::Undeleted(linked_fid)))?;
+        self.index.compare_and_set_copy_state(
+            link_record.fid,
+            link_record.copy,
+            CopyState::Undeleted(linked_fid),
+        )?;
         Ok(result)
     }
 
+    /// A file that was undeleted under the name of a hard link still lacks the name that it had last. This
+    /// makes its record stand for that name, so that it can be undeleted too.
+    ///
+    /// Returns the file's new FID, or `None` if the record does not show it as undeleted.
+    fn turn_record_into_hard_link(&self, old_fid: Fid) -> Result<Option<Fid>> {
+        let state = self.index.deleted_file(old_fid)?.map(|record| record.copy);
+        let Some(state @ CopyState::Undeleted(new_fid)) = state else { return Ok(None) };
+        self.index.compare_and_set_copy_state(old_fid, state, CopyState::HardLinkOf(new_fid))?;
+        Ok(Some(new_fid))
+    }
+
     /// Begins the undelete of a file. A directory, a symbolic link or an empty file without a copy is created
-    /// directly. For a file with a copy, this creates an empty placeholder under a hidden name, moves the
-    /// copy to the placeholder's FID, turns it into a released file, and then gives it the name `path`.
-    fn start(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
+    /// directly. A file with a copy comes back as a released file.
+    fn start_undelete(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
         if self.file_system.entry_at(path)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::NameInUse));
         }
         match file.attributes.file_type {
             FileType::Special => return Ok(Undeleted::Refused(Refusal::Special)),
-            FileType::Directory | FileType::Symlink => return self.create(file, path),
+            FileType::Directory | FileType::Symlink => return self.create_without_copy(file, path),
             FileType::File => {}
         }
+
+        // A file that is still open, or whose deletion the MDT has lost, needs its copy itself.
         if self.file_system.look_up(&[file.fid]).pop().transpose()? != Some(Lookup::Gone) {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
-        // The record is from a deletion that the MDT lost in a crash. The file may have moved to another MDT
-        // since.
+        // The index has a row only for a file that it has seen alive. The record is then from a deletion that
+        // the MDT lost in a crash, and the FID may now be gone because the file has moved to another MDT.
         if self.index.row(file.fid)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
@@ -258,61 +274,82 @@ impl Undeleter<'_> {
         // The index may have missed the file's last archive, so the archives are searched in any case.
         let copy = match self.archives.find(file.fid, file.attributes.hsm.archive, &file.attributes)? {
             Some(copy) => copy,
-            None => return self.create(file, path),
+            None => return self.create_without_copy(file, path),
         };
         // Without proof of the deletion, the file may only have moved to another MDT, and still need its
         // copy.
-        if self.migrate_hsm_allowed && matches!(file.evidence, Evidence::Pending | Evidence::Missing) {
+        if self.migrate_hsm_allowed && matches!(file.evidence, Evidence::Pending | Evidence::Unproven) {
             return Ok(Undeleted::Refused(Refusal::PossiblyMigrated));
         }
 
-        let mut hidden = paths::split(path).0.to_vec();
-        paths::push(&mut hidden, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
-        let new = self.rebuilder.create_placeholder(&hidden)?;
+        self.create_from_copy(file, copy, path)
+    }
 
-        // A remove rule swaps the same state, so only one of the two gets the copy.
-        if !self.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Undeleting(new)))? {
-            self.rebuilder.discard_placeholder(new, &hidden)?;
+    /// Creates an empty placeholder under a hidden name, moves the copy to the placeholder's FID, turns the
+    /// placeholder into a released file, and then gives it the name `path`.
+    fn create_from_copy(&self, file: &Deleted, copy: StoredCopy, path: &[u8]) -> Result<Undeleted> {
+        let (directory, _) = paths::split(path);
+        let mut hidden_path = directory.to_vec();
+        paths::push(&mut hidden_path, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
+        let placeholder = self.rebuilder.create_placeholder(&hidden_path)?;
+
+        // A remove rule changes the same state atomically, so only one of the two gets the copy.
+        if !self.index.compare_and_set_copy_state(file.fid, file.copy, CopyState::Undeleting(placeholder))? {
+            self.rebuilder.discard_placeholder(placeholder, &hidden_path)?;
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
 
         // The file gets its real name only after its copy, so that no user can open it without its data.
-        if let Err(error) = self.archives.rebind(copy.archive, file.fid, new, &file.attributes) {
-            self.abandon(file, copy, new, &hidden)?;
+        if let Err(error) = self.archives.rebind(copy.archive, file.fid, placeholder, &file.attributes) {
+            self.undo_unless_copy_has_moved(file, copy, placeholder, &hidden_path)?;
             return Err(error);
         }
-        self.publish(file, copy, new, &hidden, path)
+        self.import_and_publish(file, copy, placeholder, &hidden_path, path)
     }
 
     /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the
     /// path.
-    fn abandon(&self, file: &Deleted, copy: StoredCopy, new: Fid, hidden: &[u8]) -> Result<()> {
-        if self.archives.find(new, copy.archive, &file.attributes) == Ok(None)
-            && self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(file.copy))?
+    fn undo_unless_copy_has_moved(
+        &self,
+        file: &Deleted,
+        copy: StoredCopy,
+        placeholder: Fid,
+        hidden_path: &[u8],
+    ) -> Result<()> {
+        if self.archives.find(placeholder, copy.archive, &file.attributes) == Ok(None)
+            && self.index.compare_and_set_copy_state(
+                file.fid,
+                CopyState::Undeleting(placeholder),
+                file.copy,
+            )?
         {
-            self.rebuilder.discard_placeholder(new, hidden)?;
+            self.rebuilder.discard_placeholder(placeholder, hidden_path)?;
         }
         Ok(())
     }
 
-    /// Completes an undelete that was interrupted after it had created the placeholder `new`. The place of
-    /// the copy and the placeholder's names show how far it got.
-    fn resume(&self, file: &Deleted, new: Fid, path: &[u8]) -> Result<Undeleted> {
+    /// Completes an undelete that was interrupted after it had created its empty `placeholder`.
+    ///
+    /// The steps are: move the copy to the placeholder's FID, import the placeholder as a released file, and
+    /// replace its hidden name with the real one. The FID that has the copy, and the placeholder's names,
+    /// show how far it got.
+    fn resume_undelete(&self, file: &Deleted, placeholder: Fid, path: &[u8]) -> Result<Undeleted> {
         let archive = file.attributes.hsm.archive;
-        let moved_copy = self.archives.find(new, archive, &file.attributes)?;
+        let moved_copy = self.archives.find(placeholder, archive, &file.attributes)?;
 
-        let names = match self.file_system.inspect(&[new], &[]).pop().transpose()? {
+        let names = match self.file_system.inspect(&[placeholder], &[]).pop().transpose()? {
             Some(Lookup::Found(details)) => details.paths,
             Some(Lookup::Gone) => {
                 // The unfinished file was deleted. Return its copy, and start again.
                 if let Some(copy) = moved_copy {
-                    self.archives.rebind(copy.archive, new, file.fid, &file.attributes)?;
+                    self.archives.rebind(copy.archive, placeholder, file.fid, &file.attributes)?;
                 }
-                return self.start(file, path);
+                return self.start_undelete(file, path);
             }
             // The placeholder is deleted but still open, or lies in an internal directory.
             _ => None,
         };
+        // Without its names, it is unknown which steps are left.
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };
 
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
@@ -320,21 +357,22 @@ impl Undeleter<'_> {
 
         match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {
             // The placeholder is still hidden. Both steps can be repeated.
-            Some(hidden) => {
-                self.archives.rebind(copy.archive, file.fid, new, &file.attributes)?;
-                self.publish(file, copy, new, hidden, path)
+            Some(hidden_path) => {
+                self.archives.rebind(copy.archive, file.fid, placeholder, &file.attributes)?;
+                self.import_and_publish(file, copy, placeholder, hidden_path, path)
             }
-            // A user has renamed the placeholder before the copy was bound to it.
-            None if unmoved_copy.is_some() => self.start(file, path),
+            // A user has renamed the placeholder before it got the copy. Leave it to that user, and create
+            // another.
+            None if unmoved_copy.is_some() => self.start_undelete(file, path),
             // The file was published, or a user has renamed it, possibly before the import.
             None => {
-                self.import(file, copy, new)?;
-                self.finish(file, copy, new)
+                self.import_as_released(file, copy, placeholder)?;
+                self.record_as_undeleted(file, copy, placeholder)
             }
         }
     }
 
-    fn create(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
+    fn create_without_copy(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
         let result = Undeleted::without_copy(file);
         if matches!(result, Undeleted::Refused(_)) {
             return Ok(result);
@@ -342,46 +380,50 @@ impl Undeleter<'_> {
         if self.rebuilder.create(path, &safe_attributes(file, None))? == Creation::NameInUse {
             return Ok(Undeleted::Refused(Refusal::NameInUse));
         }
-        self.finish_creation(file, path)
+        self.record_creation(file, path)
     }
 
     /// Records that a file without a copy has been created at `path`.
-    pub fn finish_creation(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
+    pub fn record_creation(&self, file: &Deleted, path: &[u8]) -> Result<Undeleted> {
         let Some(entry) = self.file_system.entry_at(path)? else {
             return Ok(Undeleted::Refused(Refusal::Changed));
         };
-        let new = entry.fid;
+        let new_fid = entry.fid;
         add_to_index(entry, self.index)?;
-        self.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Undeleted(new)))?;
+        self.index.compare_and_set_copy_state(file.fid, file.copy, CopyState::Undeleted(new_fid))?;
         Ok(Undeleted::without_copy(file))
     }
 
-    fn publish(
+    fn import_and_publish(
         &self,
         file: &Deleted,
         copy: StoredCopy,
-        new: Fid,
-        hidden: &[u8],
+        placeholder: Fid,
+        hidden_path: &[u8],
         path: &[u8],
     ) -> Result<Undeleted> {
-        self.import(file, copy, new)?;
-        match self.rebuilder.publish(new, hidden, path)? {
+        self.import_as_released(file, copy, placeholder)?;
+        match self.rebuilder.publish(placeholder, hidden_path, path)? {
             Creation::NameInUse => Ok(Undeleted::Refused(Refusal::NameInUse)),
-            Creation::Created => self.finish(file, copy, new),
+            Creation::Created => self.record_as_undeleted(file, copy, placeholder),
         }
     }
 
-    fn import(&self, file: &Deleted, copy: StoredCopy, new: Fid) -> Result<()> {
-        self.rebuilder.import(new, &safe_attributes(file, Some(copy)))
+    fn import_as_released(&self, file: &Deleted, copy: StoredCopy, placeholder: Fid) -> Result<()> {
+        self.rebuilder.import(placeholder, &safe_attributes(file, Some(copy)))
     }
 
-    fn finish(&self, file: &Deleted, copy: StoredCopy, new: Fid) -> Result<Undeleted> {
+    fn record_as_undeleted(&self, file: &Deleted, copy: StoredCopy, placeholder: Fid) -> Result<Undeleted> {
         // If the new file is already deleted, the record stays, and the next undelete takes the copy back.
-        let Some(Lookup::Found(entry)) = self.file_system.look_up(&[new]).pop().transpose()? else {
+        let Some(Lookup::Found(entry)) = self.file_system.look_up(&[placeholder]).pop().transpose()? else {
             return Ok(Undeleted::Refused(Refusal::Changed));
         };
         add_to_index(entry, self.index)?;
-        self.index.swap_copy_state(file.fid, CopyState::Undeleting(new), Some(CopyState::Undeleted(new)))?;
+        self.index.compare_and_set_copy_state(
+            file.fid,
+            CopyState::Undeleting(placeholder),
+            CopyState::Undeleted(placeholder),
+        )?;
         Ok(Undeleted::from_copy(file, copy))
     }
 }

@@ -140,7 +140,7 @@ macro_rules! stored_as_variant {
 }
 
 stored_as_variant!(FileType: 0 => File, 1 => Directory, 2 => Symlink, 3 => Special);
-stored_as_variant!(Evidence: 0 => Pending, 1 => Missing, 2 => Deletion, 3 => Complete);
+stored_as_variant!(Evidence: 0 => Pending, 1 => Unproven, 2 => DeletionProven, 3 => PathProven);
 stored_as_variant!(Accuracy: 0 => Current, 1 => AccessChanged, 2 => OwnerChanged, 3 => NeverRead);
 stored_as_variant!(NameLoss: 0 => Renamed, 1 => Unlinked, 2 => LastLinkRemoved, 3 => DirectoryRemoved, 4 => Migrated,
     5 => Predecessor);
@@ -372,7 +372,7 @@ impl Stored for CopyState {
             Self::Undeleting(new) => write_variant(3, &[new], output),
             Self::Migrated(new) => write_variant(4, &[new], output),
             Self::Undeleted(new) => write_variant(5, &[new], output),
-            Self::OtherName(file) => write_variant(6, &[file], output),
+            Self::HardLinkOf(file) => write_variant(6, &[file], output),
         }
     }
 
@@ -384,7 +384,7 @@ impl Stored for CopyState {
             3 => Self::Undeleting(next(input)?),
             4 => Self::Migrated(next(input)?),
             5 => Self::Undeleted(next(input)?),
-            6 => Self::OtherName(next(input)?),
+            6 => Self::HardLinkOf(next(input)?),
             _ => return Err(Damaged),
         };
         Ok(())
@@ -395,7 +395,7 @@ pub fn encode_changes(changes: &[Change]) -> Vec<u8> {
     let mut output = Vec::new();
     for change in changes {
         match *change {
-            Change::Touched(fid) => write_variant(0, &[fid], &mut output),
+            Change::ReadAgain(fid) => write_variant(0, &[fid], &mut output),
             Change::Restored(fid) => write_variant(1, &[fid], &mut output),
             Change::LastLinkRemoved { fid, had_copy: false } => write_variant(2, &[fid], &mut output),
             Change::LastLinkRemoved { fid, had_copy: true } => write_variant(3, &[fid], &mut output),
@@ -415,7 +415,7 @@ pub fn decode_changes(mut input: &[u8]) -> Result<Vec<Change>> {
     while let Some(tag) = input.split_off_first() {
         let fid = next(&mut input)?;
         changes.push(match tag {
-            0 => Change::Touched(fid),
+            0 => Change::ReadAgain(fid),
             1 => Change::Restored(fid),
             2 => Change::LastLinkRemoved { fid, had_copy: false },
             3 => Change::LastLinkRemoved { fid, had_copy: true },

@@ -79,6 +79,8 @@ pub(crate) fn deleted_below(
     path: &[u8],
     after: Option<&Deleted>,
 ) -> Result<Vec<Deleted>> {
+    // PostgreSQL limits the length of an index key, so its index has only the first 2000 bytes of a path. The
+    // query repeats that expression in order to use the index.
     let sql = connection.choose(Dialects {
         sqlite: "SELECT fid, path, state, data FROM deleted WHERE (path, fid) > ($1, $2) AND path < $3
             ORDER BY path, fid LIMIT 1024",
@@ -87,10 +89,13 @@ pub(crate) fn deleted_below(
             ORDER BY substr(path, 1, 2000), path, fid LIMIT 1024",
     });
 
-    // The page comes from the first range that has records after `after`.
+    // A path and the paths below it are separate ranges, because `a.txt` sorts between `a` and `a/b`. The
+    // page comes from the first range that has records after `after`.
     let after = after.map(|file| (path_column(file.path.as_deref()), file.fid)).unwrap_or_default();
     for range in path_ranges(path) {
-        let (after_path, after_fid) = after.clone().max((range.start, Fid::default()));
+        // The default FID is lower than all, so this is just before the first record of the range.
+        let range_start = (range.start, Fid::default());
+        let (after_path, after_fid) = after.clone().max(range_start);
         let after_fid = after_fid.encode();
         let parameters = [Bytes(&after_path), Bytes(&after_fid), Bytes(&range.end)];
         let page = collect(connection, sql, &parameters, decode_deleted)?;
@@ -124,12 +129,14 @@ pub(crate) fn peek(
     min_changes: usize,
 ) -> Result<Vec<Batch>> {
     // Find the batch at which there are enough changes. This reads only the counts, and none of the data.
+    // Each query returns a page of batches, whose ids are above 0.
     let mut last_id = 0;
     let mut changes = 0;
     while changes < min_changes {
         let sql = "SELECT id, changes FROM batches WHERE queue = $1 AND id > $2 ORDER BY id LIMIT 1024";
         let previous_id = last_id;
         connection.query(sql, &[Integer(queue.0), Integer(previous_id)], &mut |columns| {
+            // The callback cannot end the query, so it ignores the remaining rows.
             if changes < min_changes {
                 last_id = columns.integer(0)?;
                 changes = changes.saturating_add(columns.integer(1)? as usize);
@@ -142,6 +149,7 @@ pub(crate) fn peek(
         }
     }
 
+    // Read the batches up to that one.
     let sql = "SELECT id, data FROM batches WHERE queue = $1 AND id <= $2 ORDER BY id";
     collect(connection, sql, &[Integer(queue.0), Integer(last_id)], |columns| {
         Ok(Batch { id: BatchId(columns.integer(0)?), changes: encoding::decode_changes(columns.bytes(1)?)? })

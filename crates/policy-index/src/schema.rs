@@ -67,7 +67,7 @@ impl From<Queue> for QueueNumber {
             Queue::Directories => 2,
             Queue::FailedChanges => 3,
             Queue::FailedDirectories => 4,
-            Queue::Unlinked => 5,
+            Queue::PathSearches => 5,
         })
     }
 }

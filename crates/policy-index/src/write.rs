@@ -46,14 +46,14 @@ pub(crate) fn swap_copy_state(
             .execute("DELETE FROM deleted WHERE fid = $1 AND state = $2", &[Bytes(&key), Bytes(&expected)])?,
     };
     if changed > 0 {
-        push(connection, QueueNumber::JOURNAL, &[Change::Touched(fid)])?;
+        push(connection, QueueNumber::JOURNAL, &[Change::ReadAgain(fid)])?;
     }
     Ok(changed > 0)
 }
 
 pub(crate) fn add_undeleted(connection: &mut dyn Connection, row: &Row) -> Result {
     connection.put_rows(&[[row.entry.fid.encode(), row.entry.parent.encode(), row.encode()]])?;
-    push(connection, Queue::Changes.into(), &[Change::Touched(row.entry.fid)])
+    push(connection, Queue::Changes.into(), &[Change::ReadAgain(row.entry.fid)])
 }
 
 /// Replaces or deletes records with those from the journal, without queueing them for the journal again.
@@ -84,7 +84,8 @@ fn change_rows(connection: &mut dyn Connection, transaction: &Transaction) -> Re
 fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) -> Result {
     add_deleted(connection, transaction.add_deleted.iter())?;
 
-    // An update leaves the state alone, because an undelete or a remove rule may have swapped it meanwhile.
+    // An update leaves the copy state alone, because an undelete or a remove rule may have changed it
+    // meanwhile.
     let sql = Dialects {
         sqlite: "UPDATE deleted SET path = $1, data = $2 WHERE fid = $3",
         postgresql: "UPDATE deleted SET path = changed.path, data = changed.data
@@ -95,7 +96,8 @@ fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) ->
     let columns = updated.map(encoding::encode_deleted).map(|[fid, path, _state, data]| [path, data, fid]);
     execute_all(connection, sql, columns)?;
 
-    // Only the record of a file without a copy may expire.
+    // Only the record of a file without a copy may expire. Otherwise nothing would ever remove or undelete
+    // that copy.
     let sql = Dialects {
         sqlite: "DELETE FROM deleted WHERE fid = $1 AND state = $2",
         postgresql: "DELETE FROM deleted WHERE fid = ANY($1) AND state = ANY($2)",
@@ -103,9 +105,10 @@ fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) ->
     let expired = transaction.expire_deleted.iter().copied();
     execute_all(connection, sql, expired.clone().map(|fid| [fid.encode(), CopyState::Absent.encode()]))?;
 
-    // The same transaction queues the changed records for the journal, so that a crash cannot skip one.
+    // The journal is a second copy of these records in a file. The same transaction queues their FIDs for it,
+    // so that a crash cannot skip one.
     let written = transaction.add_deleted.iter().chain(&transaction.update_deleted).map(|file| file.fid);
-    let changes: Vec<_> = written.chain(expired).map(Change::Touched).collect();
+    let changes: Vec<_> = written.chain(expired).map(Change::ReadAgain).collect();
     changes
         .chunks(Queue::Changes.batch_len())
         .try_for_each(|batch| push(connection, QueueNumber::JOURNAL, batch))

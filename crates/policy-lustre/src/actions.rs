@@ -14,7 +14,7 @@ use crate::errors::IoResultExt;
 use crate::{Claim, Lustre};
 
 impl Actions for Claim {
-    fn confirm_claim(&self) -> Result<()> {
+    fn confirm_still_active(&self) -> Result<()> {
         self.confirm()
     }
 

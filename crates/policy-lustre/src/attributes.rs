@@ -9,7 +9,7 @@ use coordinatool_policy_core::time::Timestamp;
 use rustix::fs::{AtFlags, SeekFrom, Stat, Timespec, Timestamps, fstat, seek, statat};
 use rustix::io::Errno;
 
-use crate::client::{Lustre, Place};
+use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
@@ -19,31 +19,35 @@ pub(crate) const PROJECT_XATTR: &CStr = c"trusted.projid";
 
 impl Lustre {
     /// Returns the attributes for the index. Queries the OSTs only if the MDT has no size.
-    pub(crate) fn complete(&self, place: &Place<'_>, mut info: FileInfo) -> io::Result<Attributes> {
+    pub(crate) fn full_attributes(
+        &self,
+        dir_entry: &DirectoryEntry<'_>,
+        mut info: FileInfo,
+    ) -> io::Result<Attributes> {
         if !info.is_exact && info.attributes.size == 0 {
-            apply_stat(&mut info, &statat(place.directory, &place.name, AtFlags::SYMLINK_NOFOLLOW)?);
+            apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
         }
         if info.has_hsm_state {
-            info.attributes.hsm = self.hsm_state(place, &info)?;
+            info.attributes.hsm = self.hsm_state(dir_entry, &info)?;
         }
         if info.attributes.file_type == FileType::Symlink {
-            info.attributes.link_target = place.link_target()?;
+            info.attributes.link_target = dir_entry.link_target()?;
         } else {
-            let names = place.xattr_names().none_on(Errno::OPNOTSUPP)?.unwrap_or_default();
-            info.attributes.saved_xattrs = saved_xattrs::read(place, &names)?;
-            info.attributes.reference = reference::read(place, info.fid, &names)?;
+            let names = dir_entry.xattr_names().none_on_errno(Errno::OPNOTSUPP)?.unwrap_or_default();
+            info.attributes.saved_xattrs = saved_xattrs::read(dir_entry, &names)?;
+            info.attributes.reference = reference::read(dir_entry, info.fid, &names)?;
         }
         if let Some(acl) = saved_xattrs::access_acl(&info.attributes)? {
             info.attributes.permissions &= acl.mode_limit();
         }
         if self.has_project_xattr {
-            info.attributes.project = place.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);
+            info.attributes.project = dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);
         }
         Ok(info.attributes)
     }
 
     /// Replaces the MDT's estimates of the size and times with the values of the OSTs.
-    pub(crate) fn make_exact(&self, mut info: FileInfo) -> io::Result<FileInfo> {
+    pub(crate) fn query_osts_if_inexact(&self, mut info: FileInfo) -> io::Result<FileInfo> {
         if !info.is_exact {
             let file = transfer::open(&self.mount, info.fid)?;
             // After a restore, `stat` alone can keep returning the size that the released file had.
@@ -57,16 +61,16 @@ impl Lustre {
     /// (`mdt_add_dirty_flag`, `hsm_cdt_request_completed`), but it does for a release. The ioctl is always
     /// current, but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease
     /// (LU-13668).
-    fn hsm_state(&self, place: &Place<'_>, info: &FileInfo) -> io::Result<Hsm> {
+    fn hsm_state(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Hsm> {
         // An encrypted file cannot be opened without its key.
         if self.caches_xattrs
             && !info.is_released()
-            && let Some(file) = transfer::open(&self.mount, info.fid).none_on(Errno::NOKEY)?
+            && let Some(file) = transfer::open(&self.mount, info.fid).none_on_errno(Errno::NOKEY)?
         {
             let state = attributes::state(file)?;
             return Ok(Hsm { flags: state.states, archive: ArchiveId(state.archive_id) });
         }
-        let value = place
+        let value = dir_entry
             .xattr(c"trusted.hsm")?
             .ok_or_else(|| io::Error::other("trusted.hsm is not visible; the process needs CAP_SYS_ADMIN"))?;
         xattrs::hsm(&value).ok_or_else(|| unknown_format("trusted.hsm"))

@@ -97,7 +97,7 @@ fn read_batch<T>(device: &mut impl Read, split: Split<T>) -> io::Result<Vec<T>> 
     let mut buffer = vec![0; BUFFER_BYTES];
     let mut records = Vec::new();
     while records.len() < BATCH_RECORDS {
-        let mut unparsed = match device.read(&mut buffer).none_on(Errno::INTR)? {
+        let mut unparsed = match device.read(&mut buffer).none_on_errno(Errno::INTR)? {
             None => continue,
             Some(0) => break,
             Some(length) => &buffer[..length],

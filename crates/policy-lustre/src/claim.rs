@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `identity` | A random text that distinguishes this file system from others with the same name. |
 //! | `engine.lock` | Locked by the active engine. |
-//! | `engine` | `TOKEN DESCRIPTION` of the engine that got the lock last. An evicted client loses its locks silently. |
+//! | `engine` | `TOKEN DESCRIPTION` of the engine that got the lock last. An evicted client loses its locks
+//! silently. |
 //! | `undelete.lock` | Locked by a running undelete. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
@@ -20,7 +21,7 @@ use coordinatool_system::{hostname, random};
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, flock, openat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 
-use crate::client::{Lustre, Place};
+use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::IoResultExt;
 
 pub(crate) const STATE_DIRECTORY: &str = ".coordinatool-policy";
@@ -59,7 +60,7 @@ impl Lustre {
                 return Ok(identity);
             }
             symlinkat(format!("{:016x}{:016x}", random()?, random()?), directory, IDENTITY)
-                .none_on(Errno::EXIST)?;
+                .none_on_errno(Errno::EXIST)?;
             // The index stores the identity, so it must survive a crash of the MDS.
             rustix::fs::fsync(directory)?;
             Ok(read_text(directory, IDENTITY)?.ok_or(Errno::NOENT)?)
@@ -78,7 +79,7 @@ impl Lustre {
                 return Ok(ClaimAttempt::HeldBy(holder.to_owned()));
             };
             let text = format!("{:016x} process {} on {}", random()?, std::process::id(), hostname());
-            unlinkat(directory, NEW_ENGINE, AtFlags::empty()).none_on(Errno::NOENT)?;
+            unlinkat(directory, NEW_ENGINE, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
             symlinkat(&text, directory, NEW_ENGINE)?;
             renameat(directory, NEW_ENGINE, directory, ENGINE)?;
             if self.caches_xattrs && !self.has_project_xattr {
@@ -116,7 +117,9 @@ impl Lustre {
             OFlags::RDONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC,
             Mode::RUSR,
         )?;
-        Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).none_on(Errno::WOULDBLOCK)?.map(|()| file))
+        Ok(flock(&file, FlockOperation::NonBlockingLockExclusive)
+            .none_on_errno(Errno::WOULDBLOCK)?
+            .map(|()| file))
     }
 
     pub(crate) fn in_state_directory<T>(
@@ -140,8 +143,8 @@ impl Claim {
 }
 
 fn read_text(directory: &OwnedFd, name: &str) -> io::Result<Option<String>> {
-    let place = Place::new(directory.as_fd(), name)?;
+    let dir_entry = DirectoryEntry::new(directory.as_fd(), name)?;
     // An evicted client trusts its cache until its next request to the MDT, which `info` forces.
-    let target = place.info().and_then(|_| place.link_target()).none_on(Errno::NOENT)?;
+    let target = dir_entry.info().and_then(|_| dir_entry.link_target()).none_on_errno(Errno::NOENT)?;
     Ok(target.map(|target| String::from_utf8_lossy(&target).into_owned()))
 }

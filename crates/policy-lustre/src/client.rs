@@ -40,25 +40,27 @@ impl Lustre {
     /// `threads` is the number of files that one call reads in parallel.
     pub fn open(mount_point: &Path, threads: usize) -> Result<Self> {
         let mount = Mount::open(mount_point, None).map_err(|error| Error::Lustre(error.to_string()))?;
-        Self::probe(mount, threads).or_cannot(|| format!("access files by FID in {}", mount_point.display()))
+        Self::from_mount(mount, threads)
+            .or_cannot(|| format!("access files by FID in {}", mount_point.display()))
     }
 
     /// Checks that `mount` is the root of the file system, and finds out which features the client has.
-    fn probe(mount: Mount, threads: usize) -> io::Result<Self> {
+    fn from_mount(mount: Mount, threads: usize) -> io::Result<Self> {
         let root = attributes::fid(mount.root())?;
+        // Through this special directory, Lustre opens any file by its FID.
         let fid_directory = openat(mount.root(), ".lustre/fid", DIRECTORY_FLAGS, Mode::empty())
             .map_err(|errno| explain_probe_error(errno.into()))?;
 
         // In a subdirectory, any user could have created `.lustre/fid`. The real one leads from the FID of
         // this directory back to it, and only the root has an empty path.
-        let place = Place::new(fid_directory.as_fd(), root.file_name())?;
-        if place.info().map_err(explain_probe_error)?.fid != root
-            || mount.path_of(root).map_err(explain_probe_error)?.file_name().is_some()
-        {
+        let dir_entry = DirectoryEntry::new(fid_directory.as_fd(), root.file_name())?;
+        let leads_back = dir_entry.info().map_err(explain_probe_error)?.fid == root;
+        if !leads_back || mount.path_of(root).map_err(explain_probe_error)?.file_name().is_some() {
             return Err(not_the_root());
         }
 
-        let has_project_xattr = place.xattr(PROJECT_XATTR)?.is_some();
+        // From Lustre 2.15, each file shows its project id in an xattr.
+        let has_project_xattr = dir_entry.xattr(PROJECT_XATTR)?.is_some();
         let caches_xattrs = mount.may_cache_xattrs();
         Ok(Self {
             mount: Arc::new(mount),
@@ -90,15 +92,15 @@ impl Lustre {
         Ok(mdts.into_iter().map(MdtIndex).collect())
     }
 
-    pub(crate) fn by_fid(&self, fid: Fid) -> io::Result<Place<'_>> {
-        Place::new(self.fid_directory.as_fd(), fid.file_name())
+    pub(crate) fn entry_by_fid(&self, fid: Fid) -> io::Result<DirectoryEntry<'_>> {
+        DirectoryEntry::new(self.fid_directory.as_fd(), fid.file_name())
     }
 
     /// Returns `None` only if the MDT reports that the file does not exist.
     pub(crate) fn info(&self, fid: Fid) -> io::Result<Option<FileInfo>> {
-        let info = self.by_fid(fid)?.info().none_on(Errno::NOENT)?;
+        let info = self.entry_by_fid(fid)?.info().none_on_errno(Errno::NOENT)?;
         // A failure to find the MDT of a FID also results in ENOENT.
-        if info.is_none() && self.mount.mdt_of(fid).none_on(Errno::NOENT)?.is_none() {
+        if info.is_none() && self.mount.mdt_of(fid).none_on_errno(Errno::NOENT)?.is_none() {
             return Err(io::Error::other("no MDT serves the sequence of this FID"));
         }
         Ok(info)
@@ -109,7 +111,7 @@ impl Lustre {
     pub(crate) fn directory_at(&self, path: &[u8]) -> io::Result<OwnedFd> {
         let mut directory = self.mount.clone_root()?;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            directory = Place::new(directory.as_fd(), name)?.open(DIRECTORY_FLAGS)?;
+            directory = DirectoryEntry::new(directory.as_fd(), name)?.open(DIRECTORY_FLAGS)?;
         }
         Ok(directory)
     }
@@ -118,10 +120,10 @@ impl Lustre {
     pub(crate) fn at_path<T>(
         &self,
         path: &[u8],
-        work: impl FnOnce(&Place<'_>) -> io::Result<T>,
+        work: impl FnOnce(&DirectoryEntry<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
         let (directory, name) = paths::split(path);
-        work(&Place::new(self.directory_at(directory)?.as_fd(), name)?)
+        work(&DirectoryEntry::new(self.directory_at(directory)?.as_fd(), name)?)
     }
 }
 
@@ -145,12 +147,12 @@ fn explain_probe_error(error: io::Error) -> io::Error {
 }
 
 /// A name in an open directory. No method follows a symbolic link.
-pub(crate) struct Place<'a> {
+pub(crate) struct DirectoryEntry<'a> {
     pub directory: BorrowedFd<'a>,
     pub name: CString,
 }
 
-impl<'a> Place<'a> {
+impl<'a> DirectoryEntry<'a> {
     pub(crate) fn new(directory: BorrowedFd<'a>, name: impl Into<Vec<u8>>) -> io::Result<Self> {
         let name = name.into();
         if matches!(name.as_slice(), b"" | b"." | b"..") || name.contains(&b'/') {
@@ -169,7 +171,7 @@ impl<'a> Place<'a> {
     }
 
     pub(crate) fn is_name_of(&self, fid: Fid) -> io::Result<bool> {
-        Ok(self.info().none_on(Errno::NOENT)?.is_some_and(|info| info.fid == fid))
+        Ok(self.info().none_on_errno(Errno::NOENT)?.is_some_and(|info| info.fid == fid))
     }
 
     pub(crate) fn xattr(&self, attribute: &CStr) -> io::Result<Option<Vec<u8>>> {

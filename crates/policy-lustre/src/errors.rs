@@ -11,7 +11,7 @@ pub(crate) trait IoResultExt<T> {
     fn or_cannot(self, operation: impl FnOnce() -> String) -> Result<T>;
 
     /// Maps this error number to `None`.
-    fn none_on(self, errno: Errno) -> io::Result<Option<T>>;
+    fn none_on_errno(self, errno: Errno) -> io::Result<Option<T>>;
 }
 
 impl<T, E: Into<io::Error>> IoResultExt<T> for std::result::Result<T, E> {
@@ -19,7 +19,7 @@ impl<T, E: Into<io::Error>> IoResultExt<T> for std::result::Result<T, E> {
         self.map_err(|error| Error::Lustre(format!("cannot {}: {}", operation(), text(&error.into()))))
     }
 
-    fn none_on(self, errno: Errno) -> io::Result<Option<T>> {
+    fn none_on_errno(self, errno: Errno) -> io::Result<Option<T>> {
         match self.map_err(Into::into) {
             Err(error) if Errno::from_io_error(&error) == Some(errno) => Ok(None),
             result => result.map(Some),

@@ -13,7 +13,7 @@ use coordinatool_system::parallel;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
 
-use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
+use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
 use crate::formats::file_info::FileInfo;
 use crate::formats::statfs;
@@ -37,12 +37,12 @@ impl FileSystem for Lustre {
         let names = Names::new(self);
         self.read_each(fids, |info| {
             let fid = info.fid;
-            let Some(Link { parent, name }) = names.of(&info)? else { return Ok(Lookup::Internal) };
+            let Some(Link { parent, name }) = names.current_name(&info)? else { return Ok(Lookup::Internal) };
             Ok(Lookup::Found(Entry {
                 fid,
                 parent,
                 name,
-                attributes: self.complete(&self.by_fid(fid)?, info)?,
+                attributes: self.full_attributes(&self.entry_by_fid(fid)?, info)?,
             }))
         })
     }
@@ -51,13 +51,13 @@ impl FileSystem for Lustre {
         self.read_each(fids, |info| self.details(info, xattrs))
     }
 
-    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
+    fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
         let names = Names::new(self);
         // The first attempt fails if the directory is deleted or moved between two calls.
         parallel::map(self.threads, directories, |&fid| {
             names
-                .locate(fid)
-                .or_else(|_| names.locate(fid))
+                .look_up_directory(fid)
+                .or_else(|_| names.look_up_directory(fid))
                 .or_cannot(|| format!("locate the directory {fid}"))
         })
     }
@@ -67,11 +67,11 @@ impl FileSystem for Lustre {
             return Ok(None);
         }
         let entry = if path.is_empty() {
-            self.by_fid(self.root)
+            self.entry_by_fid(self.root)
                 .and_then(|root| self.entry(&root, Fid::default()))
                 .map(|root| Entry { name: Vec::new(), ..root })
         } else {
-            self.at_path(path, |place| self.entry(place, attributes::fid(place.directory)?))
+            self.at_path(path, |dir_entry| self.entry(dir_entry, attributes::fid(dir_entry.directory)?))
         };
         match entry {
             Err(error)
@@ -111,27 +111,27 @@ impl Tree for Lustre {
         {
             return Ok(None);
         }
-        let place = self.by_fid(fid)?;
-        openat(place.directory, &place.name, DIRECTORY_FLAGS | OFlags::NOATIME, Mode::empty())
-            .none_on(Errno::NOENT)
+        let dir_entry = self.entry_by_fid(fid)?;
+        openat(dir_entry.directory, &dir_entry.name, DIRECTORY_FLAGS | OFlags::NOATIME, Mode::empty())
+            .none_on_errno(Errno::NOENT)
     }
 
     fn read_entry(&self, directory: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Entry>> {
         if parent == self.root && is_internal(name.to_bytes()) {
             return Ok(None);
         }
-        self.entry(&Place::new(directory, name.to_bytes())?, parent).none_on(Errno::NOENT)
+        self.entry(&DirectoryEntry::new(directory, name.to_bytes())?, parent).none_on_errno(Errno::NOENT)
     }
 }
 
 impl Lustre {
-    fn entry(&self, place: &Place<'_>, parent: Fid) -> io::Result<Entry> {
-        let info = place.info()?;
+    fn entry(&self, dir_entry: &DirectoryEntry<'_>, parent: Fid) -> io::Result<Entry> {
+        let info = dir_entry.info()?;
         Ok(Entry {
             fid: info.fid,
             parent,
-            name: place.name.to_bytes().to_vec(),
-            attributes: self.complete(place, info)?,
+            name: dir_entry.name.to_bytes().to_vec(),
+            attributes: self.full_attributes(dir_entry, info)?,
         })
     }
 
@@ -165,27 +165,32 @@ impl Lustre {
         }
 
         // The MDT's size and times can be outdated, so they are completed from the OSTs.
-        let place = self.by_fid(fid)?;
-        let info = self.make_exact(info)?;
+        let dir_entry = self.entry_by_fid(fid)?;
+        let info = self.query_osts_if_inexact(info)?;
         let allocated_bytes = info.allocated_bytes;
-        let mut attributes = self.complete(&place, info)?;
+        let mut attributes = self.full_attributes(&dir_entry, info)?;
         if attributes.project.is_none() && attributes.file_type == FileType::File {
-            // An unknown project only affects the rules that test it.
+            // Before Lustre 2.15, the project needs a call of its own. If that fails, only the rules that
+            // test it are affected.
             attributes.project = self.mount.project_of(fid).ok();
         }
 
         let mut xattrs = Vec::new();
         for name in xattr_names {
-            // An unreadable attribute must not count as absent: it may be the one that protects the file.
-            let value =
-                place.xattr(&CString::new(name.as_str())?).none_on(Errno::OPNOTSUPP)?.ok_or_else(|| {
-                    io::Error::other(format!(
-                        "the mount does not support the attribute {name}; `user.*` needs the mount option \
-                         user_xattr"
-                    ))
-                })?;
-            xattrs.extend(value.map(|value| (name.clone(), value)));
+            if let Some(value) = read_tested_xattr(&dir_entry, name)? {
+                xattrs.push((name.clone(), value));
+            }
         }
         Ok(Lookup::Found(Details { fid, attributes, paths, xattrs, allocated_bytes }))
     }
+}
+
+/// Returns `None` if the file lacks the xattr. An unsupported one must not count as absent, because it may be
+/// the one that protects the file.
+fn read_tested_xattr(dir_entry: &DirectoryEntry<'_>, name: &str) -> io::Result<Option<Vec<u8>>> {
+    dir_entry.xattr(&CString::new(name)?).none_on_errno(Errno::OPNOTSUPP)?.ok_or_else(|| {
+        io::Error::other(format!(
+            "the mount does not support the attribute {name}; `user.*` needs the mount option user_xattr"
+        ))
+    })
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use crate::claim::STATE_DIRECTORY;
-use crate::client::{Lustre, Place};
+use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
@@ -44,22 +44,25 @@ impl<'a> Names<'a> {
     /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
     /// it. The root has an empty name. Returns `None` for a stripe, and for a file that belongs to Lustre or
     /// coordinatool.
-    pub(crate) fn of(&self, file: &FileInfo) -> io::Result<Option<Link>> {
+    pub(crate) fn current_name(&self, file: &FileInfo) -> io::Result<Option<Link>> {
         if file.fid == self.lustre.root {
             return Ok(Some(Link::default()));
         }
+        // A directory that is striped over several MDTs has a hidden directory on each, its stripes.
         if file.fid.seq == FID_SEQ_DOT_LUSTRE || self.is_stripe(file)? {
             return Ok(None);
         }
 
-        // An unlink does not invalidate the cached `trusted.link` (`mdt_reint_unlink`), so it can list old
-        // names. A single name must be the current one.
+        // The xattr `trusted.link` lists the file's names. An unlink does not invalidate the client's cached
+        // value (`mdt_reint_unlink`), so with several names, each must be checked. A single name must be the
+        // current one.
         let links = self.links(file.fid)?;
         let may_be_stale = links.len() > 1;
         for link in links {
             let parent = match self.visible_directory(link.parent) {
                 Ok(Some(parent)) if parent == self.lustre.root && is_internal(&link.name) => return Ok(None),
                 Ok(Some(parent)) => parent,
+                // The parent belongs to Lustre or coordinatool.
                 Ok(None) => return Ok(None),
                 // The directory of an old name can have been deleted.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOENT) => continue,
@@ -83,14 +86,14 @@ impl<'a> Names<'a> {
     }
 
     /// `fid` is a parent from a changelog record, and can be that of a stripe.
-    pub(crate) fn locate(&self, fid: Fid) -> io::Result<Directory> {
+    pub(crate) fn look_up_directory(&self, fid: Fid) -> io::Result<Directory> {
         let mdt = MdtIndex(self.lustre.mount.mdt_of(fid)?);
         if fid == self.lustre.root {
             return Ok(Directory { mdt, location: Location::Root });
         }
 
         // Recent clients return EPERM for a stripe.
-        let info = match self.lustre.info(fid).none_on(Errno::PERM)? {
+        let info = match self.lustre.info(fid).none_on_errno(Errno::PERM)? {
             Some(Some(info)) if info.attributes.links > 0 => Some(info),
             Some(_) => return Ok(Directory { mdt, location: Location::Deleted }),
             None => None,
@@ -98,20 +101,22 @@ impl<'a> Names<'a> {
         let location = match (self.visible_directory(fid)?, info) {
             (None, _) => Location::Internal,
             (Some(striped), _) if striped != fid => Location::StripeOf(striped),
-            (Some(_), Some(info)) => self.of(&info)?.map_or(Location::Internal, Location::Named),
+            (Some(_), Some(info)) => self.current_name(&info)?.map_or(Location::Internal, Location::Named),
             (Some(_), None) => return Err(Errno::PERM.into()),
         };
         Ok(Directory { mdt, location })
     }
 
     fn links(&self, fid: Fid) -> io::Result<Vec<Link>> {
-        let Some(value) = self.lustre.by_fid(fid)?.xattr(c"trusted.link")? else { return Ok(Vec::new()) };
+        let Some(value) = self.lustre.entry_by_fid(fid)?.xattr(c"trusted.link")? else {
+            return Ok(Vec::new());
+        };
         xattrs::links(&value).ok_or_else(|| unknown_format("trusted.link"))
     }
 
     fn leads_to(&self, link: &Link, fid: Fid) -> io::Result<bool> {
         let Some(directory) = self.lustre.open_directory(link.parent)? else { return Ok(false) };
-        Place::new(directory.as_fd(), link.name.as_slice())?.is_name_of(fid)
+        DirectoryEntry::new(directory.as_fd(), link.name.as_slice())?.is_name_of(fid)
     }
 
     /// Returns the directory that users see for a parent in `trusted.link`, or `None` if it is internal.
@@ -130,7 +135,7 @@ impl<'a> Names<'a> {
     fn master(&self, directory: Fid) -> io::Result<Fid> {
         // A stripe has the name `[FID]:INDEX`. Recent clients return EPERM for any access to it by FID.
         let stripe_prefix = format!("{directory}:");
-        let links = self.links(directory).none_on(Errno::PERM)?;
+        let links = self.links(directory).none_on_errno(Errno::PERM)?;
         if links
             .is_some_and(|links| !links.iter().any(|link| link.name.starts_with(stripe_prefix.as_bytes())))
         {

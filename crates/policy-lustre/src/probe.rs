@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, Mode, fchmod, linkat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 
 use crate::claim::STATE_DIRECTORY;
-use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
+use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::IoResultExt;
 use crate::formats::changelog::{PROBED_TYPES, split_header};
 use crate::rebuild::create_file;
@@ -60,19 +60,22 @@ impl Lustre {
         mut from: u64,
         prober: Prober,
     ) -> Result<Option<ChangelogFault>> {
-        let mut found = BTreeSet::new();
+        let mut found_types = BTreeSet::new();
         for _ in 0..ATTEMPTS {
             let files = self.cause_records(mdt, prober)?;
             // An MDT that has lost records reuses their indexes, so an empty result restarts the search at
             // zero.
-            from = self.find_records(mdt, from, &files, &mut found)?.unwrap_or(0);
-            if missing_types(&found).is_empty() {
+            from = self.find_records(mdt, from, &files, &mut found_types)?.unwrap_or(0);
+            if missing_types(&found_types).is_empty() {
                 return Ok(None);
             }
         }
 
-        let missing =
-            if found.is_empty() { MissingRecords::All } else { MissingRecords::Types(missing_types(&found)) };
+        let missing = if found_types.is_empty() {
+            MissingRecords::All
+        } else {
+            MissingRecords::Types(missing_types(&found_types))
+        };
         Ok(Some(ChangelogFault { mdt: self.mdt_name(mdt), missing }))
     }
 
@@ -82,7 +85,7 @@ impl Lustre {
         self.in_state_directory(&format!("test the changelog of {}", self.mdt_name(mdt)), |parent| {
             // An interrupted probe leaves its files behind.
             remove_files(parent, &name)?;
-            let files = self.change_files(mdt, parent, &name);
+            let files = self.create_test_files(mdt, parent, &name);
             let removal = remove_files(parent, &name);
             files.and_then(|files| removal.map(|()| files))
         })
@@ -91,20 +94,24 @@ impl Lustre {
     /// Creates the directory `name` on `mdt`, and creates, changes, links and renames files in it. Returns
     /// the FIDs whose records the probe must look for. `parent` is the engine's state directory. The caller
     /// deletes the files, which causes the remaining types of records.
-    fn change_files(&self, mdt: MdtIndex, parent: &OwnedFd, name: &str) -> io::Result<Vec<Fid>> {
+    fn create_test_files(&self, mdt: MdtIndex, parent: &OwnedFd, name: &str) -> io::Result<Vec<Fid>> {
         // An MDT logs the changes of its own directories. The subdirectory has the same MDT as its parent, so
         // it is certain that this MDT logs its creation and its removal.
+        // `-i` chooses the MDT, and `-c 1` prevents striping.
         let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
         self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{name}"))?;
         self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{name}/{SUBDIRECTORY}"))?;
-        let directory = Place::new(parent.as_fd(), name)?.open(DIRECTORY_FLAGS)?;
+        let directory = DirectoryEntry::new(parent.as_fd(), name)?.open(DIRECTORY_FLAGS)?;
 
-        // Each change of a name is confirmed by the MDT. The file gets no layout, so it needs no OST.
-        let file = create_file(&Place::new(directory.as_fd(), FILE)?)?;
+        // The file gets no layout, so it needs no OST. These calls cause the records CREAT, SATTR, HSM and
+        // CLOSE.
+        let file = create_file(&DirectoryEntry::new(directory.as_fd(), FILE)?)?;
         let fid = fid_at(&directory, FILE)?;
         fchmod(&file, Mode::RUSR)?;
         attributes::mark_no_archive(&file)?;
         drop(file);
+
+        // These cause HLINK, RENME and SLINK. Looking each new name up makes the MDT confirm it.
         linkat(&directory, FILE, &directory, HARD_LINK, AtFlags::empty())?;
         fid_at(&directory, HARD_LINK)?;
         renameat(&directory, HARD_LINK, &directory, RENAMED_LINK)?;
@@ -112,6 +119,7 @@ impl Lustre {
         symlinkat(FILE, &directory, SYMBOLIC_LINK)?;
 
         let files = vec![fid, fid_at(&directory, SYMBOLIC_LINK)?, fid_at(&directory, SUBDIRECTORY)?];
+        // Otherwise the records would be in another changelog, and this one would seem to lack them.
         for fid in &files {
             if self.mount.mdt_of(*fid)? != mdt.0 {
                 return Err(io::Error::other("Lustre has placed the test files on another MDT"));
@@ -120,15 +128,15 @@ impl Lustre {
         Ok(files)
     }
 
-    /// Reads the changelog from the index `from`, and adds the types of the records of `files` to `found`.
-    /// Stops at the end of the log, or as soon as `found` has all probed types. Returns the index of the last
-    /// record read, or `None` if there was none. Fails after `MAX_READ_TIME`.
+    /// Reads the changelog from the index `from`, and adds the types of the records of `test_files` to
+    /// `found_types`. Stops at the end of the log, or as soon as `found_types` has all probed types. Returns
+    /// the index of the last record read, or `None` if there was none. Fails after `MAX_READ_TIME`.
     fn find_records(
         &self,
         mdt: MdtIndex,
         from: u64,
-        files: &[Fid],
-        found: &mut BTreeSet<u32>,
+        test_files: &[Fid],
+        found_types: &mut BTreeSet<u32>,
     ) -> Result<Option<u64>> {
         let started = Instant::now();
         let mut changelog = self.changelog(mdt);
@@ -137,14 +145,15 @@ impl Lustre {
         let mut last_index = None;
         while started.elapsed() < MAX_READ_TIME {
             let records = changelog.read_with(split_header)?;
+            // An empty read is the end of the log.
             let Some(last) = records.last() else { return Ok(last_index) };
             last_index = Some(last.index);
-            found.extend(
-                records.iter().filter(|record| files.contains(&record.file)).map(|record| record.kind),
+            found_types.extend(
+                records.iter().filter(|record| test_files.contains(&record.file)).map(|record| record.kind),
             );
 
-            // The log of a busy MDT has no end.
-            if missing_types(found).is_empty() {
+            // Stop early, because the log of a busy MDT has no end.
+            if missing_types(found_types).is_empty() {
                 return Ok(last_index);
             }
         }
@@ -153,23 +162,24 @@ impl Lustre {
     }
 }
 
-fn missing_types(found: &BTreeSet<u32>) -> Vec<String> {
-    let missing = PROBED_TYPES.iter().filter(|(kind, _)| !found.contains(kind));
+fn missing_types(found_types: &BTreeSet<u32>) -> Vec<String> {
+    let missing = PROBED_TYPES.iter().filter(|(kind, _)| !found_types.contains(kind));
     missing.map(|(_, name)| (*name).to_owned()).collect()
 }
 
 fn fid_at(directory: &OwnedFd, name: &str) -> io::Result<Fid> {
-    Ok(Place::new(directory.as_fd(), name)?.info()?.fid)
+    Ok(DirectoryEntry::new(directory.as_fd(), name)?.info()?.fid)
 }
 
 fn remove_files(parent: &OwnedFd, name: &str) -> io::Result<()> {
-    let Some(directory) = Place::new(parent.as_fd(), name)?.open(DIRECTORY_FLAGS).none_on(Errno::NOENT)?
+    let Some(directory) =
+        DirectoryEntry::new(parent.as_fd(), name)?.open(DIRECTORY_FLAGS).none_on_errno(Errno::NOENT)?
     else {
         return Ok(());
     };
     for file in [HARD_LINK, RENAMED_LINK, FILE, SYMBOLIC_LINK] {
-        unlinkat(&directory, file, AtFlags::empty()).none_on(Errno::NOENT)?;
+        unlinkat(&directory, file, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
     }
-    unlinkat(&directory, SUBDIRECTORY, AtFlags::REMOVEDIR).none_on(Errno::NOENT)?;
+    unlinkat(&directory, SUBDIRECTORY, AtFlags::REMOVEDIR).none_on_errno(Errno::NOENT)?;
     Ok(unlinkat(parent, name, AtFlags::REMOVEDIR)?)
 }

@@ -19,28 +19,28 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 
 use crate::attributes::timestamps;
-use crate::client::{DIRECTORY_FLAGS, Lustre, Place};
+use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
 use crate::{reference, saved_xattrs};
 
 impl Rebuilder for Lustre {
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation> {
-        let created = self.at_path(path, |place| match attributes.file_type {
-            FileType::File => finish(&create_file(place)?, attributes),
-            FileType::Directory => finish(&create_directory(place)?, attributes),
-            FileType::Symlink => create_symlink(place, attributes),
+        let created = self.at_path(path, |dir_entry| match attributes.file_type {
+            FileType::File => finish(&create_file(dir_entry)?, attributes),
+            FileType::Directory => finish(&create_directory(dir_entry)?, attributes),
+            FileType::Symlink => create_symlink(dir_entry, attributes),
             FileType::Special => Err(Errno::OPNOTSUPP.into()),
         });
-        let created = created.none_on(Errno::EXIST).or_cannot(|| format!("create {}", quoted(path)))?;
+        let created = created.none_on_errno(Errno::EXIST).or_cannot(|| format!("create {}", quoted(path)))?;
         Ok(created.map_or(Creation::NameInUse, |()| Creation::Created))
     }
 
     fn create_placeholder(&self, path: &[u8]) -> Result<Fid> {
-        let placeholder = self.at_path(path, |place| {
-            if let Some(file) = create_file(place).none_on(Errno::EXIST)? {
+        let placeholder = self.at_path(path, |dir_entry| {
+            if let Some(file) = create_file(dir_entry).none_on_errno(Errno::EXIST)? {
                 return attributes::fid(file);
             }
-            let existing = place.info()?;
+            let existing = dir_entry.info()?;
             if is_placeholder(&existing.attributes) && !existing.has_hsm_state {
                 Ok(existing.fid)
             } else {
@@ -51,10 +51,10 @@ impl Rebuilder for Lustre {
     }
 
     fn discard_placeholder(&self, placeholder: Fid, path: &[u8]) -> Result<()> {
-        let discarded = self.at_path(path, |place| {
-            let file = place.info()?;
+        let discarded = self.at_path(path, |dir_entry| {
+            let file = dir_entry.info()?;
             if file.fid == placeholder && is_placeholder(&file.attributes) && !file.has_hsm_state {
-                fs::unlinkat(place.directory, &place.name, AtFlags::empty())?;
+                fs::unlinkat(dir_entry.directory, &dir_entry.name, AtFlags::empty())?;
             }
             Ok(())
         });
@@ -62,14 +62,15 @@ impl Rebuilder for Lustre {
     }
 
     fn import(&self, placeholder: Fid, attributes: &Attributes) -> Result<()> {
-        self.by_fid(placeholder)
-            .and_then(|place| import(&place, attributes))
+        self.entry_by_fid(placeholder)
+            .and_then(|dir_entry| import(&dir_entry, attributes))
             .or_cannot(|| format!("turn {placeholder} into a released file"))
     }
 
     fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
-        let is_linked = self.at_path(path, |place| {
-            Ok(link(&self.by_fid(fid)?, place).none_on(Errno::EXIST)?.is_some() || place.is_name_of(fid)?)
+        let is_linked = self.at_path(path, |dir_entry| {
+            Ok(link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
+                || dir_entry.is_name_of(fid)?)
         });
         let is_linked = is_linked.or_cannot(|| format!("create {}", quoted(path)))?;
         Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
@@ -80,9 +81,9 @@ impl Rebuilder for Lustre {
         if self.link(fid, path)? == Creation::NameInUse {
             return Ok(Creation::NameInUse);
         }
-        let published = self.at_path(hidden, |place| {
-            if hidden != path && place.is_name_of(fid)? {
-                fs::unlinkat(place.directory, &place.name, AtFlags::empty())?;
+        let published = self.at_path(hidden, |dir_entry| {
+            if hidden != path && dir_entry.is_name_of(fid)? {
+                fs::unlinkat(dir_entry.directory, &dir_entry.name, AtFlags::empty())?;
             }
             Ok(Creation::Created)
         });
@@ -93,9 +94,9 @@ impl Rebuilder for Lustre {
 impl Lustre {
     /// Completes a directory or empty file if an interrupted [`Rebuilder::create`] has left it at `path`.
     /// Returns whether it had.
-    pub fn complete_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
-        let completed = self.at_path(path, |place| {
-            let Some(info) = place.info().none_on(Errno::NOENT)? else { return Ok(false) };
+    pub fn resume_interrupted_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
+        let completed = self.at_path(path, |dir_entry| {
+            let Some(info) = dir_entry.info().none_on_errno(Errno::NOENT)? else { return Ok(false) };
             let found = &info.attributes;
             let is_ours = has_unfinished_mode(found.permissions.into())
                 && [geteuid().as_raw(), attributes.uid].contains(&found.uid)
@@ -105,9 +106,9 @@ impl Lustre {
                 FileType::File if is_ours && found.size == 0 && attributes.size == 0 => OFlags::NONBLOCK,
                 _ => return Ok(false),
             };
-            let file = place.open(flags)?;
+            let file = dir_entry.open(flags)?;
             if attributes::fid(&file)? != info.fid {
-                return Err(replaced());
+                return Err(placeholder_was_replaced());
             }
             finish(&file, attributes).map(|()| true)
         });
@@ -134,30 +135,30 @@ fn is_placeholder(file: &Attributes) -> bool {
     file.file_type == FileType::File && file.size == 0 && is_unfinished(file.uid, file.permissions.into())
 }
 
-fn replaced() -> io::Error {
+fn placeholder_was_replaced() -> io::Error {
     io::Error::other("another process has replaced or changed it")
 }
 
-pub(crate) fn create_file(place: &Place<'_>) -> io::Result<OwnedFd> {
+pub(crate) fn create_file(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | DELAY_LAYOUT;
-    Ok(fs::openat(place.directory, &place.name, flags, UNFINISHED_FILE_MODE)?)
+    Ok(fs::openat(dir_entry.directory, &dir_entry.name, flags, UNFINISHED_FILE_MODE)?)
 }
 
-fn create_directory(place: &Place<'_>) -> io::Result<OwnedFd> {
-    fs::mkdirat(place.directory, &place.name, UNFINISHED | Mode::RWXU)?;
-    let directory = place.open(DIRECTORY_FLAGS)?;
+fn create_directory(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
+    fs::mkdirat(dir_entry.directory, &dir_entry.name, UNFINISHED | Mode::RWXU)?;
+    let directory = dir_entry.open(DIRECTORY_FLAGS)?;
     let stat = fs::fstat(&directory)?;
-    if is_unfinished(stat.st_uid, stat.st_mode) { Ok(directory) } else { Err(replaced()) }
+    if is_unfinished(stat.st_uid, stat.st_mode) { Ok(directory) } else { Err(placeholder_was_replaced()) }
 }
 
-fn create_symlink(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
-    fs::symlinkat(attributes.link_target.as_slice(), place.directory, &place.name)?;
-    let link = place.open(OFlags::PATH)?;
+fn create_symlink(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
+    fs::symlinkat(attributes.link_target.as_slice(), dir_entry.directory, &dir_entry.name)?;
+    let link = dir_entry.open(OFlags::PATH)?;
     // `readlinkat` fails for any other type of file.
     if fs::fstat(&link)?.st_uid != geteuid().as_raw()
         || fs::readlinkat(&link, "", Vec::new())?.as_bytes() != attributes.link_target
     {
-        return Err(replaced());
+        return Err(placeholder_was_replaced());
     }
     set_owner(&link, attributes)?;
     // This path resolves to the link itself. `futimens` rejects an `O_PATH` descriptor.
@@ -204,20 +205,21 @@ fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     }
 }
 
-/// Turns the placeholder at `place` into a released file with `attributes`. The placeholder is the empty,
+/// Turns the placeholder at `dir_entry` into a released file with `attributes`. The placeholder is the empty,
 /// private file that `create_placeholder` has made. No data is copied, and the archive is not touched.
 ///
 /// The call can be repeated. A file that is no placeholder but has an HSM state counts as already imported,
 /// and stays unchanged. Any other file is an error.
-fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
-    let current = place.info()?;
+fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
+    let current = dir_entry.info()?;
     if !is_placeholder(&current.attributes) {
         // After a complete import the owner may have written to the file. A second one would discard that
         // data.
-        return if current.has_hsm_state { Ok(()) } else { Err(replaced()) };
+        return if current.has_hsm_state { Ok(()) } else { Err(placeholder_was_replaced()) };
     }
 
-    let file = File::from(place.open(OFlags::WRONLY | DELAY_LAYOUT)?);
+    // The open must not create a layout, because the import gives the file a released one.
+    let file = File::from(dir_entry.open(OFlags::WRONLY | DELAY_LAYOUT)?);
     set_project(&file, attributes)?;
     saved_xattrs::restore(&file, attributes)?;
     // The reference names the length and checksum of the archived version, so that a restore can reject a
@@ -242,9 +244,9 @@ fn import(place: &Place<'_>, attributes: &Attributes) -> io::Result<()> {
     import_into(&file, request)
 }
 
-fn link(file: &Place<'_>, new: &Place<'_>) -> io::Result<()> {
+fn link(file: &DirectoryEntry<'_>, new: &DirectoryEntry<'_>) -> io::Result<()> {
     let attempt = || fs::linkat(file.directory, &file.name, new.directory, &new.name, AtFlags::empty());
-    if attempt().none_on(Errno::XDEV)?.is_some() {
+    if attempt().none_on_errno(Errno::XDEV)?.is_some() {
         return Ok(());
     }
     // A project directory accepts links only to files of the same project (`mdd_link`).

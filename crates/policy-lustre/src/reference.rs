@@ -10,15 +10,19 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::CopyReference;
 use coordinatool_policy_core::time::Timestamp;
 
-use crate::client::Place;
+use crate::client::DirectoryEntry;
 
 /// `xattr_names` is the file's list of names, separated by NULs.
-pub(crate) fn read(place: &Place<'_>, fid: Fid, xattr_names: &[u8]) -> io::Result<Option<CopyReference>> {
+pub(crate) fn read(
+    dir_entry: &DirectoryEntry<'_>,
+    fid: Fid,
+    xattr_names: &[u8],
+) -> io::Result<Option<CopyReference>> {
     let mut xattrs = Vec::new();
     for name in xattr_names.split(|byte| *byte == 0) {
         if let Ok(name) = str::from_utf8(name)
             && name.starts_with(XATTR_NAMESPACE)
-            && let Some(value) = place.xattr(&CString::new(name)?)?
+            && let Some(value) = dir_entry.xattr(&CString::new(name)?)?
         {
             xattrs.push((name, value));
         }

@@ -36,21 +36,24 @@ impl Lustre {
     pub(crate) fn relocate(&self, fid: Fid, operation: &Operation) -> io::Result<Outcome> {
         let pool = match operation {
             Operation::AddMirror { pool: Some(name) } | Operation::Migrate { pool: name } => {
-                Some(self.pool(name)?)
+                Some(self.look_up_pool(name)?)
             }
             _ => None,
         };
 
         // The arguments come from the present layout, which can differ from the one that the rule has seen.
-        let place = self.by_fid(fid)?;
-        let before = self.make_exact(place.info()?)?;
-        let Some(arguments) = arguments(operation, &before, pool.as_ref()) else { return Ok(Outcome::InUse) };
+        let dir_entry = self.entry_by_fid(fid)?;
+        let before = self.query_osts_if_inexact(dir_entry.info()?)?;
+        let Some(arguments) = lfs_arguments(operation, &before, pool.as_ref()) else {
+            return Ok(Outcome::InUse);
+        };
 
-        // A dirty file cannot be released, and is archived again. This comes first, so that a crash cannot
-        // skip it.
+        // Mark the file as dirty, so that it cannot be released and is archived again. This comes before the
+        // change, so that a crash cannot skip it.
         if makes_copy_unrestorable(operation, &before) {
             let file = self.mount.open_file(fid)?;
-            if attributes::state(&file)?.states & HS_EXISTS != 0 {
+            let may_have_copy = attributes::state(&file)?.states & HS_EXISTS != 0;
+            if may_have_copy {
                 attributes::mark_dirty(&file)?;
             }
         }
@@ -61,9 +64,9 @@ impl Lustre {
         }
 
         // `lfs` can change the file's times, on which the rules depend.
-        let after = self.make_exact(place.info()?)?;
+        let after = self.query_osts_if_inexact(dir_entry.info()?)?;
         if let Some(times) = times_to_restore(&before.attributes, &after.attributes) {
-            utimensat(place.directory, &place.name, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+            utimensat(dir_entry.directory, &dir_entry.name, &times, AtFlags::SYMLINK_NOFOLLOW)?;
         }
         Ok(outcome)
     }
@@ -71,7 +74,7 @@ impl Lustre {
     /// Makes all clients read the same mirror, and returns whether that needed a change. Otherwise each
     /// client picks one at random (`lov_init_composite`), and each mirror has its own data version.
     pub(crate) fn prefer_one_mirror(&self, fid: Fid) -> io::Result<bool> {
-        let Some(id) = component_to_prefer(&self.by_fid(fid)?.info()?) else { return Ok(false) };
+        let Some(id) = component_to_prefer(&self.entry_by_fid(fid)?.info()?) else { return Ok(false) };
         let arguments =
             ["setstripe", "--comp-set", "-I", &id.to_string(), "--comp-flags=prefer"].map(str::to_owned);
         Ok(self.run_lfs(&arguments, fid)? == Outcome::Done)
@@ -97,7 +100,7 @@ impl Lustre {
     }
 
     /// Rejects an empty pool, for which Lustre would silently use any OSTs.
-    fn pool<'a>(&self, name: &'a str) -> io::Result<Pool<'a>> {
+    fn look_up_pool<'a>(&self, name: &'a str) -> io::Result<Pool<'a>> {
         match targets::pools(&self.mount)?.get(name) {
             Some(osts) if !osts.is_empty() => {
                 Ok(Pool { name, ost_count: osts.len().try_into().unwrap_or(i16::MAX) })
@@ -132,7 +135,7 @@ fn component_to_prefer(file: &FileInfo) -> Option<u32> {
 }
 
 /// Returns the arguments of `lfs` without the path, or `None` if the file no longer suits the operation.
-fn arguments(operation: &Operation, file: &FileInfo, pool: Option<&Pool<'_>>) -> Option<Vec<String>> {
+fn lfs_arguments(operation: &Operation, file: &FileInfo, pool: Option<&Pool<'_>>) -> Option<Vec<String>> {
     let mirrors = &file.attributes.layout.as_ref()?.mirrors;
     // A released file has no mirrors. `lfs` would restore it.
     if file.attributes.file_type != FileType::File || mirrors.is_empty() {
@@ -264,7 +267,7 @@ mod tests {
             ("released", &add, None),
         ] {
             let command =
-                arguments(operation, &with_layout(name), Some(&Pool { name: "slow", ost_count: 1 }));
+                lfs_arguments(operation, &with_layout(name), Some(&Pool { name: "slow", ost_count: 1 }));
             assert_eq!(command.map(|words| words.join(" ")).as_deref(), expected, "{name}");
         }
     }

@@ -8,7 +8,7 @@ use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileTy
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr};
 use rustix::io::Errno;
 
-use crate::client::Place;
+use crate::client::DirectoryEntry;
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::acl::Acl;
 
@@ -41,7 +41,7 @@ fn is_acl(name: &str) -> bool {
 
 /// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given
 /// it.
-fn is_saved(name: &str) -> bool {
+fn is_restored_by_undelete(name: &str) -> bool {
     match name.split_once('.') {
         // Since 2.16, Lustre sets `user.job` on each new file.
         Some(("user", rest)) => rest != "job",
@@ -50,27 +50,33 @@ fn is_saved(name: &str) -> bool {
     }
 }
 
-/// Reads the ACLs and the attributes that `is_saved` selects. An attribute is left out, and the result marked
-/// as incomplete, if its name is not UTF-8 or if it does not fit in `MAX_SAVED_BYTES`. ACLs do not count
-/// against that limit. `xattr_names` is the file's list of names, separated by NULs.
-pub(crate) fn read(place: &Place<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
+/// Reads the ACLs and the other xattrs that undelete restores. An attribute is left out, and the result
+/// marked as incomplete, if its name is not UTF-8 or if it does not fit in `MAX_SAVED_BYTES`. ACLs do not
+/// count against that limit. `xattr_names` is the file's list of names, separated by NULs.
+pub(crate) fn read(dir_entry: &DirectoryEntry<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
     let mut saved = SavedXattrs::default();
     let mut names = Vec::new();
     for name in xattr_names.split(|byte| *byte == 0) {
         match str::from_utf8(name) {
-            Ok(name) if is_saved(name) => names.push(name),
+            Ok(name) if is_restored_by_undelete(name) => names.push(name),
             Ok(_) => {}
             Err(_) => saved.is_incomplete = true,
         }
     }
-    // A stable order keeps the row unchanged. It also puts the attributes that users control last.
+
+    // A fixed order keeps the index row unchanged. It also puts `user.*` last, so that a user cannot crowd
+    // out the other attributes.
     names.sort_unstable();
 
     let mut free_bytes = MAX_SAVED_BYTES;
     for name in names {
-        let Some(value) = place.xattr(&CString::new(name)?).none_on(Errno::OPNOTSUPP)?.flatten() else {
+        // Skip an attribute that has been removed meanwhile, or that the mount does not support.
+        let Some(value) = dir_entry.xattr(&CString::new(name)?).none_on_errno(Errno::OPNOTSUPP)?.flatten()
+        else {
             continue;
         };
+
+        // ACLs decide about access, so they are never left out.
         let bytes = if is_acl(name) { 0 } else { name.len() + value.len() };
         if bytes > free_bytes {
             saved.is_incomplete = true;
@@ -98,7 +104,7 @@ pub(crate) fn restore(file: impl AsFd, attributes: &Attributes) -> io::Result<()
     }
 
     for (name, value) in &attributes.saved_xattrs.values {
-        if is_saved(name) && name != ACCESS_ACL {
+        if is_restored_by_undelete(name) && name != ACCESS_ACL {
             set(&file, name, value)?;
         }
     }
@@ -127,12 +133,12 @@ mod tests {
     #[test]
     fn attributes_of_lustre_and_of_copies_are_not_saved() {
         for name in ["user.origin", "trusted.site.class", "security.selinux", ACCESS_ACL, DEFAULT_ACL] {
-            assert!(is_saved(name), "{name}");
+            assert!(is_restored_by_undelete(name), "{name}");
         }
         for name in
             ["trusted.coordinatool.copy", "trusted.hsm", "trusted.lov", "lustre.lov", "security.capability"]
         {
-            assert!(!is_saved(name), "{name}");
+            assert!(!is_restored_by_undelete(name), "{name}");
         }
     }
 }

@@ -50,14 +50,16 @@ pub fn list(
     };
 
     std::thread::scope(|scope| {
-        // Only the threads have senders, so the batches end with the last thread.
+        // `repeat_n` gives the original sender to the last thread. No other one is left, so `batches` ends
+        // when all threads have ended.
         let (sender, batches) = sync_channel(1);
         for sender in std::iter::repeat_n(sender, threads.max(1)) {
             let walk = &walk;
-            scope.spawn(move || walk.work(&sender));
+            scope.spawn(move || walk.read_directories(&sender));
         }
 
         let result = batches.into_iter().try_for_each(&mut *sink);
+        // Make the threads stop, because the scope waits for them.
         if result.is_err() {
             walk.sink_failed.store(true, Ordering::Relaxed);
         }
@@ -82,7 +84,7 @@ struct Walk<'a, T> {
 }
 
 impl<T: Tree> Walk<'_, T> {
-    fn work(&self, sender: &SyncSender<Vec<Entry>>) {
+    fn read_directories(&self, sender: &SyncSender<Vec<Entry>>) {
         let own = std::iter::from_fn(|| self.listings.get(self.next_listing.fetch_add(1, Ordering::Relaxed)));
         for listing in own.chain(&self.listings) {
             while !self.sink_failed.load(Ordering::Relaxed)
@@ -198,7 +200,7 @@ mod tests {
 
     impl Tree for Plain {
         fn open_directory(&self, fid: Fid) -> io::Result<Option<OwnedFd>> {
-            File::open(self.root.path().join(fid.file_name())).map(OwnedFd::from).none_on(Errno::NOENT)
+            File::open(self.root.path().join(fid.file_name())).map(OwnedFd::from).none_on_errno(Errno::NOENT)
         }
 
         fn read_entry(&self, _: BorrowedFd<'_>, parent: Fid, name: &CStr) -> io::Result<Option<Entry>> {

@@ -82,7 +82,7 @@ impl DaemonClient {
 }
 
 impl Coordinator for DaemonClient {
-    fn load(&self) -> Result<Load> {
+    fn query_load(&self) -> Result<Load> {
         let workload: Workload = self.get("/api/v1/hsm/workload")?;
         self.check_fsname(&workload.fsname)?;
         if workload.history_size == 0 {
@@ -112,9 +112,9 @@ impl Coordinator for DaemonClient {
             }
             for FileActivity { archiving, removing, copy_in_doubt, last, .. } in response.files {
                 requests.push(FileRequests {
-                    archiving,
-                    removing,
-                    copy_in_doubt,
+                    has_pending_archive: archiving,
+                    has_pending_remove: removing,
+                    copy_may_be_removed: copy_in_doubt,
                     last: last.and_then(completion),
                     history: HistoryId(response.started),
                 });

@@ -8,10 +8,14 @@ use harness::{poll, wait_limit};
 
 use super::*;
 
+/// Only for tests of our messages, and for the messages of the TLS library.
 fn assert_error<T>(result: Result<T>, expected: &str) {
     let error = result.err().unwrap_or_else(|| panic!("expected: {expected}"));
     let text = error.to_string();
-    assert!(!error.is_loss() && text.contains(expected) && !text.contains(SECRET_KEY), "{error:?}");
+    assert!(
+        !error.is_missing_or_damaged() && text.contains(expected) && !text.contains(SECRET_KEY),
+        "{error:?}"
+    );
 }
 
 #[test]
@@ -35,15 +39,37 @@ fn errors_name_their_cause_and_are_not_data_loss() {
 }
 
 #[test]
-fn a_wrong_key_is_reported_and_can_be_fixed_without_a_restart() {
+fn errors_name_an_unknown_format_and_a_silent_server() {
+    let Some(site) = Site::start() else { return };
+    site.server.put("fs/coordinatool-archive", b"coordinatool S3 archive, format 2", &[]);
+    assert_error(site.archive.probe(Adopt::EvenIfEmpty), "unknown format");
+
+    site.proxy.inject("", usize::MAX, Fault::Hang);
+    let impatient =
+        S3::open(&(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"), "fs").unwrap();
+    assert_error(impatient.stat(FID), "did not respond");
+}
+
+#[test]
+fn errors_name_the_wrong_key() {
     let Some(site) = Site::start() else { return };
     let path = site.server.credentials();
     let right = fs::read_to_string(&path).unwrap();
     fs::write(&path, right.replace(ACCESS_KEY, "wrong-key")).unwrap();
     assert_error(open(&site.server.url("")).probe(Adopt::Never), "the access key id is wrong");
     fs::write(&path, right.replace(SECRET_KEY, "wrong-key")).unwrap();
+    assert_error(open(&site.server.url("")).probe(Adopt::Never), "the secret access key is wrong");
+}
+
+#[test]
+fn a_wrong_key_can_be_fixed_without_a_restart() {
+    let Some(site) = Site::start() else { return };
+    let path = site.server.credentials();
+    let right = fs::read_to_string(&path).unwrap();
+    fs::write(&path, right.replace(SECRET_KEY, "wrong-key")).unwrap();
     let archive = open(&site.server.url(""));
-    assert_error(archive.probe(Adopt::Never), "the secret access key is wrong");
+    assert!(matches!(archive.probe(Adopt::Never), Err(Error::Unavailable(_))));
+
     fs::write(&path, right).unwrap();
     assert!(poll(wait_limit(), || archive.probe(Adopt::Never).ok()).is_some());
 }

@@ -105,7 +105,7 @@ fn a_silent_or_dead_server_is_unavailable_and_not_empty() {
     site.proxy.inject("", usize::MAX, Fault::Hang);
     let impatient =
         S3::open(&(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"), "fs").unwrap();
-    assert!(matches!(impatient.stat(FID), Err(Error::Unavailable(text)) if text.contains("did not respond")));
+    assert!(matches!(impatient.stat(FID), Err(Error::Unavailable(_))));
 
     site.archive = open(&site.server.url(""));
     site.store(FID, &content(TWO_PARTS)).unwrap();

@@ -80,7 +80,7 @@ impl Site {
 
     fn restore_expecting(&self, fid: Fid, expected: &Expected) -> Result<Vec<u8>> {
         let mut target = tempfile::tempfile().unwrap();
-        let located = self.archive.locate(fid, expected)?;
+        let located = self.archive.find_restore_sources(fid, expected)?;
         located.layout()?;
         located.restore(&target, &control())?;
         let mut content = Vec::new();

@@ -139,7 +139,7 @@ pub fn format_1_is_read_and_written(site: &Site) {
     assert_eq!(site.server.metadata(&keys[1]), site.server.metadata(&keys[0]));
 
     site.server.put("fs/coordinatool-archive", b"coordinatool S3 archive, format 2", &[]);
-    assert!(site.archive.probe(Adopt::EvenIfEmpty).unwrap_err().to_string().contains("unknown format"));
+    assert!(matches!(site.archive.probe(Adopt::EvenIfEmpty), Err(Error::Unavailable(_))));
 }
 
 pub fn long_paths_wide_layouts_and_holes_are_kept(site: &Site) {
@@ -152,7 +152,7 @@ pub fn long_paths_wide_layouts_and_holes_are_kept(site: &Site) {
     site.empty_trash();
     assert_eq!(site.server.get(&format!("{}.path", site.copies()[0])).unwrap().len(), 3900);
 
-    let located = site.archive.locate(new, &Expected::default()).unwrap();
+    let located = site.archive.find_restore_sources(new, &Expected::default()).unwrap();
     assert!(located.layout().unwrap() == metadata.layout);
     let target = tempfile::tempfile().unwrap();
     located.restore(&target, &control()).unwrap();

@@ -24,7 +24,7 @@ fn store_sparse(site: &Site, pieces: &[(u64, Vec<u8>)]) {
 fn restore_sparse(site: &Site, fid: Fid, size: u64, pieces: &[(u64, Vec<u8>)]) -> Result<()> {
     let target = tempfile::tempfile().unwrap();
     let expected = Expected { size: Some(size), ..Expected::default() };
-    site.archive.locate(fid, &expected)?.restore(&target, &control())?;
+    site.archive.find_restore_sources(fid, &expected)?.restore(&target, &control())?;
 
     let stat = target.metadata().unwrap();
     assert!(stat.len() == size && stat.blocks() * 512 < 64 << 20);

@@ -30,20 +30,29 @@ pub(super) struct Attempt<'a> {
     posix: &'a Posix,
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
-    stem: PathBuf,
+    name_prefix: PathBuf,
     /// The staged parts that are not published yet.
-    new_parts: Vec<&'static str>,
+    staged_parts: Vec<&'static str>,
+}
+
+/// What happens to the path of a copy that is set aside.
+#[derive(Clone, Copy)]
+enum OldName {
+    /// Restores still find the copy there, if the archive has hard links.
+    KeepUntilReplaced,
+    Remove,
 }
 
 impl<'a> Attempt<'a> {
     /// Stores a durable copy, and aborts all other attempts for the same FID. The copy becomes visible only
-    /// after `new.approve` has accepted its checksum. A failure to create the shadow link is only logged.
+    /// after `new.approve` has accepted its checksum.
     pub(super) fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
 
-        // If the staging directory is missing, the probe first checks that the archive is mounted.
+        // The copy is written in a staging directory. If that is missing, check that the archive is mounted
+        // before creating it.
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
@@ -53,50 +62,62 @@ impl<'a> Attempt<'a> {
                     .map_err(failed)?
             }
         };
-        abort_attempts(posix, fid, Some(&attempt.stem)).map_err(failed)?;
+
+        // A mover that was presumed dead must not publish its copy over this one, so delete its staged files.
+        abort_attempts(posix, fid, Some(&attempt.name_prefix)).map_err(failed)?;
 
         // Nothing is visible until the copy is complete and approved.
         let size = new.metadata.attributes.size;
         let checksum = posix.source(new.file, size, &lustre_read_error).copy_to(&data, &failed, control)?;
         let version =
             Version { generation: new.generation, size, checksum, mtime: new.metadata.attributes.mtime };
-        attempt.finish(data, version, new.metadata).map_err(failed)?;
+        attempt.add_metadata_and_sync(data, version, new.metadata).map_err(failed)?;
         (new.approve)(checksum)?;
+
+        attempt.make_current(version, new.metadata).map_err(failed)
+    }
+
+    /// Makes the staged copy the file's current one, durably. An archive can have copies in two directory
+    /// formats, and this sets the earlier copy of either aside.
+    fn make_current(&mut self, version: Version, metadata: &Metadata) -> io::Result<()> {
+        let Self { posix, fid, .. } = *self;
 
         // Read the format only once. If it changed in between, the new copy would pass for one in the other
         // format.
         let format = posix.format();
         let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
-        attempt.publish(&path, version, new.metadata).map_err(failed)?;
+        self.publish(&path, version, metadata)?;
+
+        // Like `lhsmtool_posix`, link the file's Lustre path in the directory `shadow` to the copy.
         if posix.options.shadow
-            && let Some(lustre_path) = &new.metadata.path
+            && let Some(lustre_path) = &metadata.path
         {
             let linked = tree::link_shadow(&posix.root, lustre_path, &format.path(fid));
             posix.warn_on_error("create the shadow link", fid, linked);
         }
-        posix.sync_parents(&path).map_err(failed)?;
+        posix.sync_parents(&path)?;
 
         // An earlier copy in the other directory format is obsolete, now that the new one is durable.
-        attempt.set_aside(&other_format, version, new.metadata, Posix::move_to).map(drop).map_err(failed)
+        self.set_aside(&other_format, version, metadata, OldName::Remove).map(drop)
     }
 
     fn new(posix: &'a Posix, fid: Fid) -> io::Result<Self> {
         let name = format!("{}_{:016x}", fid.file_name(), tree::random()?);
-        Ok(Self { posix, fid, stem: posix.staging(fid).join(name), new_parts: Vec::new() })
+        Ok(Self { posix, fid, name_prefix: posix.staging(fid).join(name), staged_parts: Vec::new() })
     }
 
     fn staged(&self, role: &str, part: &str) -> PathBuf {
-        with_suffix(&with_suffix(&self.stem, role), part)
+        with_suffix(&with_suffix(&self.name_prefix, role), part)
     }
 
     fn create(&mut self, part: &'static str) -> io::Result<File> {
         let file = File::options().write(true).create_new(true).mode(0o600).open(self.staged(NEW, part))?;
-        self.new_parts.push(part);
+        self.staged_parts.push(part);
         Ok(file)
     }
 
     /// Adds the record, the attributes and the layout to the data, and makes all of them durable.
-    fn finish(&mut self, data: File, version: Version, metadata: &Metadata) -> io::Result<()> {
+    fn add_metadata_and_sync(&mut self, data: File, version: Version, metadata: &Metadata) -> io::Result<()> {
         let record = Record { version, identity: None }.to_string();
         let has_xattr = self.posix.record_in_xattr
             && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok();
@@ -163,7 +184,8 @@ impl<'a> Attempt<'a> {
     /// Moves the staged parts to `path`, after saving the earlier copy there with `set_aside`. Fails if
     /// another attempt has aborted this one. The caller syncs the directories of `path` afterwards.
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
-        // An aborted attempt must not publish the parts that it created after the abort either.
+        // Another attempt aborts this one by deleting its staged files. The layout or the record can have
+        // been staged after that, and must not be published without the data.
         if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
             let message =
                 "the staged copy has vanished: another mover took over, or the archive was unmounted";
@@ -171,50 +193,51 @@ impl<'a> Attempt<'a> {
         }
 
         self.posix.create_parents(path)?;
-        let is_replacement = self.set_aside(path, version, metadata, Posix::save_in)?;
+        let is_replacement = self.set_aside(path, version, metadata, OldName::KeepUntilReplaced)?;
         let is_local = *self.posix.shared.syncer.kind.lock() == FileSystemKind::LocalDisk;
 
-        // The record follows the data. Otherwise a crash during a repair could strip the damaged copy of its
-        // record, and it would pass for another tool's copy.
-        for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.new_parts.contains(part)) {
+        // The checksum record moves after the data. Otherwise a crash during a repair could leave the old,
+        // damaged data without its own record, and it would be restored unchecked like another tool's copy.
+        for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.staged_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(path, part);
-            // Linux runs one rename between directories at a time, which is slow over a network.
+            // Linux runs one rename between directories at a time, which is slow over a network. A link is
+            // faster there, but cannot replace a file.
             if !is_local && !is_replacement && fs::hard_link(&staged, &visible).is_ok() {
                 if_exists(fs::remove_file(staged))?;
             } else {
                 fs::rename(staged, visible)?;
             }
         }
-        self.new_parts.clear();
+        self.staged_parts.clear();
         Ok(())
     }
 
     /// Puts the earlier copy at `path` into the trash, and returns whether there was one. If the file was
     /// never archived, that copy belongs to an earlier file with the same FID. It then goes to
     /// `Bin::Displaced`, which is never emptied automatically, unless it has the checksum of `new`.
-    ///
-    /// `transfer` is `Posix::save_in`, which also leaves the copy at `path` if hard links work, or
-    /// `Posix::move_to`.
     fn set_aside(
         &self,
         path: &Path,
         new: Version,
         metadata: &Metadata,
-        transfer: fn(&Posix, Bin, Fid, &Path) -> io::Result<Option<PathBuf>>,
+        old_name: OldName,
     ) -> io::Result<bool> {
         let earlier_version = match inspect(self.fid, path, DamagedRecord::Ignore) {
             Ok(None) => return Ok(false),
             Ok(Some(copy)) => copy.version,
-            // The transfer fails too if the archive is at fault.
+            // An unreadable copy is set aside too. If the whole archive is at fault, that fails below.
             Err(_) => None,
         };
 
-        // An interrupted first archive leaves a copy with the same content.
+        // A copy with the same content is not that of an earlier file, but from an interrupted attempt.
         let has_same_content = earlier_version.is_some_and(|earlier| earlier.checksum == new.checksum);
         let bin = if metadata.is_first_archive() && !has_same_content { Bin::Displaced } else { Bin::Trash };
 
-        let entry = transfer(self.posix, bin, self.fid, path)?;
+        let entry = match old_name {
+            OldName::KeepUntilReplaced => self.posix.save_in(bin, self.fid, path)?,
+            OldName::Remove => self.posix.move_to(bin, self.fid, path)?,
+        };
         if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
             tracing::warn!(
                 "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file \
@@ -229,26 +252,26 @@ impl<'a> Attempt<'a> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        if !self.new_parts.is_empty() {
-            self.posix.warn_on_error("delete the staged copy", self.fid, delete_staged(&self.stem));
+        if !self.staged_parts.is_empty() {
+            self.posix.warn_on_error("delete the staged copy", self.fid, delete_staged(&self.name_prefix));
         }
     }
 }
 
-/// Deletes the staged files of all attempts for `fid`, except the attempt whose stem is `keep`.
+/// Deletes the staged files of all attempts for `fid`, except the attempt whose `name_prefix` is `keep`.
 pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
     let staging = posix.staging(fid);
     let prefix = fid.file_name() + "_";
     for name in tree::names(&staging)?.iter().filter(|name| name.starts_with(&prefix)) {
-        let stem = staging.join(name.split('.').next().unwrap_or(name));
-        if keep != Some(&stem) {
-            delete_staged(&stem)?;
+        let name_prefix = staging.join(name.split('.').next().unwrap_or(name));
+        if keep != Some(&name_prefix) {
+            delete_staged(&name_prefix)?;
         }
     }
     Ok(())
 }
 
 /// The order matters: an attempt that has lost its new copy can no longer publish, and so not roll back.
-fn delete_staged(stem: &Path) -> io::Result<()> {
-    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(stem, role)))
+fn delete_staged(name_prefix: &Path) -> io::Result<()> {
+    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(name_prefix, role)))
 }

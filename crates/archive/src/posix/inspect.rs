@@ -45,22 +45,25 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
         }
     };
 
-    // A record that describes another data file is ignored.
+    // A record in a separate file stays behind when another tool replaces the data. It therefore identifies
+    // its data file, and is ignored if that is not this one.
     let version = record
         .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
         .map(|record| record.version);
-    // `retimed` means that another tool may have rewritten the data in place and left our record behind.
-    // `lhsmtool_posix` then sets the mtime to a whole second, whereas our copies get a fraction of a second
-    // (`record::marked_fraction`).
-    let retimed = stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
 
-    // Our own copies never have a reference, and one that cannot be read is no evidence.
-    let copied_reference = if version.is_none() || retimed {
+    // Another tool can also rewrite the data in place and leave our record behind. `lhsmtool_posix` then sets
+    // a new mtime with a whole second, whereas our copies get a fraction of a second.
+    let mtime_was_reset =
+        stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
+
+    // Other tools copy all xattrs of the Lustre file, including its reference. That shows that they archived
+    // the file after our mover. Our own copies never have one, and one that cannot be read is no evidence.
+    let copied_reference = if version.is_none() || mtime_was_reset {
         References::read(path, fid).ok().and_then(|references| references.current())
     } else {
         None
     };
-    Ok(Some(CopyInfo { version, retimed, copied_reference, ..without_record(fid, path, &stat) }))
+    Ok(Some(CopyInfo { version, mtime_was_reset, copied_reference, ..without_record(fid, path, &stat) }))
 }
 
 pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> CopyInfo {
@@ -69,8 +72,8 @@ pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> Copy
         location: path.display().to_string(),
         attributes: stat.into(),
         version: None,
-        retimed: false,
-        has_marked_mtime: record::is_marked_fraction(stat.mtime_nsec()),
+        mtime_was_reset: false,
+        has_mover_mtime_mark: record::is_marked_fraction(stat.mtime_nsec()),
         copied_reference: None,
     }
 }

@@ -152,6 +152,38 @@ impl Posix {
         Ok(())
     }
 
+    /// An empty root looks like the mount point of an archive that is not mounted. A root without the marker
+    /// therefore counts as available only if it has copies, or with `Adopt::EvenIfEmpty`.
+    fn probe_without_marker(&self, adopt: Adopt) -> Result<()> {
+        // The listing treats a missing root as empty, so check the root first.
+        self.root.read_dir().map_err(|cause| self.unavailable(cause))?;
+        let first_copy = tree::list(&self.root, None, 1).map_err(|cause| self.unavailable(cause))?;
+        let is_empty = first_copy.is_empty();
+        if is_empty && adopt != Adopt::EvenIfEmpty {
+            let cause = format!(
+                "it has neither copies nor the marker {MARKER}; mount it, or run \
+                 `coordinatool-mover --adopt` with the usual options if it is a new archive"
+            );
+            return Err(self.unavailable(cause));
+        }
+        if adopt == Adopt::Never {
+            return Ok(());
+        }
+
+        let Err(error) = self.create_marker(is_empty) else { return self.check_or_record_name() };
+
+        // A full or read-only archive can still serve restores.
+        if self.probe(Adopt::Never).is_ok() {
+            self.warn_on_error("create the marker", "the archive", Err(error));
+            return Ok(());
+        }
+        Err(Error::destination(format_args!("create {}", self.root.join(MARKER).display()), error))
+    }
+
+    fn unavailable(&self, cause: impl std::fmt::Display) -> Error {
+        Error::Unavailable(format!("the archive {} is unavailable: {cause}", self.name))
+    }
+
     fn create_marker(&self, is_empty: bool) -> io::Result<()> {
         let marker = self.root.join(MARKER);
         tree::create_directory(&marker)?;
@@ -172,7 +204,7 @@ impl Posix {
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
         // The new file gets the length of the copy, which would hide that the copy is truncated.
-        if let Some(CopyInfo { version: Some(version), retimed: false, attributes, location, .. }) =
+        if let Some(CopyInfo { version: Some(version), mtime_was_reset: false, attributes, location, .. }) =
             inspect(fid, source, DamagedRecord::Ignore)?
             && version.size != attributes.size
         {
@@ -249,7 +281,7 @@ impl Posix {
     }
 
     /// Like [`Self::check_name`], but reads the name again, and records ours if the root has none.
-    fn claim_name(&self) -> Result<()> {
+    fn check_or_record_name(&self) -> Result<()> {
         let Some(fsname) = &self.fsname else { return Ok(()) };
         if self.verify_name(fsname)? == RecordedName::Ours {
             return Ok(());
@@ -328,12 +360,14 @@ impl Posix {
     ///
     /// The new copy keeps the generation and the layout, but not the file's extended attributes. Fails if the
     /// data does not have the recorded checksum.
-    fn rewrite(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
+    fn copy_data_to_other_fid(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()> {
         let file = File::open(self.path_of(copy)).map_err(self.failure("read the copy of", copy.fid))?;
         let mtime = copy.version.map_or(copy.attributes.mtime, |version| version.mtime);
         let metadata = Metadata {
             attributes: Attributes { mtime, ..copy.attributes },
             layout: self.layout(copy)?,
+            // As in any rebind, an earlier copy of the new FID goes to the trash, and is not kept as
+            // displaced.
             was_archived: true,
             ..Metadata::default()
         };
@@ -346,6 +380,7 @@ impl Posix {
             _ => Ok(()),
         };
 
+        // Another tool's copy has no generation, and gets a new one.
         let generation = copy.version.map_or_else(Generation::now, |version| version.generation);
         let new = NewCopy {
             fid: new,
@@ -431,46 +466,22 @@ impl Destination for Posix {
         &self.name
     }
 
-    /// Checks that the archive is mounted, and is not recorded under the name of another file system. A root
-    /// without the marker counts as mounted only if it has copies, or with `Adopt::EvenIfEmpty`.
+    /// Checks that the archive is mounted, and is not recorded under the name of another file system.
     ///
-    /// Unless `adopt` is `Never`, this also creates the marker and records the file system's name, if they
-    /// are missing. With a marker, it updates the cached format of new copies.
+    /// Unless `adopt` is `Never`, this also creates the marker directory and records the file system's name,
+    /// if they are missing. With a marker, it updates the cached format of new copies.
     fn probe(&self, adopt: Adopt) -> Result<()> {
-        let unavailable = |cause: io::Error| {
-            Error::Unavailable(format!("the archive {} is unavailable: {cause}", self.name))
-        };
-        let marker = self.root.join(MARKER);
-        if if_exists(fs::metadata(&marker)).map_err(unavailable)?.is_some() {
-            // Requests call this with `Adopt::Never`, so that case must be cheap.
-            if adopt != Adopt::Never || self.shared.recorded_format.lock().is_none() {
-                self.load_properties().map_err(unavailable)?;
-            }
-            return if adopt == Adopt::Never { self.check_name() } else { self.claim_name() };
+        let marker =
+            if_exists(fs::metadata(self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
+        if marker.is_none() {
+            return self.probe_without_marker(adopt);
         }
 
-        self.root.read_dir().map_err(unavailable)?;
-        let is_empty = tree::list(&self.root, None, 1).map_err(unavailable)?.is_empty();
-        if is_empty && adopt != Adopt::EvenIfEmpty {
-            let cause = format!(
-                "it has neither copies nor the marker {MARKER}; mount it, or run \
-                 `coordinatool-mover --adopt` with the usual options if it is a new archive"
-            );
-            return Err(unavailable(io::Error::other(cause)));
+        // Requests call this with `Adopt::Never`, so that case must be cheap.
+        if adopt != Adopt::Never || self.shared.recorded_format.lock().is_none() {
+            self.load_properties().map_err(|cause| self.unavailable(cause))?;
         }
-        if adopt == Adopt::Never {
-            return Ok(());
-        }
-
-        match self.create_marker(is_empty) {
-            Ok(()) => self.claim_name(),
-            // A full or read-only archive can still serve restores.
-            error @ Err(_) if self.probe(Adopt::Never).is_ok() => {
-                self.warn_on_error("create the marker", "the archive", error);
-                Ok(())
-            }
-            Err(error) => Err(Error::destination(format_args!("create {}", marker.display()), error)),
-        }
+        if adopt == Adopt::Never { self.check_name() } else { self.check_or_record_name() }
     }
 
     fn test_write(&self) -> Result<()> {
@@ -545,8 +556,8 @@ impl Destination for Posix {
             .map_err(self.failure("read the layout of", copy.fid))
     }
 
-    /// Returns the checksum of the bytes read, which the caller must compare. A copy that is shorter than
-    /// `copy` states is `Error::Damaged`.
+    /// Reads the whole copy, and writes it to `target` if there is one. Returns the checksum of the bytes
+    /// read, which the caller must compare. A copy that is shorter than `copy` states is `Error::Damaged`.
     ///
     /// If the copy's owner lacks the permission to read it, this tries to add that permission.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
@@ -558,19 +569,17 @@ impl Destination for Posix {
             _ => Error::destination(format_args!("read {location}"), error),
         };
         let path = self.path_of(copy);
-        let open = |flags| File::options().read(true).custom_flags(libc::O_NOFOLLOW | flags).open(&path);
-        // Only the owner and root may use O_NOATIME.
-        let file = tree::with_read_permission(&path, || open(libc::O_NOATIME).or_else(|_| open(0)))
-            .map_err(failed)?;
+        let file = tree::with_read_permission(&path, || open_copy(&path)).map_err(failed)?;
 
         let recorded = copy.version.map(|version| version.checksum);
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
-        // Otherwise the second read of a copy that seems damaged would get the same bytes from the page
-        // cache.
+
+        // Drop the copy from the page cache. A copy that seems damaged is read again, and must not get the
+        // same bytes from there.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
-        // The search for holes cannot tell a truncated end from a hole.
+        // The read skips holes, and takes a truncated end for one. So check the length too.
         if file.metadata().map_err(failed)?.len() < copy.attributes.size {
             return Err(failed(io::ErrorKind::UnexpectedEof.into()));
         }
@@ -601,7 +610,7 @@ impl Destination for Posix {
 
         let failed = self.failure("rebind the copy of", copy.fid);
         let is_linked = self.link_copy(&self.path_of(copy), &self.path(new)).map_err(failed)?;
-        if is_linked { Ok(()) } else { self.rewrite(copy, new, control) }
+        if is_linked { Ok(()) } else { self.copy_data_to_other_fid(copy, new, control) }
     }
 
     fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
@@ -637,4 +646,10 @@ impl Destination for Posix {
         }
         Ok(deleted)
     }
+}
+
+/// Leaves the atime unchanged if that is permitted. Only the owner and root may use `O_NOATIME`.
+fn open_copy(path: &Path) -> io::Result<File> {
+    let open = |flags| File::options().read(true).custom_flags(flags).open(path);
+    open(libc::O_NOFOLLOW | libc::O_NOATIME).or_else(|_| open(libc::O_NOFOLLOW))
 }

@@ -51,15 +51,17 @@ impl Posix {
         self.add_entry(bin, fid, path, link_or_rename)
     }
 
-    /// Adds the copy at `path` to a bin with its record and layout, and returns its path there. Returns
-    /// `None` if there is no copy. `transfer` renames or links one file.
+    /// Adds the copy at `path` to the trash or to the displaced copies, with its checksum record and layout,
+    /// and returns its path there. Returns `None` if there is no copy. `rename_or_link` handles one file.
     fn add_entry(
         &self,
         bin: Bin,
         fid: Fid,
         path: &Path,
-        transfer: fn(&Path, &Path) -> io::Result<()>,
+        rename_or_link: fn(&Path, &Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
+        // The entry's name holds the start of its grace period, and a number that makes it unique among all
+        // movers.
         let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
 
@@ -74,13 +76,15 @@ impl Posix {
             // one.
             let added = tree::create_parents(&self.root.join(MARKER), &entry)
                 .and_then(|_| self.sync_parents(&entry))
-                .and_then(|()| transfer(path, &entry));
-            if if_exists(added)?.is_none() {
+                .and_then(|()| rename_or_link(path, &entry));
+            let was_directory_deleted = if_exists(added)?.is_none();
+            if was_directory_deleted {
                 continue;
             }
 
+            // Not every copy has these files.
             for part in [RECORD, LAYOUT] {
-                if_exists(transfer(&with_suffix(path, part), &with_suffix(&entry, part)))?;
+                if_exists(rename_or_link(&with_suffix(path, part), &with_suffix(&entry, part)))?;
             }
             if_exists(self.sync_parents(&entry))?;
             return Ok(Some(entry));

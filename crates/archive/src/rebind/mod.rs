@@ -9,7 +9,7 @@ mod rules;
 use self::rules::{FoundCopy, Target};
 use crate::archive::check_reachable;
 use crate::error::overall_error;
-use crate::selection::{Candidate, select};
+use crate::selection::{Candidate, judge_copies};
 use crate::{
     Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Purpose, Result, Version,
 };
@@ -32,10 +32,10 @@ pub struct Rebind<'a> {
     /// The copies to bind, at most one per destination.
     sources: Vec<FoundCopy>,
     /// The destinations that have only the copy of the placeholder.
-    to_clear: Vec<usize>,
+    destinations_to_clear: Vec<usize>,
     reference: Option<Version>,
     /// The old FID has no copies with other content.
-    is_only_version: bool,
+    old_fid_has_one_version: bool,
 }
 
 impl Archive {
@@ -74,11 +74,13 @@ impl Archive {
         let copies = self.find_all(old, last_state, Purpose::Inspect);
         check_reachable(&copies)?;
 
-        let candidates = select(copies, last_state);
+        // Judge the copies as a restore of the deleted file would have.
+        let candidates = judge_copies(copies, last_state);
         let mut sources = Vec::new();
         for (index, candidate) in candidates.iter().enumerate() {
             match candidate {
                 Ok(candidate) if candidate.version == last_state.reference => {
+                    // The reference stands in for the copy's own record, which can be lost or damaged.
                     let copy = CopyInfo { version: candidate.version, ..candidate.copy.clone() };
                     sources.push(FoundCopy::current(index, copy));
                 }
@@ -89,6 +91,7 @@ impl Archive {
                         format!("the copy {} may be later than the reference", candidate.copy.location);
                     return Err(Error::Damaged(message));
                 }
+                // This destination has no usable copy, and the other one is enough.
                 Err(_) => {}
             }
         }
@@ -102,26 +105,31 @@ impl Archive {
             archive: self,
             old,
             new,
-            to_clear: rules::destinations_to_clear(&sources, &target),
+            destinations_to_clear: rules::destinations_to_clear(&sources, &target),
             reference: last_state.reference,
-            is_only_version: true,
+            // The old file is deleted, and was the last one with its FID.
+            old_fid_has_one_version: true,
             sources,
         })
     }
 
-    /// Chooses the copies of `old` that `new` is to get, and changes nothing. It can read whole copies to
-    /// compare them. Fails if it is unclear which copy is meant, or if `new` has data.
+    /// Chooses the copies of the FID `old` that are to become those of the FID `new`, and changes nothing. It
+    /// can read whole copies to compare them. Fails if it is unclear which copy is meant, or if `new` has
+    /// data.
     pub fn plan_rebind(&self, old: Fid, new: Fid, mode: RebindMode, control: &Control) -> Result<Rebind<'_>> {
         let copies = self.copies_to_choose_from(old, mode)?;
         let mut copies = self.without_damaged_records(copies, control)?;
         let target = self.inspect_target(new, control)?;
 
-        // A read can recall a copy from tape, so it happens only if that copy has to be told from another
-        // one.
-        if copies.len() > 1 || target.has_own_version() || self.has_copy_in_trash(new)? {
-            copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
+        // Another tool's copy has no recorded checksum, and reading it can recall it from tape. It is read
+        // only if it has to be told from another copy of the old or the new FID.
+        if copies.len() > 1 || target.has_copy_or_reference() || self.has_copy_in_trash(new)? {
+            for found in &mut copies {
+                self.read_checksum_if_unrecorded(found, control)?;
+            }
         }
 
+        // A new file system repeats the FIDs of the old one, so an unrelated file can have the old FID now.
         let old_file = self.files().inspect(old)?;
         let chosen = rules::choose_version(&copies, old_file.as_ref(), &target)?;
         let sources = rules::one_per_destination(&chosen)?;
@@ -132,9 +140,9 @@ impl Archive {
             archive: self,
             old,
             new,
-            to_clear: rules::destinations_to_clear(&sources, &target),
+            destinations_to_clear: rules::destinations_to_clear(&sources, &target),
             reference: rules::new_reference(&sources, &target, self.now()),
-            is_only_version: chosen.len() == copies.len(),
+            old_fid_has_one_version: chosen.len() == copies.len(),
             sources,
         })
     }
@@ -144,7 +152,7 @@ impl Archive {
         let mut current = self.stat_all(old);
         if mode == RebindMode::Undelete {
             // All current copies belong to one file, so the rules of a restore can rule out an outdated one.
-            let candidates = select(current, &Expected::default());
+            let candidates = judge_copies(current, &Expected::default());
             current = candidates.into_iter().map(|candidate| Ok(candidate?.copy)).collect();
         }
         check_reachable(&current)?;
@@ -175,10 +183,8 @@ impl Archive {
         let mut damage = None;
         for found in &copies {
             if copies.iter().any(|other| found.has_record_in_conflict_with(other)) {
-                let candidate =
-                    Candidate { copy: found.copy.clone(), version: found.version, must_equal: None };
-                match candidate.read(&*self.destinations()[found.index], None, control) {
-                    Ok(_) => {}
+                match self.verify_against_own_record(found, control) {
+                    Ok(()) => {}
                     Err(error @ Error::Damaged(_)) => {
                         damage = Some(error);
                         continue;
@@ -189,7 +195,8 @@ impl Archive {
             intact.push(found.clone());
         }
 
-        // A copy of another generation must not take the place of a version whose copies are all damaged.
+        // If all copies of a generation are damaged, fail. Otherwise the rebind would silently take another
+        // version.
         let has_intact_copy =
             |found: &FoundCopy| intact.iter().any(|kept| kept.generation() == found.generation());
         match damage {
@@ -198,6 +205,14 @@ impl Archive {
         }
     }
 
+    /// Reads the whole copy.
+    fn verify_against_own_record(&self, found: &FoundCopy, control: &Control) -> Result<()> {
+        let candidate =
+            Candidate { copy: found.copy.clone(), version: found.version, other_copy_checksum: None };
+        candidate.read(&*self.destinations()[found.destination_index], None, control).map(drop)
+    }
+
+    /// Can read the copies of `new`, to get their checksums.
     fn inspect_target(&self, new: Fid, control: &Control) -> Result<Target> {
         let mut copies = Vec::new();
         for (index, copy) in self.stat_all(new).into_iter().enumerate() {
@@ -207,7 +222,7 @@ impl Archive {
                 Err(error) => return Err(error),
             }
         }
-        copies.iter_mut().try_for_each(|found| self.add_checksum(found, control))?;
+        copies.iter_mut().try_for_each(|found| self.read_checksum_if_unrecorded(found, control))?;
 
         let files = self.files();
         Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
@@ -224,9 +239,9 @@ impl Archive {
     }
 
     /// Reads a copy if it has no record.
-    fn add_checksum(&self, found: &mut FoundCopy, control: &Control) -> Result<()> {
+    fn read_checksum_if_unrecorded(&self, found: &mut FoundCopy, control: &Control) -> Result<()> {
         if found.version.is_none() {
-            let checksum = self.destinations()[found.index].read(&found.copy, None, control)?;
+            let checksum = self.destinations()[found.destination_index].read(&found.copy, None, control)?;
             let (size, mtime) = (found.copy.attributes.size, found.copy.attributes.mtime);
             found.version = Some(Version { generation: Generation(0), size, checksum, mtime });
         }
@@ -247,15 +262,15 @@ impl Rebind<'_> {
         for source in &self.sources {
             let is_in_place = old == new && source.is_current;
             if !is_in_place {
-                destinations[source.index].duplicate(&source.copy, new, control)?;
+                destinations[source.destination_index].duplicate(&source.copy, new, control)?;
             }
         }
-        for index in &self.to_clear {
+        for index in &self.destinations_to_clear {
             destinations[*index].remove(new)?;
         }
 
         // A remove names only the FID, so it could hit the copy of another file.
-        if old != new && self.is_only_version && !self.is_needed_by_old_fid()? {
+        if old != new && self.old_fid_has_one_version && !self.is_needed_by_old_fid()? {
             archive.remove(old)?;
         }
         Ok(())
@@ -275,7 +290,7 @@ impl Rebind<'_> {
             return Ok(false);
         }
 
-        let is_own_copy = |copy: &CopyInfo| select(vec![Ok(copy.clone())], &file.expected)[0].is_ok();
+        let is_own_copy = |copy: &CopyInfo| judge_copies(vec![Ok(copy.clone())], &file.expected)[0].is_ok();
         Ok(self.sources.iter().any(|source| is_own_copy(&source.copy)))
     }
 }

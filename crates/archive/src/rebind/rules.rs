@@ -6,14 +6,13 @@ use rustix::io::Errno;
 
 use super::RebindMode;
 use crate::error::overall_error;
-use crate::selection::select;
+use crate::selection::judge_copies;
 use crate::{CopyInfo, CopyState, Error, Expected, Generation, LivingFile, Residence, Result, Version};
 
 /// A copy outside the trash.
 #[derive(Debug, Clone)]
 pub(super) struct FoundCopy {
-    /// Of the destination.
-    pub index: usize,
+    pub destination_index: usize,
     pub copy: CopyInfo,
     pub is_current: bool,
     /// From the record, or from a read. It is unknown only if there is nothing to compare it with.
@@ -22,7 +21,7 @@ pub(super) struct FoundCopy {
 
 impl FoundCopy {
     pub(super) fn current(index: usize, copy: CopyInfo) -> Self {
-        Self { index, version: copy.version, copy, is_current: true }
+        Self { destination_index: index, version: copy.version, copy, is_current: true }
     }
 
     pub(super) fn other(index: usize, copy: CopyInfo) -> Self {
@@ -34,7 +33,7 @@ impl FoundCopy {
         self.copy.version.map(|version| version.generation)
     }
 
-    fn holds(&self, version: Version) -> bool {
+    fn has_content_of(&self, version: Version) -> bool {
         self.version.is_some_and(|own| (own.size, own.checksum) == (version.size, version.checksum))
     }
 
@@ -67,7 +66,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Returns whether a restore could find a copy of the placeholder, now or later in the trash.
-    pub(super) fn has_own_version(&self) -> bool {
+    pub(super) fn has_copy_or_reference(&self) -> bool {
         !self.copies.is_empty() || self.expected().reference.is_some()
     }
 
@@ -76,57 +75,64 @@ impl Target {
     }
 }
 
-/// Returns the copies of the version that is meant, or fails if that is ambiguous. `copies` are those of the
-/// old FID. `old_file` is the living file that has this FID now, which need not be the file that was
-/// archived.
+/// Returns the copies of the version that the rebind is to move, or fails if that is ambiguous. `copies` are
+/// those of the old FID. `old_file` is the living file that has this FID now, which need not be the file that
+/// was archived. `target` is the file that gets the copies.
 pub(super) fn choose_version<'a>(
     copies: &'a [FoundCopy],
     old_file: Option<&LivingFile>,
     target: &Target,
 ) -> Result<Vec<&'a FoundCopy>> {
-    // A placeholder is a file that was created only to receive a copy. Its own copy holds only zeros, and is
-    // never the one that is meant.
+    // A placeholder is a file that was created only to receive a copy. If the old FID now belongs to one, its
+    // own copy holds only zeros, and is never the right one.
     let (of_placeholder, candidates): (Vec<_>, Vec<_>) =
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
         return Err(refusal("the old FID has only the copy of a living file that holds no data".to_owned()));
     }
 
-    // A displaced copy can be all that is left after the copy that is meant was removed.
-    let is_latest_data = !of_placeholder.is_empty() || candidates.iter().any(|found| found.is_current);
-    if is_latest_data && have_same_content(&candidates) {
+    // Copies that agree are the right ones if they are the latest data of the FID: they are current, or only
+    // a placeholder's copy has replaced them. Otherwise they can be leftovers of an earlier file, after the
+    // right copy was removed.
+    let are_latest_data = !of_placeholder.is_empty() || candidates.iter().any(|found| found.is_current);
+    if are_latest_data && have_same_content(&candidates) {
         return Ok(candidates);
     }
+    choose_by_target(&candidates, target)
+}
 
-    // Only the new file can show which one is meant.
+/// Returns the copies of the one version that fits the new file's reference, or else its size and mtime.
+fn choose_by_target<'a>(candidates: &[&'a FoundCopy], target: &Target) -> Result<Vec<&'a FoundCopy>> {
     let expected = target.expected();
     let matching: Vec<_> =
         candidates.iter().copied().filter(|found| matches_file(found, &expected)).collect();
     match matching.first() {
         Some(first) if have_same_content(&matching) && !first.holds_only_zeros() => {
-            let is_chosen = |found: &&FoundCopy| first.version.is_none_or(|version| found.holds(version));
+            let is_chosen =
+                |found: &&FoundCopy| first.version.is_none_or(|version| found.has_content_of(version));
             Ok(candidates.iter().copied().filter(is_chosen).collect())
         }
-        _ => Err(ambiguous(&candidates)),
+        _ => Err(ambiguous(candidates)),
     }
 }
 
 /// Returns whether `file` is a placeholder, and `found` its copy.
 fn belongs_to_placeholder(found: &FoundCopy, file: &LivingFile) -> bool {
-    let is_own_copy = file.expected.reference.map_or(found.is_current, |reference| found.holds(reference));
+    let is_own_copy =
+        file.expected.reference.map_or(found.is_current, |reference| found.has_content_of(reference));
     file.copy_state != CopyState::None && is_own_copy && found.holds_only_zeros()
 }
 
 fn matches_file(found: &FoundCopy, expected: &Expected) -> bool {
     match expected.reference {
         // An interrupted rebind has made the choice.
-        Some(reference) if !reference.is_only_zeros() => found.holds(reference),
+        Some(reference) if !reference.is_only_zeros() => found.has_content_of(reference),
         _ => expected.size.zip(expected.mtime) == Some(found.size_and_mtime()),
     }
 }
 
 fn have_same_content(copies: &[&FoundCopy]) -> bool {
-    copies.windows(2).all(|pair| pair[0].version.is_some_and(|version| pair[1].holds(version)))
+    copies.windows(2).all(|pair| pair[0].version.is_some_and(|version| pair[1].has_content_of(version)))
 }
 
 /// Returns the first copy of each destination that has the recorded length. Fails if there is none.
@@ -134,8 +140,10 @@ pub(super) fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy
     let mut sources: Vec<FoundCopy> = Vec::new();
     let mut judgements = Vec::new();
     for found in chosen {
-        let judgement = select(vec![Ok(found.copy.clone())], &Expected::default()).remove(0);
-        if judgement.is_ok() && sources.iter().all(|source| source.index != found.index) {
+        let judgement = judge_copies(vec![Ok(found.copy.clone())], &Expected::default()).remove(0);
+        if judgement.is_ok()
+            && sources.iter().all(|source| source.destination_index != found.destination_index)
+        {
             sources.push((*found).clone());
         }
         judgements.push(judgement);
@@ -169,14 +177,16 @@ pub(super) fn check_length(
 
 /// Fails if the rebind, or the new file's next archive, would discard data.
 ///
-/// A version of the new file may be discarded (`is_harmless`) if it holds only zeros, or the same content as
-/// one of the `sources`.
+/// `sources` are the copies that the new file, `target`, is to get. A version that it already has may be
+/// discarded if it holds only zeros, or the same content as one of them.
 pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
-    let is_harmless =
-        |version: Version| version.is_only_zeros() || sources.iter().any(|source| source.holds(version));
+    let may_be_discarded = |version: Version| {
+        version.is_only_zeros() || sources.iter().any(|source| source.has_content_of(version))
+    };
 
     if let Some(LivingFile { copy_state, expected }) = target.file {
-        // No restore would read the copy, and the file's next archive would replace it.
+        // Unless the file is released, no restore would read the copy, and the file's next archive would
+        // replace it. An undelete releases its empty file right after the rebind.
         let will_be_released = target.residence.is_some_and(|residence| {
             residence.is_released || (residence.is_empty && mode == RebindMode::Undelete)
         });
@@ -190,12 +200,15 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
         {
             return Err(refusal(format!("the new file has {file_size} bytes, but the copy has {size}")));
         }
-        if copy_state != CopyState::None && !expected.reference.is_none_or(is_harmless) {
+
+        let is_archived = copy_state != CopyState::None;
+        if is_archived && expected.reference.is_some_and(|reference| !may_be_discarded(reference)) {
             return Err(refusal("the new file has other content, which would be lost".to_owned()));
         }
     }
 
-    match target.copies.iter().find(|found| !found.version.is_some_and(is_harmless)) {
+    // The rebind moves the copies that the new FID already has to the trash.
+    match target.copies.iter().find(|found| !found.version.is_some_and(may_be_discarded)) {
         Some(FoundCopy { copy, .. }) => Err(refusal(format!(
             "the copy {} would be lost; rebind it to another FID first, or delete it",
             copy.location
@@ -208,11 +221,12 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
 pub(super) fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usize> {
     let mut indexes = Vec::new();
     for found in &target.copies {
-        let is_replaced = sources.iter().any(|source| source.index == found.index);
+        let is_replaced = sources.iter().any(|source| source.destination_index == found.destination_index);
         // An interrupted rebind has written it.
-        let is_bound = sources.iter().any(|source| source.version.is_some_and(|own| found.holds(own)));
+        let is_bound =
+            sources.iter().any(|source| source.version.is_some_and(|own| found.has_content_of(own)));
         if !is_replaced && !is_bound {
-            indexes.push(found.index);
+            indexes.push(found.destination_index);
         }
     }
     indexes

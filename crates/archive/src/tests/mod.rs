@@ -72,7 +72,7 @@ impl Site {
     fn restore(&self, expected: Expected) -> Result<Vec<u8>> {
         let mut file = file_with(b"");
         let control = Control::default();
-        let restored = self.archive.locate(FID, &expected)?.restore(&file, &control)?;
+        let restored = self.archive.find_restore_sources(FID, &expected)?.restore(&file, &control)?;
         let metadata = Metadata { reference: expected.reference, ..metadata(&file) };
         restored.repair(&file, &metadata, &|| Ok(()), &control)?;
         let mut data = Vec::new();

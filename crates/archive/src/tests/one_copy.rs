@@ -19,7 +19,10 @@ fn copies_have_the_names_and_attributes_of_lhsmtool_posix() {
         let stat = copy.metadata().unwrap();
         assert_eq!((stat.mode() & 0o7777, stat.mtime()), (0o640, MTIME));
         assert_eq!(rustix::fs::getxattr(&copy, "user.a", &mut [0; 8]), Ok(1));
-        assert_eq!(site.archive.locate(FID, &sized(3)).unwrap().layout(), Ok(Some(b"layout".to_vec())));
+        assert_eq!(
+            site.archive.find_restore_sources(FID, &sized(3)).unwrap().layout(),
+            Ok(Some(b"layout".to_vec()))
+        );
         assert_eq!([site.archive.remove(FID), site.archive.remove(FID)], [Ok(true), Ok(false)]);
         assert_eq!(copy.parent().unwrap().read_dir().unwrap().count(), 0);
     }
@@ -46,7 +49,7 @@ fn holes_are_neither_read_nor_written() {
     let control = Control::default();
     site.archive.store(FID, &file, &metadata(&file), &|| Ok(()), &control).unwrap();
     let target = file_with(b"");
-    site.archive.locate(FID, &sized(100 << 30)).unwrap().restore(&target, &control).unwrap();
+    site.archive.find_restore_sources(FID, &sized(100 << 30)).unwrap().restore(&target, &control).unwrap();
     assert!(control.transferred_bytes() < 16 << 20);
     for file in [target, File::open(site.copy(0)).unwrap()] {
         let mut middle = [0; 6];
@@ -234,9 +237,21 @@ fn a_root_serves_one_file_system() {
     home.probe(Adopt::IfItHoldsCopies).unwrap();
     for error in [scratch.stat(FID).err(), scratch.remove(FID).err(), scratch.probe(Adopt::EvenIfEmpty).err()]
     {
-        assert!(error.unwrap().to_string().contains("belongs to the file system home"));
+        assert!(matches!(error, Some(Error::Unavailable(_))), "{error:?}");
     }
     assert!(home.stat(FID).unwrap().is_some());
+}
+
+#[test]
+fn the_error_for_the_root_of_another_file_system_names_the_owner() {
+    let site = Site::new(1);
+    let [home, scratch] = ["home", "scratch"].map(|name| site.roots[0].clone().for_file_system(name));
+    home.probe(Adopt::IfItHoldsCopies).unwrap();
+
+    for error in [scratch.stat(FID).err(), scratch.remove(FID).err(), scratch.probe(Adopt::EvenIfEmpty).err()]
+    {
+        assert!(error.unwrap().to_string().contains("belongs to the file system home"));
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn another_file_system_can_neither_read_nor_change_an_archive() {
     for error in [
         foreign.probe(Adopt::EvenIfEmpty).err(),
         foreign.adopt_destination(0, Adopt::EvenIfEmpty).err(),
-        foreign.locate(FID, &sized(3)).err(),
+        foreign.find_restore_sources(FID, &sized(3)).err(),
         foreign.store(FID, &file, &metadata(&file), &|| Ok(()), &control).err(),
         foreign.remove(FID).err(),
         foreign.rebind_deleted_file(FID, Fid::new(FID.seq, 7, 0), &Expected::default(), &control).err(),

@@ -30,7 +30,7 @@ impl Site {
     fn read_living_file(&self, fid: Fid) -> Result<String> {
         let expected = self.files.inspect(fid)?.unwrap().expected;
         let file = file_with(b"");
-        self.archive.locate(fid, &expected)?.restore(&file, &Control::default())?;
+        self.archive.find_restore_sources(fid, &expected)?.restore(&file, &Control::default())?;
         Ok(std::io::read_to_string(file).unwrap())
     }
 }
@@ -185,9 +185,9 @@ fn a_placeholder_is_not_restored_after_a_rebind() {
     let expected = site.files.inspect(OTHER).unwrap().unwrap().expected;
     let restored = site
         .archive
-        .locate(OTHER, &expected)
+        .find_restore_sources(OTHER, &expected)
         .and_then(|located| located.restore(&file_with(b""), &Control::default()));
-    assert!(restored.is_err_and(|error| error.is_loss()));
+    assert!(restored.is_err_and(|error| error.is_missing_or_damaged()));
 }
 
 #[test]

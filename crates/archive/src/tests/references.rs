@@ -109,7 +109,7 @@ fn only_the_referenced_bytes_are_restored() {
 
         match (site.restore(expected), want) {
             (Ok(data), Some(want)) => assert_eq!(data, want.as_bytes(), "{name}"),
-            (Err(error), None) => assert!(error.is_loss(), "{name}: {error}"),
+            (Err(error), None) => assert!(error.is_missing_or_damaged(), "{name}: {error}"),
             (result, _) => panic!("{name}: {result:?}"),
         }
     }
@@ -224,7 +224,7 @@ fn a_copy_that_carries_the_reference_is_newer_than_it() {
 
     let accepts_new_data = |copied_reference| {
         let candidates =
-            selection::select(vec![Ok(CopyInfo { copied_reference, ..copy.clone() })], &expected);
+            selection::judge_copies(vec![Ok(CopyInfo { copied_reference, ..copy.clone() })], &expected);
         candidates[0].as_ref().unwrap().check(Checksum::of(b"two")).is_ok()
     };
     assert!(accepts_new_data(expected.reference));
@@ -247,8 +247,12 @@ fn a_restore_gives_a_reference_to_a_file_that_our_mover_has_archived() {
     let site = Site::new(1);
     let new_reference = |expected: Expected| {
         let file = file_with(b"");
-        let restored =
-            site.archive.locate(FID, &expected).unwrap().restore(&file, &Control::default()).unwrap();
+        let restored = site
+            .archive
+            .find_restore_sources(FID, &expected)
+            .unwrap()
+            .restore(&file, &Control::default())
+            .unwrap();
         restored.new_reference(&Metadata { reference: expected.reference, ..metadata(&file) })
     };
 

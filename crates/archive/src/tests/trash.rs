@@ -12,7 +12,10 @@ fn a_late_remove_is_harmless_and_is_undone() {
 
         assert_eq!(site.archive.remove(FID), Ok(true));
         assert_eq!(site.restore(expected).unwrap(), b"two");
-        assert_eq!(site.archive.locate(FID, &expected).unwrap().layout(), Ok(Some(b"layout".to_vec())));
+        assert_eq!(
+            site.archive.find_restore_sources(FID, &expected).unwrap().layout(),
+            Ok(Some(b"layout".to_vec()))
+        );
 
         assert_eq!(site.empty_trash(), Emptied { deleted: 1, reinstated: 1 });
         assert_eq!(site.archive.stat(FID), before);
@@ -28,7 +31,7 @@ fn a_copy_without_a_reference_is_found_in_the_trash_only_by_its_mtime() {
     assert_eq!(site.restore(sized(3)).unwrap(), b"one");
 
     let changed = Expected { mtime: Some(MTIME + 1), ..sized(3) };
-    assert!(site.restore(changed).unwrap_err().is_loss());
+    assert!(site.restore(changed).unwrap_err().is_missing_or_damaged());
     site.files.put(FID, CopyState::Current, changed);
     site.empty_trash();
     assert_eq!(site.trash(), ["one"]);

@@ -61,9 +61,9 @@ fn an_outdated_copy_is_never_restored() {
         assert_eq!(site.restore(sized(3)).unwrap(), b"two");
         revert();
         fs::write(site.copy(1 - outdated), b"bad").unwrap();
-        assert!(site.restore(sized(3)).unwrap_err().is_loss());
+        assert!(site.restore(sized(3)).unwrap_err().is_missing_or_damaged());
         fs::remove_file(site.copy(1 - outdated)).unwrap();
-        assert!(site.restore(Expected { stamp, ..sized(3) }).unwrap_err().is_loss());
+        assert!(site.restore(Expected { stamp, ..sized(3) }).unwrap_err().is_missing_or_damaged());
     }
 }
 

@@ -175,25 +175,31 @@ fn add_missing_reference(
     expected: &Expected,
     findings: &[Finding],
 ) -> coordinatool_archive::Result<()> {
-    let versions: Option<Vec<Version>> =
-        findings.iter().map(|finding| finding.result.as_ref().ok()?.version).collect();
-    let (None, Some([version, others @ ..])) = (expected.reference, versions.as_deref()) else {
-        return Ok(());
-    };
-    if others.iter().any(|other| other.checksum != version.checksum) {
+    if expected.reference.is_some() {
         return Ok(());
     }
+    let Some(version) = version_of_all_copies(findings) else { return Ok(()) };
 
     // Since the check, the name can have gone to another file, and the file can have been archived again.
     let file = open(path)?;
     let references = References::read(&file, fid)?;
+    // Only an empty file expects no size.
+    let size = expected.size.unwrap_or(0);
     let is_unchanged = attributes::fid(&file).or_cannot("read the FID")? == fid
         && references.current().is_none()
-        && file_properties::expected_copy(&file, fid, expected.size.unwrap_or(0))? == *expected;
+        && file_properties::expected_copy(&file, fid, size)? == *expected;
     if is_unchanged {
-        let _ = references.replace(&file, fid, *version)?;
+        let _replacement = references.replace(&file, fid, version)?;
     }
     Ok(())
+}
+
+/// Returns `None` unless all copies are good and have the same recorded checksum.
+fn version_of_all_copies(findings: &[Finding]) -> Option<Version> {
+    let mut versions = findings.iter().map(|finding| finding.result.as_ref().ok()?.version);
+    let first = versions.next()??;
+    let all_agree = versions.all(|other| other.is_some_and(|other| other.checksum == first.checksum));
+    if all_agree { Some(first) } else { None }
 }
 
 fn open(path: &Path) -> coordinatool_archive::Result<File> {

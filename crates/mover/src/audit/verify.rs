@@ -39,6 +39,7 @@ type PendingFile = (PathBuf, Receiver<FileReport>);
 /// reference on good files that lack one.
 pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let bandwidth = match options.bandwidth.as_deref().map(parse_copytool_option).transpose() {
+        // Zero means no limit.
         Ok(bytes) => bytes.and_then(NonZeroU64::new),
         Err(error) => {
             print_error(&format!("--bandwidth: {error}"));
@@ -49,9 +50,12 @@ pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let depth = if options.checksum { Depth::Checksum } else { Depth::Length };
     let checker = Arc::new(Checker::new(&options.common, &options.archive, depth, control)?);
 
-    // While a mount is open it cannot be unmounted, after which the remaining files would appear deleted.
+    // Keep the file systems open, so that they cannot be unmounted. The remaining files would then appear
+    // deleted.
     let roots = walk::roots(&options.paths)?;
     let (mounts, destinations) = open_file_systems(&roots, &checker)?;
+
+    // `--resume` continues only a check with the same scope.
     let scope = Scope {
         paths: roots.iter().map(|root| root.display().to_string()).collect(),
         destinations,
@@ -61,7 +65,7 @@ pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
 
     let mut run = Run::start(options, checker, scope)?;
     let pending = run.start_threads(&roots);
-    run.collect(pending)?;
+    run.report_results(pending)?;
 
     // A lazy unmount succeeds despite the open mounts, so check that they are still there.
     for mount in &mounts {
@@ -146,7 +150,7 @@ impl<'a> Run<'a> {
         receiver
     }
 
-    fn collect(&mut self, pending: Receiver<PendingFile>) -> Result {
+    fn report_results(&mut self, pending: Receiver<PendingFile>) -> Result {
         for (path, result) in pending {
             let report = self.wait_for(&result)?;
             // Continuing would only repeat the error for every file, and leave nothing to resume.

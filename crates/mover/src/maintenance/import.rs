@@ -16,6 +16,10 @@ use super::{ResultCounter, only_archive};
 use crate::options::Options;
 use crate::{system_failure, user_failure};
 
+const FIRST_DESTINATION: usize = 0;
+/// With this archive id, the MDT restores from its `hsm.default_archive_id`.
+const DEFAULT_ARCHIVE_OF_MDT: u32 = 0;
+
 struct Importer<'a> {
     directory: Posix,
     archive_id: u32,
@@ -45,15 +49,16 @@ pub(crate) fn import(
     let metadata =
         path.metadata().with_context(|| format!("cannot import {}", path.display())).map_err(user_failure)?;
 
-    // An archive that seems empty is normally not adopted, because it may be unmounted. Here the source
-    // exists in it.
+    // Record this file system as the archive's owner. That is normally refused for an archive without copies,
+    // because it may be unmounted. Here the source exists in it.
     if !options.dry_run {
         let opened = locations.open(archive, &mount).map_err(user_failure)?;
-        opened.adopt_destination(0, Adopt::EvenIfEmpty).map_err(system_failure)?;
+        opened.adopt_destination(FIRST_DESTINATION, Adopt::EvenIfEmpty).map_err(system_failure)?;
     }
 
-    // With id 0, the MDT restores from its default archive.
-    let archive_id = options.destinations.archive.first().or(archive.ids.first()).copied().unwrap_or(0);
+    // The id of `--archive` takes precedence over that in coordinatool.conf.
+    let configured_id = options.destinations.archive.first().or(archive.ids.first());
+    let archive_id = configured_id.copied().unwrap_or(DEFAULT_ARCHIVE_OF_MDT);
     // As with `lhsmtool_posix`, a directory keeps its path below the target.
     let target = if metadata.is_dir() { target.join(source) } else { target.to_owned() };
 

@@ -45,9 +45,9 @@ enum OrderError {
     RepeatedNew { new: Fid },
 }
 
-/// Rebinds the pairs of FIDs in the given order. The syntax and the order of the whole list are checked
-/// before anything changes. Except in a dry run, each destination without an owner becomes the property of
-/// this file system.
+/// Gives the copy of each old FID to its new FID, in the given order. The syntax and the order of the whole
+/// list are checked before anything changes. Except in a dry run, each destination without an owner becomes
+/// the property of this file system.
 pub(crate) fn rebind(
     options: &Options,
     locations: &Locations,
@@ -55,12 +55,13 @@ pub(crate) fn rebind(
     mount: &Path,
 ) -> Result<(), Failure> {
     let pairs = read_pairs(operands).map_err(user_failure)?;
-    check_order(&pairs).map_err(user_failure)?;
+    check_no_fid_is_reused(&pairs).map_err(user_failure)?;
 
     let archive =
         locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     if !options.dry_run {
-        // The files of these copies are gone, so only the administrator can know whose archive this is.
+        // A mover normally checks that an archive's copies match living files before it records the owner.
+        // Here those files are gone, so the administrator's command must be enough.
         for index in 0..archive.destinations().len() {
             archive.adopt_destination(index, Adopt::IfItHoldsCopies).map_err(system_failure)?;
         }
@@ -70,7 +71,7 @@ pub(crate) fn rebind(
     let control = Control::new(&options.limits());
     let mut counter = ResultCounter::new(options);
     for (old, new) in pairs {
-        let result = plan(&archive, &files, old, new, &control).and_then(|rebind| {
+        let result = plan_unless_file_changes(&archive, &files, old, new, &control).and_then(|rebind| {
             if options.dry_run {
                 println!("would rebind {old} to {new}");
                 return Ok(());
@@ -97,7 +98,7 @@ fn read_pairs(operands: &[PathBuf]) -> Result<Vec<(Fid, Fid)>> {
 ///
 /// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would
 /// then fetch the rebound copy, and the file's next archive would replace it.
-fn plan<'a>(
+fn plan_unless_file_changes<'a>(
     archive: &'a Archive,
     files: &LustreFiles,
     old: Fid,
@@ -116,7 +117,7 @@ fn plan<'a>(
 
 /// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new
 /// FIDs overlap after a reformat.
-fn check_order(pairs: &[(Fid, Fid)]) -> Result<(), OrderError> {
+fn check_no_fid_is_reused(pairs: &[(Fid, Fid)]) -> Result<(), OrderError> {
     let mut new_fids = HashSet::new();
     for &(old, new) in pairs {
         if new_fids.contains(&old) {
@@ -158,8 +159,9 @@ mod tests {
     #[test]
     fn a_fid_must_give_up_its_copy_before_it_gets_another() {
         let fid = |oid| Fid::new(0x2_0000_0401, oid, 0);
-        let is_accepted =
-            |pairs: [(u32, u32); 2]| check_order(&pairs.map(|(old, new)| (fid(old), fid(new)))).is_ok();
+        let is_accepted = |pairs: [(u32, u32); 2]| {
+            check_no_fid_is_reused(&pairs.map(|(old, new)| (fid(old), fid(new)))).is_ok()
+        };
 
         assert!(is_accepted([(2, 3), (1, 2)]));
         for pairs in [[(1, 2), (2, 3)], [(1, 2), (2, 1)], [(1, 3), (2, 3)]] {

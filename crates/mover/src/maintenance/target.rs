@@ -15,15 +15,15 @@ const FLAGS: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC
 
 /// Creates the missing directories of an absolute path with the mode 0700, and opens the last one.
 pub(super) fn create_directories(path: &Path) -> io::Result<OwnedFd> {
-    descend(openat(CWD, "/", FLAGS, Mode::empty())?, path, 0)
+    open_path_safely(openat(CWD, "/", FLAGS, Mode::empty())?, path, 0)
 }
 
 /// Opens `path` one name at a time, starting at `directory`. The kernel follows no link, so each one can be
-/// checked.
+/// checked. Otherwise a user could make root create files anywhere.
 ///
 /// Missing directories are created. A symbolic link is followed only if no other user can have placed it
 /// there, and is an error otherwise. `link_depth` is the number of links that are being resolved.
-fn descend(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result<OwnedFd> {
+fn open_path_safely(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result<OwnedFd> {
     if link_depth > MAX_LINK_DEPTH {
         return Err(Errno::LOOP.into());
     }
@@ -34,8 +34,9 @@ fn descend(mut directory: OwnedFd, path: &Path, link_depth: usize) -> io::Result
         directory = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => entry,
             FileType::Symlink if is_trusted_link(&stat, &fstat(&directory)?) => {
+                // With the empty name, this reads the link that `entry` itself refers to.
                 let target = readlinkat(&entry, "", Vec::new())?;
-                descend(directory, Path::new(OsStr::from_bytes(target.as_bytes())), link_depth + 1)?
+                open_path_safely(directory, Path::new(OsStr::from_bytes(target.as_bytes())), link_depth + 1)?
             }
             FileType::Symlink => {
                 let message = format!(

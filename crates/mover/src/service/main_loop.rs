@@ -76,17 +76,20 @@ impl<'a> MainLoop<'a> {
     /// Runs until a shutdown has ended, which a signal or `--abort-on-error` begins. Between iterations it
     /// sleeps until the connection or the mailbox has an event, or at most until the next `TICK`.
     pub(super) fn run(mut self) -> Result<(), Failure> {
-        let mut next_tick = Mono(0);
+        // The first report is due at once.
+        let mut next_tick = Mono::default();
         loop {
+            // First settle the running requests. The mailbox has the results of the workers, and signals.
             let now = self.shared.lease.clock.now().mono;
-            self.enforce_lease(now);
+            self.stop_requests_if_lease_expired(now);
             for message in self.mailbox.take() {
-                self.handle(now, message);
+                self.handle_message(now, message);
             }
             self.return_stuck_requests(now);
 
-            // Communicate with the coordinator: this receives new requests, revocations and the lease.
-            self.exchange(now);
+            // This receives new requests, revocations and the lease.
+            self.exchange_with_coordinator(now);
+            // The mover asks for work only for the archives that its periodic probes find available.
             self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {
                 self.start_worker(&attempt);
@@ -94,16 +97,16 @@ impl<'a> MainLoop<'a> {
 
             if now >= next_tick || self.link.needs_report() {
                 next_tick = now + TICK;
-                self.report(now);
+                self.send_reports(now);
             }
-            if let Some(result) = self.finish_shutdown(now) {
+            if let Some(result) = self.result_if_shutdown_is_complete(now) {
                 return result;
             }
             self.link.wait(self.mailbox.fd(), next_tick);
         }
     }
 
-    fn enforce_lease(&mut self, now: Mono) {
+    fn stop_requests_if_lease_expired(&mut self, now: Mono) {
         if self.shared.lease.is_valid() {
             self.lease_lost_at = None;
             return;
@@ -141,7 +144,7 @@ impl<'a> MainLoop<'a> {
         }
     }
 
-    fn handle(&mut self, now: Mono, message: Message) {
+    fn handle_message(&mut self, now: Mono, message: Message) {
         match message {
             Message::Finished(attempt, event) => {
                 let fid = attempt.item.fid;
@@ -165,7 +168,7 @@ impl<'a> MainLoop<'a> {
         }
     }
 
-    fn exchange(&mut self, now: Mono) {
+    fn exchange_with_coordinator(&mut self, now: Mono) {
         self.offer.refresh(now);
         // A mover that is stopping requests no further work.
         let archive_ids = if self.shutdown.is_none() { self.offer.archive_ids.clone() } else { None };
@@ -221,7 +224,7 @@ impl<'a> MainLoop<'a> {
         }
     }
 
-    fn report(&mut self, now: Mono) {
+    fn send_reports(&mut self, now: Mono) {
         self.requests.sample_progress(now);
 
         let interval = Duration::from_secs(self.options.update_interval.into());
@@ -252,7 +255,7 @@ impl<'a> MainLoop<'a> {
         });
     }
 
-    fn finish_shutdown(&mut self, now: Mono) -> Option<Result<(), Failure>> {
+    fn result_if_shutdown_is_complete(&mut self, now: Mono) -> Option<Result<(), Failure>> {
         let shutdown = self.shutdown.as_ref()?;
         let is_settled = self.link.shim.is_settled() || !shutdown.awaits_coordinator;
         if !(is_settled && self.requests.is_empty()) {

@@ -59,7 +59,7 @@ pub(crate) fn run(
         archives.push(ServedArchive::new(location.clone(), archive, lease.clock));
     }
 
-    // This comes after the checks above, so that their errors still set the exit code of the foreground
+    // Go to the background only now, so that the errors above still set the exit code of the foreground
     // process.
     if options.daemon && !process::is_background_process() {
         return process::start_in_background();
@@ -68,12 +68,37 @@ pub(crate) fn run(
         options.pid_file.as_deref().map(process::lock_pid_file).transpose().map_err(user_failure)?;
     raise_file_limit();
 
+    serve(options, config, locations, Resources { mount, archives, lease, servers })
+}
+
+/// What a mover opens before it goes to the background.
+struct Resources {
+    mount: Mount,
+    archives: Vec<ServedArchive>,
+    lease: Lease,
+    servers: Servers,
+}
+
+/// Starts the threads, announces the mover, and runs its main loop until it stops.
+fn serve(
+    options: &Options,
+    config: &Config,
+    locations: &Locations,
+    resources: Resources,
+) -> Result<(), Failure> {
+    let Resources { mount, archives, lease, servers } = resources;
     let archive_ids: Vec<u32> = locations.archives.iter().flat_map(|archive| archive.ids.clone()).collect();
     let archive_count = archive_ids.len();
-    let shim = shim_config(config, mount.fsname(), archive_ids);
+    let protocol_config = shim_config(config, mount.fsname(), archive_ids);
     let names: Vec<_> =
         archives.iter().flat_map(|served| served.archive.destinations()).map(|one| one.name()).collect();
-    let summary = format!("mover {} serves {} with {}", shim.client_id, shim.fsname, names.join(", "));
+    let summary = format!(
+        "mover {} serves {} with {}",
+        protocol_config.client_id,
+        protocol_config.fsname,
+        names.join(", ")
+    );
+
     let shared = Arc::new(Shared {
         mount,
         archives,
@@ -86,12 +111,14 @@ pub(crate) fn run(
         repaired_copies: 0.into(),
     });
 
-    let link = CoordinatorLink::new(Shim::new(shim), servers, shared.lease.clock);
+    // `Shim` is the state machine of the mover protocol, which this program shares with the preload library.
+    let link = CoordinatorLink::new(Shim::new(protocol_config), servers, shared.lease.clock);
     let main_loop = trash::start_threads(&shared)
         .and_then(|()| MainLoop::new(options, &shared, link))
         .map_err(|error| Failure::System(format!("cannot start the mover's threads: {error}")))?;
 
     tracing::info!(target: NOTICE, "{summary}");
+    // Like `lhsmtool_posix`, write the start and the end to the FIFO of `--event-fifo`.
     shared.events.registration("REGISTER", &shared.mount, archive_count);
     process::announce_ready(&summary);
     let result = main_loop.run();
@@ -100,7 +127,8 @@ pub(crate) fn run(
 }
 
 fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConfig {
-    let shim = config.shim(fsname.to_owned(), archive_ids, false);
+    let nonblocking = false;
+    let shim = config.shim(fsname.to_owned(), archive_ids, nonblocking);
     ShimConfig {
         max_archive: shim.max_archive.or(Some(DEFAULT_MAX_TRANSFERS)),
         max_restore: shim.max_restore.or(Some(DEFAULT_MAX_TRANSFERS)),

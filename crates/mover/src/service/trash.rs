@@ -17,28 +17,29 @@ const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Each destination gets its own thread, because any call to it can hang.
 pub(super) fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
     for (archive, served) in shared.archives.iter().enumerate() {
-        for index in 0..served.archive.destinations().len() {
+        for destination_index in 0..served.archive.destinations().len() {
             let shared = Arc::clone(shared);
             super::spawn("trash", move || {
-                empty_forever(&shared.archives[archive], index, shared.trash_period);
+                empty_forever(&shared.archives[archive], destination_index, shared.trash_period);
             })?;
         }
     }
     Ok(())
 }
 
-/// Deletes the copies that have been in the trash of destination `index` for `grace_period`, in repeated
-/// passes. Each pass first waits until the destination is available.
-fn empty_forever(served: &ServedArchive, index: usize, grace_period: Duration) {
+/// Deletes the copies that have been in the trash of destination `destination_index` for `grace_period`, in
+/// repeated passes. Each pass first waits until the destination is available.
+fn empty_forever(served: &ServedArchive, destination_index: usize, grace_period: Duration) {
     let archive = &served.archive;
-    let name = archive.destinations()[index].name();
+    let name = archive.destinations()[destination_index].name();
     let interval = (grace_period / PASSES_PER_GRACE_PERIOD).clamp(MIN_INTERVAL, MAX_INTERVAL);
     loop {
-        served.wait_until_available(index);
-        let (emptied, result) = archive.empty_trash(index, grace_period);
+        served.wait_until_available(destination_index);
+        let (emptied, result) = archive.empty_trash(destination_index, grace_period);
         if emptied.deleted > 0 {
             tracing::info!("deleted {} copies from the trash of {name}", emptied.deleted);
         }
+        // A late or repeated remove request had moved these copies to the trash.
         if emptied.reinstated > 0 {
             tracing::warn!(
                 "kept {} copies from the trash of {name}, because files need them",
@@ -48,7 +49,7 @@ fn empty_forever(served: &ServedArchive, index: usize, grace_period: Duration) {
 
         let delay = match result {
             Ok(()) => interval,
-            // The probes report an unavailable destination.
+            // The mover's periodic probe already reports an unavailable destination. Try again soon.
             Err(Error::Unavailable(_)) => MIN_INTERVAL,
             Err(error) => {
                 tracing::warn!("cannot empty the trash of {name}: {error}");

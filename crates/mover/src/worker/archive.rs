@@ -24,7 +24,7 @@ impl Worker<'_> {
             transfer::start_archive(self.mount, self.item).or_cannot("begin the request on the MDT")?;
         let was_archived = state.states & HS_ARCHIVED != 0;
         self.store(archive, &file, data_version, was_archived)?;
-        self.prepare_success()?;
+        self.check_may_report_success()?;
 
         // An open file cannot be released, and users release as soon as the MDT shows the file as archived.
         drop(file);

@@ -49,7 +49,7 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         if is_forgotten {
             return FailureReport::Forgotten;
         }
-        if error.is_loss() && mdt_reply == 0 {
+        if error.is_missing_or_damaged() && mdt_reply == 0 {
             return FailureReport::Withhold { status };
         }
     }

@@ -22,7 +22,7 @@ use coordinatool_mover_link::completion::{
 };
 use failure::{FailureContext, FailureReport};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
-use retry::{Available, NextStep};
+use retry::{AvailableDestinations, NextStep};
 
 use crate::attempt::{Attempt, StopReason, Transfer};
 use crate::availability::ServedArchive;
@@ -78,39 +78,41 @@ impl<'a> Worker<'a> {
     /// error has not been reported to the MDT yet.
     fn run_with_retries(&self) -> Result<MdtReply> {
         let ActionItem { action, fid, .. } = *self.item;
-        let mut first_failure = None;
+        let mut first_failure_at = None;
         loop {
             let error = match self.run_once() {
                 Ok(reply) => {
-                    self.archives().for_each(|served| served.delays.lock().record_success(fid));
+                    self.archives_of_request().for_each(|served| served.delays.lock().record_success(fid));
                     return Ok(reply);
                 }
                 Err(error) => error,
             };
 
             let now = self.shared.lease.clock.now().mono;
-            let failing_for = now.since(*first_failure.get_or_insert(now));
+            let failing_for = now.since(*first_failure_at.get_or_insert(now));
             let available = self.available_destinations();
             let next_step = retry::next_step(action, &error, failing_for, available);
 
-            // An unavailable destination has its own alert.
+            // Count the delay, for the alert about requests that keep failing. An unavailable destination has
+            // its own alert.
             if next_step != NextStep::Fail
-                && available == Available::All
-                && let Some(served) = self.archives().next()
+                && available == AvailableDestinations::All
+                && let Some(served) = self.archives_of_request().next()
             {
                 served.delays.lock().record_failure(now, fid, failing_for, error.to_string());
             }
 
             match next_step {
                 NextStep::RetryAfter(delay) => {
-                    if failing_for.is_zero() {
+                    let is_first_failure = failing_for.is_zero();
+                    if is_first_failure {
                         tracing::warn!("the {action} of {fid} is delayed: {error}");
                     }
                     self.attempt.control.sleep(delay)?;
                 }
-                NextStep::Return => {
-                    // With this reason, `fail` gives the request back to the coordinator and does not fail
-                    // it.
+                NextStep::ReturnToCoordinator => {
+                    // With this reason, the caller gives the request back to the HSM daemon, and reports
+                    // nothing to the MDT.
                     self.attempt.stop(StopReason::Returned);
                     return Err(error);
                 }
@@ -129,14 +131,15 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn available_destinations(&self) -> Available {
-        let availability: Vec<bool> = self.archives().flat_map(ServedArchive::availability).collect();
+    fn available_destinations(&self) -> AvailableDestinations {
+        let availability: Vec<bool> =
+            self.archives_of_request().flat_map(ServedArchive::availability).collect();
         if !availability.contains(&false) {
-            Available::All
+            AvailableDestinations::All
         } else if availability.contains(&true) {
-            Available::Some
+            AvailableDestinations::Some
         } else {
-            Available::None
+            AvailableDestinations::None
         }
     }
 
@@ -157,13 +160,13 @@ impl<'a> Worker<'a> {
     }
 
     /// Returns the request's archive, or all archives for id 0, which the MDT uses for deleted files.
-    fn archives(&self) -> impl Iterator<Item = &'a ServedArchive> {
+    fn archives_of_request(&self) -> impl Iterator<Item = &'a ServedArchive> {
         let id = self.item.archive_id;
         self.shared.archives.iter().filter(move |served| id == 0 || served.location.serves(id))
     }
 
     fn own_archive(&self) -> Result<&'a Archive> {
-        let served = self.archives().find(|served| served.location.serves(self.item.archive_id));
+        let served = self.archives_of_request().find(|served| served.location.serves(self.item.archive_id));
         served.map(|served| &served.archive).ok_or_else(|| Error::Other {
             errno: libc::EINVAL,
             message: format!("archive {} has no destination", self.item.archive_id),
@@ -191,7 +194,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Like [`Self::check_assigned`], and also fails if the request has ended on the MDT.
-    fn check_active(&self) -> Result<()> {
+    fn confirm_request_with_mdt(&self) -> Result<()> {
         self.attempt.control.check()?;
 
         let reply = self.query_mdt();
@@ -215,7 +218,7 @@ impl<'a> Worker<'a> {
 
     /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the
     /// work is done and the MDT accepts only one completion.
-    fn prepare_success(&self) -> Result<()> {
+    fn check_may_report_success(&self) -> Result<()> {
         *self.attempt.reported_bytes.lock() = None;
         self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }

@@ -11,37 +11,41 @@ use lustreapi_sys::abi::HS_ARCHIVED;
 use super::{MdtReply, Worker};
 use crate::event_fifo::RequestStep;
 
+/// The errno with which a request succeeds.
+const SUCCESS: i32 = 0;
+
 impl Worker<'_> {
-    /// Moves the file's copies to the trash, in all archives if the request has archive id 0, and reports the
-    /// success to the MDT. Fails if the file is released, or if no copy exists. A file that still exists and
-    /// is archived first gets the flag `lost`, so that it cannot be released any more.
+    /// Moves the file's copies to the trash, in all archives if the request names none (id 0), and reports
+    /// the success to the MDT. Fails if the file is released, or if no copy exists. A file that still exists
+    /// and is archived first gets the flag `lost`, so that it cannot be released any more.
     pub(super) fn remove(&self) -> Result<MdtReply> {
-        // Lustre cannot release the file while it is open.
+        // Keep the file open until the end, because Lustre cannot release an open file. Usually it is already
+        // deleted.
         let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
         };
 
-        self.check_active()?;
+        self.confirm_request_with_mdt()?;
         if let Some(file) = &file {
-            self.forbid_release(file)?;
+            self.prevent_release_or_fail(file)?;
         }
 
         // From here on a cancel is too late, and the MDT gets the real result.
         self.shared.events.request(self.attempt, RequestStep::Start);
-        let mut found = false;
-        for served in self.archives() {
-            found |= served.archive.remove(self.item.fid)?;
+        let mut had_copy = false;
+        for served in self.archives_of_request() {
+            had_copy |= served.archive.remove(self.item.fid)?;
         }
-        if !found {
+        if !had_copy {
             // The coordinator then tries the movers with other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
 
-        self.prepare_success()?;
-        let reply = transfer::end(self.mount, self.item, 0);
+        self.check_may_report_success()?;
+        let reply = transfer::end(self.mount, self.item, SUCCESS);
 
-        for served in self.archives() {
+        for served in self.archives_of_request() {
             self.empty_trash_if_immediate(&served.archive);
         }
         Ok(reply)
@@ -57,7 +61,7 @@ impl Worker<'_> {
     }
 
     /// Ensures that the file is not released, and stays so if this process dies after it has removed a copy.
-    fn forbid_release(&self, file: &File) -> Result<()> {
+    fn prevent_release_or_fail(&self, file: &File) -> Result<()> {
         let state = attributes::state(file).or_cannot("read the HSM state")?;
         if state.is_released() {
             return Err(is_only_data());

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinatool_archive::reference::References;
-use coordinatool_archive::{Error, Expected, Metadata, Restored, Result};
+use coordinatool_archive::{Error, Expected, Metadata, RestoreSources, Restored, Result};
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::transfer::{self, Volatile};
 
@@ -19,7 +19,7 @@ impl Worker<'_> {
         let started_at = self.shared.lease.clock.now().mono;
         let volatile = self.fill_volatile().inspect_err(|error| self.count_damage(error))?;
         volatile.finish().or_cannot("sync the restored data")?;
-        self.prepare_success()?;
+        self.check_may_report_success()?;
 
         // A restarted MDT may have given the cookie to the restore of another file, which would get this
         // data. A progress report binds that restore to our file's FID, so that the MDT rejects the
@@ -37,48 +37,30 @@ impl Worker<'_> {
     /// destination. A failure of either is only logged.
     fn fill_volatile(&self) -> Result<Volatile> {
         let fid = self.item.fid;
-        self.check_active()?;
+        self.confirm_request_with_mdt()?;
         let released = self.open_file()?;
 
+        // The file's reference is an xattr that names the archived version. Only that version may be
+        // restored.
         let references = References::read(&released, fid)?;
-        let mut metadata = Metadata {
-            attributes: file_properties::cached_attributes(&released)?,
-            path: self.mount.path_of(fid).ok(),
-            was_archived: true,
-            stamp: file_properties::stamp(&released, fid)?,
-            reference: references.current(),
-            ..Metadata::default()
-        };
-        let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
-        let expected = Expected {
-            // An empty file can be a placeholder for `--rebind` (test 14 of Lustre's sanity-hsm.sh).
-            size: file_properties::size_of_copy(&released, has_reference)?.filter(|size| *size > 0),
-            mtime: Some(metadata.attributes.mtime),
-            stamp: metadata.stamp,
-            reference: metadata.reference,
-        };
-
-        let located = self.own_archive()?.locate(fid, &expected)?;
-        metadata.layout = match located.layout() {
-            Err(error) if !matches!(error, Error::Unavailable(_)) => {
-                tracing::warn!("restoring {fid} with the default layout: {error}");
-                None
-            }
-            layout => layout?,
-        };
+        let mut metadata = self.read_metadata(&released, &references)?;
+        let expected = expected_copy(&released, &metadata)?;
+        let sources = self.own_archive()?.find_restore_sources(fid, &expected)?;
+        metadata.layout = self.stored_layout(&sources)?;
 
         let volatile = self.create_volatile(&released, &metadata)?;
-        self.begin_transfer(&metadata, 1);
-        let restored = located.restore(volatile.file(), &self.attempt.control)?;
+        let copy_passes = 1;
+        self.begin_transfer(&metadata, copy_passes);
+        let restored = sources.restore(volatile.file(), &self.attempt.control)?;
 
-        // The data is right in any case, so a failure only leaves the next restore with less evidence.
+        // The data is right in any case. Without the new reference, the next restore only has less to check.
         if let Some(version) = restored.new_reference(&metadata)
             && let Err(error) = references.replace(&released, fid, version)
         {
             tracing::warn!("restored {fid}, but {error}");
         }
 
-        if let Some(fault) = restored.fault() {
+        if let Some(fault) = restored.fault_of_other_copy() {
             self.count_damage(fault);
             tracing::warn!("restored {fid} from {}, but {fault}", restored.copy.location);
         }
@@ -88,6 +70,30 @@ impl Worker<'_> {
             tracing::error!("cannot repair the other copy of {fid}: {error}");
         }
         Ok(volatile)
+    }
+
+    fn read_metadata(&self, released: &File, references: &References) -> Result<Metadata> {
+        let fid = self.item.fid;
+        Ok(Metadata {
+            attributes: file_properties::cached_attributes(released)?,
+            path: self.mount.path_of(fid).ok(),
+            was_archived: true,
+            stamp: file_properties::stamp(released, fid)?,
+            reference: references.current(),
+            ..Metadata::default()
+        })
+    }
+
+    /// Returns the layout that the file had when it was archived. The data matters more, so an unreadable
+    /// layout fails the restore only if a retry can help.
+    fn stored_layout(&self, sources: &RestoreSources<'_>) -> Result<Option<Vec<u8>>> {
+        match sources.layout() {
+            Err(error) if !matches!(error, Error::Unavailable(_)) => {
+                tracing::warn!("restoring {} with the default layout: {error}", self.item.fid);
+                Ok(None)
+            }
+            result => result,
+        }
     }
 
     fn create_volatile(&self, released: &File, metadata: &Metadata) -> Result<Volatile> {
@@ -117,7 +123,12 @@ impl Worker<'_> {
         if self.shared.copies_xattrs {
             metadata.xattrs = file_properties::xattrs(released)?;
         }
-        restored.repair(volatile.file(), &metadata, &|| self.check_active(), &self.attempt.control)?;
+        restored.repair(
+            volatile.file(),
+            &metadata,
+            &|| self.confirm_request_with_mdt(),
+            &self.attempt.control,
+        )?;
         self.shared.repaired_copies.fetch_add(1, Ordering::Relaxed);
         tracing::warn!("repaired the other copy of {}", self.item.fid);
         Ok(())
@@ -128,4 +139,17 @@ impl Worker<'_> {
             self.shared.checksum_failures.fetch_add(1, Ordering::Relaxed);
         }
     }
+}
+
+/// Returns the properties that the copy of a released file must have.
+fn expected_copy(released: &File, metadata: &Metadata) -> Result<Expected> {
+    let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
+    Ok(Expected {
+        // An empty file can be a placeholder for `--rebind`, whose copy may have any size (test 14 of
+        // Lustre's sanity-hsm.sh).
+        size: file_properties::size_of_copy(released, has_reference)?.filter(|size| *size > 0),
+        mtime: Some(metadata.attributes.mtime),
+        stamp: metadata.stamp,
+        reference: metadata.reference,
+    })
 }

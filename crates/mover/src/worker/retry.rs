@@ -16,7 +16,7 @@ const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::EST
 
 /// How many of a request's destinations are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Available {
+pub(super) enum AvailableDestinations {
     All,
     Some,
     None,
@@ -26,7 +26,7 @@ pub(super) enum Available {
 pub(super) enum NextStep {
     RetryAfter(Duration),
     /// The coordinator queues the request again, and the MDT learns nothing.
-    Return,
+    ReturnToCoordinator,
     Fail,
 }
 
@@ -38,11 +38,12 @@ pub(super) fn next_step(
     action: Action,
     error: &Error,
     failing_for: Duration,
-    available: Available,
+    available: AvailableDestinations,
 ) -> NextStep {
     let is_temporary = match error {
         Error::Unavailable(_) => true,
-        // The coordinator resubmits other requests, but a failed restore has already failed a user's read.
+        // The coordinator resubmits a failed archive or remove. A failed restore fails a user's read, so it
+        // is retried here.
         Error::Lustre { errno, .. } => action == Action::Restore && TEMPORARY_LUSTRE_ERRNOS.contains(errno),
         // The permissions of an archive can be wrong for a moment, for example while its keys are replaced.
         Error::Other { errno, .. } => action == Action::Restore && *errno == libc::EACCES,
@@ -54,12 +55,16 @@ pub(super) fn next_step(
 
     match (action, available) {
         // The mover has stopped requesting work for this archive, so the request does not come straight back.
-        (_, Available::None) => NextStep::Return,
-        // Only a failure makes the coordinator pause this mover's archives while its restores continue. The
+        (_, AvailableDestinations::None) => NextStep::ReturnToCoordinator,
+        // An archive needs both destinations, and one is down. It fails, and is not returned, because only
+        // failures make the coordinator stop sending archives to this mover while its restores continue. The
         // coordinator resubmits the request.
-        (Action::Archive, Available::Some) if failing_for >= CONFIRMATION_PERIOD => NextStep::Fail,
+        (Action::Archive, AvailableDestinations::Some) if failing_for >= CONFIRMATION_PERIOD => {
+            NextStep::Fail
+        }
         (Action::Archive, _) if failing_for >= RETRY_PERIOD => NextStep::Fail,
-        _ if failing_for >= RETRY_PERIOD => NextStep::Return,
+        // The fault may be local to this host, so another mover gets a chance.
+        _ if failing_for >= RETRY_PERIOD => NextStep::ReturnToCoordinator,
         // Waiting as long as the request has been failing doubles the delay each time.
         _ => NextStep::RetryAfter(failing_for.clamp(MIN_DELAY, MAX_DELAY)),
     }
@@ -70,7 +75,7 @@ mod tests {
     use super::*;
 
     /// Returns the number of retries of a request that always fails, and its end.
-    fn outcome(action: Action, error: &Error, available: Available) -> (usize, NextStep) {
+    fn outcome(action: Action, error: &Error, available: AvailableDestinations) -> (usize, NextStep) {
         let mut failing_for = Duration::ZERO;
         let mut retries = 0;
         loop {
@@ -88,25 +93,37 @@ mod tests {
         let evicted = &Error::Lustre { errno: libc::ESHUTDOWN, message: String::new() };
         let denied = &Error::Other { errno: libc::EACCES, message: String::new() };
         for error in [unavailable, evicted, denied] {
-            assert_eq!(outcome(Action::Restore, error, Available::All), (11, NextStep::Return));
-            assert_eq!(outcome(Action::Restore, error, Available::Some), (11, NextStep::Return));
-            assert_eq!(outcome(Action::Restore, error, Available::None), (0, NextStep::Return));
+            assert_eq!(
+                outcome(Action::Restore, error, AvailableDestinations::All),
+                (11, NextStep::ReturnToCoordinator)
+            );
+            assert_eq!(
+                outcome(Action::Restore, error, AvailableDestinations::Some),
+                (11, NextStep::ReturnToCoordinator)
+            );
+            assert_eq!(
+                outcome(Action::Restore, error, AvailableDestinations::None),
+                (0, NextStep::ReturnToCoordinator)
+            );
         }
     }
 
     #[test]
     fn an_archive_soon_makes_way_for_movers_that_have_both_destinations() {
         let unavailable = &Error::Unavailable(String::new());
-        assert_eq!(outcome(Action::Archive, unavailable, Available::All), (11, NextStep::Fail));
-        assert_eq!(outcome(Action::Archive, unavailable, Available::Some), (5, NextStep::Fail));
-        assert_eq!(outcome(Action::Archive, unavailable, Available::None), (0, NextStep::Return));
+        assert_eq!(outcome(Action::Archive, unavailable, AvailableDestinations::All), (11, NextStep::Fail));
+        assert_eq!(outcome(Action::Archive, unavailable, AvailableDestinations::Some), (5, NextStep::Fail));
+        assert_eq!(
+            outcome(Action::Archive, unavailable, AvailableDestinations::None),
+            (0, NextStep::ReturnToCoordinator)
+        );
     }
 
     #[test]
     fn a_permanent_error_is_not_retried() {
         let quota = Error::Lustre { errno: libc::EDQUOT, message: String::new() };
         for error in [Error::Missing(String::new()), Error::Cancelled, quota] {
-            assert_eq!(outcome(Action::Restore, &error, Available::All), (0, NextStep::Fail));
+            assert_eq!(outcome(Action::Restore, &error, AvailableDestinations::All), (0, NextStep::Fail));
         }
     }
 }

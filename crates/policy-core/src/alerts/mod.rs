@@ -110,7 +110,12 @@ impl StartTimes {
 pub fn find(status: &Status) -> Vec<StatusAlert> {
     let mut alerts: Vec<_> = status.engine.problems.iter().filter_map(engine_alert).collect();
     if let Some(index) = &status.index {
-        alerts.extend(status.changelogs.iter().filter_map(|log| changelog_alert(log, &status.engine, index)));
+        alerts.extend(
+            status
+                .changelogs
+                .iter()
+                .filter_map(|changelog| changelog_alert(changelog, &status.engine, index)),
+        );
         alerts.extend(index_behind(index, &status.changelogs));
         alerts.extend(unreadable(index));
     }
@@ -195,7 +200,7 @@ fn incomplete_mask(fault: &ChangelogFault) -> Option<PolicyAlert> {
 }
 
 /// Returns the result of the last probe if it found no record at all.
-fn silent_probe<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a ChangelogFault> {
+fn probe_without_records<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a ChangelogFault> {
     engine.problems.iter().find_map(|problem| match problem {
         Problem::ChangelogFault(fault) if fault.mdt == mdt && fault.missing == MissingRecords::All => {
             Some(fault)
@@ -205,47 +210,52 @@ fn silent_probe<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a Changelog
 }
 
 /// Returns only the most urgent alert, because a lost user also causes a gap and silence.
-fn changelog_alert(log: &ChangelogStatus, engine: &EngineStatus, index: &IndexStatus) -> Option<PolicyAlert> {
-    let mdt = &engine.mdt_name(log.mdt);
-    let user = &log.user;
-    let list_users = Some(SuggestedAction::ListChangelogUsers { mdt: mdt.clone() });
+fn changelog_alert(
+    changelog: &ChangelogStatus,
+    engine: &EngineStatus,
+    index: &IndexStatus,
+) -> Option<PolicyAlert> {
+    let mdt = &engine.mdt_name(changelog.mdt);
+    let user = &changelog.user;
+    let list_changelog_users = Some(SuggestedAction::ListChangelogUsers { mdt: mdt.clone() });
 
-    if log.user_lost {
+    if changelog.user_lost {
         let text = format!(
             "{mdt} has dropped the changelog user {user}, or its changelog was cleared by hand, so no copies \
              are removed; {}",
             changelog_user_advice(mdt, user)
         );
-        return Some(AlertKind::ChangelogUserLost.critical(mdt, text, list_users));
+        return Some(AlertKind::ChangelogUserLost.critical(mdt, text, list_changelog_users));
     }
 
-    if log.lag_seconds > MAX_READER_LAG.as_secs() {
+    if changelog.lag_seconds > MAX_READER_LAG.as_secs() {
         let text = format!(
             "the changelog of {mdt} was last read to its end {} ago, and unread records fill the MDT; check \
              the MDT (`lfs check mdts`) and the storage of the index",
-            seconds(log.lag_seconds)
+            seconds(changelog.lag_seconds)
         );
         return Some(AlertKind::ChangelogStalled.critical(mdt, text, Some(SuggestedAction::CheckMdts)));
     }
 
-    if let Some(fault) = silent_probe(engine, mdt) {
-        return Some(AlertKind::ChangelogSilent.critical(mdt, fault.to_string(), list_users));
+    // The engine tests each changelog by changing a file and looking for the records.
+    if let Some(fault) = probe_without_records(engine, mdt) {
+        return Some(AlertKind::ChangelogSilent.critical(mdt, fault.to_string(), list_changelog_users));
     }
 
-    if let Some(gap) = &log.gap {
+    if let Some(gap) = &changelog.gap {
         let text = format!(
             "changelog records of {mdt} may be missing: {}; no copies are removed until the automatic scan \
              has finished; check that no other program uses {user}",
             gap.cause
         );
-        return Some(AlertKind::ChangelogGap.warning(mdt, text, list_users));
+        return Some(AlertKind::ChangelogGap.warning(mdt, text, list_changelog_users));
     }
 
-    // Without a failed probe, the MDT may just be idle, so this is only a warning.
-    if log.last_record.is_none() && index.uptime_seconds > MAX_SILENCE.as_secs() {
+    // Without a failed test, the MDT may just be idle, so this is only a warning.
+    if changelog.last_record.is_none() && index.uptime_seconds > MAX_SILENCE.as_secs() {
         let advice = changelog_user_advice(mdt, user);
         let text = format!("{mdt} has never delivered a changelog record; {advice}");
-        return Some(AlertKind::ChangelogSilent.warning(mdt, text, list_users));
+        return Some(AlertKind::ChangelogSilent.warning(mdt, text, list_changelog_users));
     }
     None
 }
@@ -259,7 +269,7 @@ fn changelog_user_advice(mdt: &str, user: &str) -> String {
 
 fn index_behind(index: &IndexStatus, changelogs: &[ChangelogStatus]) -> Option<PolicyAlert> {
     // A stalled reader has its own alert.
-    let reader_lag = changelogs.iter().map(|log| log.lag_seconds).max().unwrap_or(0);
+    let reader_lag = changelogs.iter().map(|changelog| changelog.lag_seconds).max().unwrap_or(0);
     if index.backlog == 0 || index.lag_seconds.saturating_sub(reader_lag) <= MAX_INDEX_LAG.as_secs() {
         return None;
     }

@@ -25,6 +25,7 @@ where
     let mut last_star = None;
     loop {
         match pattern {
+            // A final star matches all remaining items.
             [Element::Star] => return true,
             // A star first matches nothing.
             [Element::Star, rest @ ..] => {
@@ -250,6 +251,7 @@ fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, ParseError
     if text.is_empty() {
         return Err(invalid(text, PatternError::EmptyPath));
     }
+    // No shell expands the policy file, so such a pattern would silently match nothing.
     if text.starts_with(['~', '$']) {
         return Err(invalid(text, PatternError::ShellExpansion));
     }
@@ -258,7 +260,7 @@ fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, ParseError
         let Some(relative) = Path::new(text).strip_prefix(mount).ok().and_then(Path::to_str) else {
             return Err(ParseError::OutsideMount { path: text.to_owned(), mount: mount.to_owned() });
         };
-        // With `./`, the rest can be empty or start with `~`.
+        // The prefix `./` gets past the two checks above: the rest may be empty, or start with `~` or `$`.
         return parse_path(&format!("./{relative}"), mount);
     }
 

@@ -55,7 +55,7 @@ impl<'a> Parser<'a> {
         self.tokens.split_off_first().copied().unwrap_or(Token::End)
     }
 
-    fn accept(&mut self, token: Token<'_>) -> bool {
+    fn consume_if(&mut self, token: Token<'_>) -> bool {
         let found = self.tokens.first() == Some(&token);
         if found {
             self.next();
@@ -69,7 +69,7 @@ impl<'a> Parser<'a> {
         item: impl Fn(&mut Self) -> Result<Condition>,
     ) -> Result<Vec<Condition>> {
         let mut items = vec![item(self)?];
-        while self.accept(separator) {
+        while self.consume_if(separator) {
             items.push(item(self)?);
         }
         Ok(items)
@@ -103,13 +103,13 @@ impl<'a> Parser<'a> {
 
     fn operand(&mut self) -> Result<Condition> {
         let mut negated = false;
-        while self.accept(Token::Word("not")) {
+        while self.consume_if(Token::Word("not")) {
             negated = !negated;
         }
         let operand = match self.next() {
             Token::Word("true") => Condition::Constant(true),
             Token::Word("false") => Condition::Constant(false),
-            Token::Word(name) => self.comparison(name)?,
+            Token::Word(name) => self.parse_comparison(name)?,
             Token::Symbol("(") => self.enclosed(")", Self::condition)?,
             found => return Err(unexpected(found, Expected::Comparison)),
         };
@@ -117,21 +117,25 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses the operator and the values that follow the attribute `name`.
-    fn comparison(&mut self, name: &str) -> Result<Condition> {
+    fn parse_comparison(&mut self, name: &str) -> Result<Condition> {
         let attribute = attribute(name)?;
-        let negated = self.accept(Token::Word("not"));
+        let negated = self.consume_if(Token::Word("not"));
 
         let condition = match self.next() {
             Token::Word("in") => self
-                .list(|parser| parser.compare_with_value(name, attribute, Comparison::Equal))?
+                .optional_list(|parser| parser.compare_with_value(name, attribute, Comparison::Equal))?
                 .ok_or_else(|| ParseError::MissingList { attribute: name.to_owned() })?,
-            Token::Word("under") if attribute == Attribute::Path => match self.list(Self::directory)? {
-                Some(directories) => directories,
-                None => self.directory()?,
-            },
-            // `not` can stand only before the two operators above.
+            // `under` takes one directory or a list.
+            Token::Word("under") if attribute == Attribute::Path => {
+                match self.optional_list(Self::directory)? {
+                    Some(directories) => directories,
+                    None => self.directory()?,
+                }
+            }
+            // `not in` and `not under` are valid, but `not` before a symbol is not.
             Token::Symbol("!=") if !negated => {
-                !self.compare_with_value(name, attribute, Comparison::Equal)?
+                let equality = self.compare_with_value(name, attribute, Comparison::Equal)?;
+                !equality
             }
             Token::Symbol(symbol @ ("==" | "<" | "<=" | ">" | ">=")) if !negated => {
                 self.compare_with_value(name, attribute, COMPARISONS.parse(symbol)?)?
@@ -161,10 +165,11 @@ impl<'a> Parser<'a> {
         predicate(name, attribute, comparison, value, self.context).map(Condition::Leaf)
     }
 
-    /// Returns `None` if no list starts here.
-    fn list(&mut self, item: impl Fn(&mut Self) -> Result<Condition>) -> Result<Option<Condition>> {
+    /// Parses a list, and returns the condition that any of its items matches. Returns `None` if no list
+    /// starts here.
+    fn optional_list(&mut self, item: impl Fn(&mut Self) -> Result<Condition>) -> Result<Option<Condition>> {
         for (opening, closing) in [("(", ")"), ("[", "]")] {
-            if self.accept(Token::Symbol(opening)) {
+            if self.consume_if(Token::Symbol(opening)) {
                 let items = self.enclosed(closing, |parser| parser.separated(Token::Symbol(","), item))?;
                 return Ok(Some(Condition::any(items)));
             }

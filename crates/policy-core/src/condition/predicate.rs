@@ -130,10 +130,11 @@ impl Predicate {
     /// the pool or the OST is true if any pool or OST of any mirror matches.
     pub(super) fn holds(&self, view: &FileView<'_>, now: Timestamp) -> Option<bool> {
         // The record of a deleted file can have attributes that were outdated at the deletion.
-        if !self.is_known_at(view.accuracy) {
+        if !self.is_attribute_reliable(view.accuracy) {
             return None;
         }
 
+        // Each `?` below stands for an attribute that is unknown.
         let file = view.attributes;
         let mirrors = || file.layout.as_ref().map(|layout| layout.mirrors.iter());
         Some(match self {
@@ -143,10 +144,12 @@ impl Predicate {
             Self::Pool(glob) => {
                 mirrors()?.flat_map(|mirror| &mirror.pools).any(|pool| glob.matches(pool.as_bytes()))
             }
-            Self::Xattr { name, value } => {
-                view.xattrs?.iter().any(|(found, bytes)| found == name && value.matches(until_nul(bytes)))
-            }
+            Self::Xattr { name, value } => view
+                .xattrs?
+                .iter()
+                .any(|(found, bytes)| found == name && value.matches(without_terminator(bytes))),
             Self::Type(file_type) => file.file_type == *file_type,
+            // Only regular files have an HSM state. The others must not count as `new`.
             Self::State(state) => file.file_type == FileType::File && file.hsm.state() == *state,
             Self::Flag(flag) => file.hsm.has(*flag),
             Self::Ost(comparison, index) => {
@@ -157,7 +160,7 @@ impl Predicate {
         })
     }
 
-    fn is_known_at(&self, accuracy: Accuracy) -> bool {
+    fn is_attribute_reliable(&self, accuracy: Accuracy) -> bool {
         match self {
             Self::Path(_) | Self::Name(_) | Self::NameIgnoringCase(_) => true,
             Self::Number(Quantity::Group, ..) => accuracy < Accuracy::AccessChanged,
@@ -178,7 +181,7 @@ impl Predicate {
 }
 
 /// C programs often store a string with its terminator.
-fn until_nul(bytes: &[u8]) -> &[u8] {
+fn without_terminator(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or(bytes)
 }
 

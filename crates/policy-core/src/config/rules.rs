@@ -121,7 +121,7 @@ fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -
     let kind = kind.parse(|text| KINDS.parse(text))?;
     check_keys(rule, kind);
     let limits = limits(rule, kind);
-    let action = action(rule, kind)?;
+    let action = read_action(rule, kind)?;
 
     let every = every.unwrap_or(match kind {
         _ if action.watermark().is_some() => MINUTE,
@@ -152,7 +152,8 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
 /// Reads the keys that belong to the rule's kind of action. Each invalid value is recorded as an error of the
 /// file. The result is `None` only if `grace` or `pool` is missing or invalid, so `Some` does not mean that
 /// the rule is valid.
-fn action(rule: Field<'_>, kind: Kind) -> Option<Action> {
+fn read_action(rule: Field<'_>, kind: Kind) -> Option<Action> {
+    // `quiet` is the time for which a file must have been unchanged.
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
     let quiet = rule.optional("quiet", parse_duration).unwrap_or(default_quiet);
     let watermark = rule.get("watermark").and_then(watermark);

@@ -60,29 +60,23 @@ pub(super) enum Rules<'a> {
 ///
 /// An invalid value is replaced by a default, so that further errors are found. The result must therefore not
 /// be used if there are errors. With `Rules::Skip`, `rules` and `exclude` are not read.
-pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Config> {
+pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Option<Config> {
     let file = Field::root(root, errors).mapping(KEYS)?;
     let mount = file.required("mount", "the mount point of the Lustre client");
     let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
 
-    let mut policy = Policy {
-        exclude: Condition::Constant(false),
-        rules: Vec::new(),
-        migrate_hsm_allowed: file
-            .optional("migrate_hsm_allowed", parse_switch)
-            .map_or(MdtSetting::Unknown, MdtSetting::from),
-    };
-    let default_keep_deleted = match wanted {
-        Rules::Read(accounts) => {
-            rules::read(file, &Context { mount: &mount, accounts }, &mut policy);
-            longest_grace(&policy).max(30 * DAY)
-        }
+    // Undelete needs the record of a deleted file for at least as long as its copy is kept.
+    let policy = read_policy(file, &mount, rule_reading);
+    let default_keep_deleted = match rule_reading {
+        Rules::Read(_) => longest_grace(&policy).max(30 * DAY),
         // The grace periods are unknown, and any record may still be needed.
         Rules::Skip => Duration::MAX,
     };
 
+    // Without a changelog, only a scan finds new files.
     let changelog_user = changelog_user(file).unwrap_or(ChangelogUser::None);
     let default_scan_interval = if changelog_user == ChangelogUser::None { DAY } else { 30 * DAY };
+
     let api_listen = file.optional("api_listen", parse_listen_address).flatten();
     let hsm_daemon = file.get("hsm_daemon").and_then(hsm_daemon);
     let needs_tls = api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)));
@@ -117,6 +111,20 @@ pub(super) fn read(root: &Node, wanted: Rules<'_>, errors: &Errors) -> Option<Co
         hsm_daemon,
         policy,
     })
+}
+
+fn read_policy(file: Field<'_>, mount: &std::path::Path, rule_reading: Rules<'_>) -> Policy {
+    let migrate_hsm_allowed = file.optional("migrate_hsm_allowed", parse_switch);
+    let mut policy = Policy {
+        exclude: Condition::Constant(false),
+        rules: Vec::new(),
+        migrate_hsm_allowed: migrate_hsm_allowed.map_or(MdtSetting::Unknown, MdtSetting::from),
+    };
+
+    if let Rules::Read(accounts) = rule_reading {
+        rules::read(file, &Context { mount, accounts }, &mut policy);
+    }
+    policy
 }
 
 pub(super) fn longest_grace(policy: &Policy) -> Duration {

@@ -20,13 +20,13 @@ pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (key, node) in root.entries().unwrap_or_default() {
         let key_name = &key.text;
-        for message in of_setting(config, key_name).into_iter().chain(ambiguous_age(key_name, node)) {
+        for message in setting_warning(config, key_name).into_iter().chain(ambiguous_age(key_name, node)) {
             warnings.push(Problem::new(key.place.line, &format!("{key_name}: {message}")));
         }
 
         if key_name == "rules" {
             for (rule, node) in config.policy.rules.iter().zip(node.items().unwrap_or_default()) {
-                for message in of_rule(config, rule).into_iter().chain(ambiguous_ages(rule, node)) {
+                for message in rule_warnings(config, rule).into_iter().chain(ambiguous_ages(rule, node)) {
                     warnings.push(Problem::new(node.place.line, &format!("rule `{}`: {message}", rule.name)));
                 }
             }
@@ -55,7 +55,7 @@ fn ambiguous_ages(rule: &Rule, node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn of_setting(config: &Config, key: &str) -> Option<String> {
+fn setting_warning(config: &Config, key: &str) -> Option<String> {
     let message = match key {
         "exclude" => return shallow_path(&config.policy.exclude, true),
         "scan_interval" if config.scan_interval.is_none() && config.changelog_user == ChangelogUser::None => {
@@ -70,7 +70,7 @@ fn of_setting(config: &Config, key: &str) -> Option<String> {
     Some(message.to_owned())
 }
 
-fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
+fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
     let policy = &config.policy;
     let mut messages = Vec::from_iter(shallow_path(&rule.unless, true));
     messages.extend(shallow_path(&rule.when, false));
@@ -88,7 +88,7 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
             messages
                 .push("only archived files can be released, but the policy has no archive rule".to_owned());
         }
-        Action::Remove { grace } => messages.extend(of_remove_rule(config, rule, grace)),
+        Action::Remove { grace } => messages.extend(remove_rule_warnings(config, rule, grace)),
         _ => {}
     }
     messages
@@ -97,11 +97,11 @@ fn of_rule(config: &Config, rule: &Rule) -> Vec<String> {
 /// Returns warnings about a very short grace period, and about cases in which a remove rule can never act.
 /// Such a rule acts only on certain knowledge, and less is known about a deleted file than about a living
 /// one.
-fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
+fn remove_rule_warnings(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
     let policy = &config.policy;
-    let is_scan_only = config.changelog_user == ChangelogUser::None;
+    let has_no_changelog = config.changelog_user == ChangelogUser::None;
     let mut messages = Vec::new();
-    if is_scan_only && policy.migrate_hsm_allowed != MdtSetting::Off {
+    if has_no_changelog && policy.migrate_hsm_allowed != MdtSetting::Off {
         messages.push(
             "it never acts, because only a changelog tells a deletion from a move to another MDT; set \
              `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such moves"
@@ -113,13 +113,14 @@ fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> 
     let rules = policy.rules_ahead_of(rule).chain([rule]);
     let conditions: Vec<_> =
         rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
-    if is_scan_only && conditions.iter().copied().any(tests_name) {
+    if has_no_changelog && conditions.iter().copied().any(tests_path_or_name) {
         messages.push(
             "it never acts where the result depends on a path or name, because only a changelog shows where \
              a file was when it was deleted; set `changelog_user`, or test the owner or project instead"
                 .to_owned(),
         );
     }
+
     if let Some(name) = conditions.into_iter().flat_map(Condition::xattrs).next() {
         messages.push(format!(
             "it never acts where the result depends on `xattr.{name}`, because rules cannot test the \
@@ -133,7 +134,7 @@ fn of_remove_rule(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> 
     messages
 }
 
-fn tests_name(condition: &Condition) -> bool {
+fn tests_path_or_name(condition: &Condition) -> bool {
     let mut leaves = condition.leaves().into_iter();
     leaves
         .any(|leaf| matches!(leaf, Predicate::Path(_) | Predicate::Name(_) | Predicate::NameIgnoringCase(_)))

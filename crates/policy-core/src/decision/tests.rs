@@ -1,6 +1,6 @@
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
-use super::Verdict::{Due, No, NotBefore, Unknown};
+use super::Verdict::{Eligible, Ineligible, NotBefore, Unknown};
 use super::*;
 use crate::Fid;
 use crate::config::{self, NoAccounts};
@@ -46,42 +46,47 @@ fn old_file(flags: u32) -> Attributes {
 fn living_files_get_these_verdicts() {
     let just_changed = || Attributes { ctime: NOW, ..old_file(0) };
     let cases: [(&str, Attributes, &[&str], Verdict); 19] = [
-        ("disk", old_file(0), &["a"], Due),
-        ("disk", old_file(ARCHIVED), &["a"], No(Reason::HasCopy)),
-        ("disk", old_file(ARCHIVED | HS_DIRTY), &["a"], Due),
-        ("disk", old_file(ARCHIVED | HS_LOST), &["a"], Due),
-        ("disk", old_file(ARCHIVED | HS_LOST | HS_RELEASED), &["a"], No(Reason::Released)),
-        ("disk", old_file(HS_NOARCHIVE), &["a"], No(Reason::NoArchive)),
+        ("disk", old_file(0), &["a"], Eligible),
+        ("disk", old_file(ARCHIVED), &["a"], Ineligible(Reason::HasCopy)),
+        ("disk", old_file(ARCHIVED | HS_DIRTY), &["a"], Eligible),
+        ("disk", old_file(ARCHIVED | HS_LOST), &["a"], Eligible),
+        ("disk", old_file(ARCHIVED | HS_LOST | HS_RELEASED), &["a"], Ineligible(Reason::Released)),
+        ("disk", old_file(HS_NOARCHIVE), &["a"], Ineligible(Reason::NoArchive)),
         ("disk", just_changed(), &["a"], NotBefore(Timestamp(NOW.0 + 100))),
         ("disk", just_changed(), &["mirrored/a"], NotBefore(Timestamp(NOW.0 + 3700))),
-        ("disk", Attributes { project: Some(7), ..old_file(0) }, &["a"], No(Reason::EarlierRule)),
+        ("disk", Attributes { project: Some(7), ..old_file(0) }, &["a"], Ineligible(Reason::EarlierRule)),
         ("disk", Attributes { project: None, ..old_file(0) }, &["a"], Unknown),
-        ("disk", old_file(0), &["scratch/a", "a"], Due),
-        ("disk", old_file(0), &["d/.coordinatool-undelete.1"], No(Reason::Undeleting)),
-        ("cold", old_file(ARCHIVED), &["a", "b"], Due),
-        ("cold", old_file(ARCHIVED), &["a", "scratch/a"], No(Reason::Excluded)),
+        ("disk", old_file(0), &["scratch/a", "a"], Eligible),
+        ("disk", old_file(0), &["d/.coordinatool-undelete.1"], Ineligible(Reason::Undeleting)),
+        ("cold", old_file(ARCHIVED), &["a", "b"], Eligible),
+        ("cold", old_file(ARCHIVED), &["a", "scratch/a"], Ineligible(Reason::Excluded)),
         ("cold", old_file(ARCHIVED), &[], Unknown),
-        ("cold", old_file(ARCHIVED | HS_DIRTY), &["a"], No(Reason::LacksCopy)),
-        ("cold", old_file(ARCHIVED | HS_NORELEASE), &["a"], No(Reason::NoRelease)),
-        ("cold", Attributes { restored: Some(NOW), ..old_file(ARCHIVED) }, &["a"], No(Reason::NoMatch)),
-        ("short", old_file(ARCHIVED), &["a"], No(Reason::NotDeleted)),
+        ("cold", old_file(ARCHIVED | HS_DIRTY), &["a"], Ineligible(Reason::LacksCopy)),
+        ("cold", old_file(ARCHIVED | HS_NORELEASE), &["a"], Ineligible(Reason::NoRelease)),
+        (
+            "cold",
+            Attributes { restored: Some(NOW), ..old_file(ARCHIVED) },
+            &["a"],
+            Ineligible(Reason::NoMatch),
+        ),
+        ("short", old_file(ARCHIVED), &["a"], Ineligible(Reason::NotDeleted)),
     ];
     let policy = parse(POLICY);
     for (rule, attributes, paths, expected) in cases {
         let paths = (!paths.is_empty()).then(|| paths.iter().map(|path| path.as_bytes().to_vec()).collect());
         let file = Details { attributes, paths, ..Details::default() };
-        assert_eq!(decider(&policy, rule).inspected(&file), expected, "{rule}: {file:?}");
+        assert_eq!(decider(&policy, rule).decide_from_lustre(&file), expected, "{rule}: {file:?}");
     }
 }
 
 #[test]
 fn the_indexed_name_of_a_hard_link_decides_if_one_name_is_enough() {
     let cases = [
-        ("disk", 0, "a", Due),
+        ("disk", 0, "a", Eligible),
         ("disk", 0, "scratch/a", Unknown),
         ("cold", ARCHIVED, "a", Unknown),
-        ("cold", ARCHIVED, "scratch/a", No(Reason::Excluded)),
-        ("twice", 0, "a", No(Reason::NoMatch)),
+        ("cold", ARCHIVED, "scratch/a", Ineligible(Reason::Excluded)),
+        ("twice", 0, "a", Ineligible(Reason::NoMatch)),
     ];
     let policy = parse(POLICY);
     for (rule, flags, path, expected) in cases {
@@ -98,16 +103,16 @@ fn the_indexed_name_of_a_hard_link_decides_if_one_name_is_enough() {
 #[test]
 fn a_copy_is_removed_after_the_grace_period_of_its_first_rule() {
     let cases = [
-        (Some("a"), CopyState::Kept, 11, Due),
+        (Some("a"), CopyState::Kept, 11, Eligible),
         (Some("a"), CopyState::Kept, 10, NotBefore(Timestamp(NOW.0 + 1))),
-        (Some("legal/a"), CopyState::Kept, 11, No(Reason::EarlierRule)),
-        (Some("scratch/a"), CopyState::Kept, 11, No(Reason::Excluded)),
+        (Some("legal/a"), CopyState::Kept, 11, Ineligible(Reason::EarlierRule)),
+        (Some("scratch/a"), CopyState::Kept, 11, Ineligible(Reason::Excluded)),
         (None, CopyState::Kept, 11, Unknown),
-        (Some("a"), CopyState::Migrated(Fid::default()), 11, No(Reason::Migrated)),
-        (Some("a"), CopyState::Undeleting(Fid::default()), 11, No(Reason::Undeleting)),
+        (Some("a"), CopyState::Migrated(Fid::default()), 11, Ineligible(Reason::Migrated)),
+        (Some("a"), CopyState::Undeleting(Fid::default()), 11, Ineligible(Reason::Undeleting)),
     ];
     let policy = parse(POLICY);
-    for (path, copy, settled, expected) in cases {
+    for (path, copy, changes_applied_until, expected) in cases {
         let file = Deleted {
             fid: Fid::default(),
             parent: Fid::default(),
@@ -119,19 +124,23 @@ fn a_copy_is_removed_after_the_grace_period_of_its_first_rule() {
             copy,
             ..Deleted::default()
         };
-        assert_eq!(decider(&policy, "short").deleted(&file, Uptime(settled)), expected, "{file:?}");
+        assert_eq!(
+            decider(&policy, "short").decide_for_deleted(&file, Uptime(changes_applied_until)),
+            expected,
+            "{file:?}"
+        );
     }
 }
 
 #[test]
 fn a_copy_stays_if_the_rule_depends_on_something_that_is_not_proven() {
     for (exclude, evidence, accuracy, expected) in [
-        ("path under legal", Evidence::Complete, Accuracy::NeverRead, Due),
-        ("path under legal", Evidence::Deletion, Accuracy::Current, Unknown),
-        ("owner == 5", Evidence::Deletion, Accuracy::AccessChanged, Due),
-        ("owner == 5", Evidence::Complete, Accuracy::OwnerChanged, Unknown),
-        ("size > 1TiB", Evidence::Complete, Accuracy::NeverRead, Unknown),
-        ("false", Evidence::Missing, Accuracy::Current, No(Reason::PossiblyMigrated)),
+        ("path under legal", Evidence::PathProven, Accuracy::NeverRead, Eligible),
+        ("path under legal", Evidence::DeletionProven, Accuracy::Current, Unknown),
+        ("owner == 5", Evidence::DeletionProven, Accuracy::AccessChanged, Eligible),
+        ("owner == 5", Evidence::PathProven, Accuracy::OwnerChanged, Unknown),
+        ("size > 1TiB", Evidence::PathProven, Accuracy::NeverRead, Unknown),
+        ("false", Evidence::Unproven, Accuracy::Current, Ineligible(Reason::PossiblyMigrated)),
     ] {
         let text = format!(
             "mount: /mnt\nchangelog_user: cl1\nexclude: {exclude}\n\
@@ -140,26 +149,30 @@ fn a_copy_stays_if_the_rule_depends_on_something_that_is_not_proven() {
         let policy = crate::config::parse(&text, &crate::config::NoAccounts).unwrap().config.policy;
         let path = Some(b"work/file".to_vec());
         let file = Deleted { path, copy: CopyState::Kept, evidence, accuracy, ..Deleted::default() };
-        assert_eq!(decider(&policy, "expire").deleted(&file, Uptime(9)), expected, "{exclude}: {file:?}");
+        assert_eq!(
+            decider(&policy, "expire").decide_for_deleted(&file, Uptime(9)),
+            expected,
+            "{exclude}: {file:?}"
+        );
     }
 }
 
 #[test]
 fn an_unproven_deletion_counts_only_if_the_policy_rules_out_a_move_to_another_mdt() {
     for (setting, expected) in [
-        ("", No(Reason::PossiblyMigrated)),
-        ("migrate_hsm_allowed: true", No(Reason::PossiblyMigrated)),
-        ("migrate_hsm_allowed: false", Due),
+        ("", Ineligible(Reason::PossiblyMigrated)),
+        ("migrate_hsm_allowed: true", Ineligible(Reason::PossiblyMigrated)),
+        ("migrate_hsm_allowed: false", Eligible),
     ] {
         let text = format!(
             "mount: /mnt\nchangelog_user: none\n{setting}\nrules: [{{name: expire, action: remove, grace: \
              1h}}]"
         );
         let parsed = config::parse(&text, &NoAccounts).unwrap();
-        assert_eq!(parsed.warnings.is_empty(), expected == Due, "{setting}");
+        assert_eq!(parsed.warnings.is_empty(), expected == Eligible, "{setting}");
 
-        let file = Deleted { copy: CopyState::Kept, evidence: Evidence::Missing, ..Deleted::default() };
-        let verdict = decider(&parsed.config.policy, "expire").deleted(&file, Uptime(9000));
+        let file = Deleted { copy: CopyState::Kept, evidence: Evidence::Unproven, ..Deleted::default() };
+        let verdict = decider(&parsed.config.policy, "expire").decide_for_deleted(&file, Uptime(9000));
         assert_eq!(verdict, expected, "{setting}");
     }
 }

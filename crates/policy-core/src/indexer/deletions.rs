@@ -1,5 +1,5 @@
-//! Creates and corrects the records of deleted files. Their paths are preliminary until [`super::locate`] has
-//! run.
+//! Creates and corrects the records of deleted files. Their paths are preliminary until
+//! [`super::path_search`] has run.
 
 use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
@@ -28,13 +28,13 @@ pub(super) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    /// Replaces the rows of vanished files with records. Returns the changes of the files that could not be
-    /// recorded, with the errors.
+    /// Replaces the rows of vanished files with records of deleted files. Returns the changes of the files
+    /// that could not be recorded, with the errors.
     ///
     /// A file that has no row and already has a record gets that record corrected. One that has neither is
     /// ignored, unless the changelog shows its unlink and its name. Most changes only go into `transaction`,
     /// but the copy state of an existing record is changed in the index at once.
-    pub(super) fn record<'c>(
+    pub(super) fn record_deletions<'c>(
         &self,
         files: Vec<Vanished<'c>>,
         transaction: &mut Transaction,
@@ -46,28 +46,33 @@ impl Recorder<'_> {
 
         let index = self.ports.index;
         let fids: Vec<Fid> = files.iter().map(|file| file.fid).collect();
-        let records = index.deleted(&fids)?;
-        let mut names = FormerNames::default();
-        names.load(&fids, index)?;
+        let stored_records = index.deleted(&fids)?;
+        let mut former_names = FormerNames::default();
+        former_names.load(&fids, index)?;
 
         let mut paths = Paths::default();
-        for (Vanished { fid, changes, row }, earlier) in files.into_iter().zip(records) {
-            let last_name = names.of(fid).last();
-            let (entry, accuracy) = match (row, &earlier, last_name) {
+        for (Vanished { fid, changes, row }, stored_record) in files.into_iter().zip(stored_records) {
+            // Find the last known state of the file.
+            let last_name = former_names.of(fid).last();
+            let (entry, accuracy) = match (row, &stored_record, last_name) {
                 (Some(row), _, _) => (row.entry, Accuracy::Current),
                 // An earlier batch has already recorded this deletion.
-                (None, Some(earlier), _) => {
-                    self.correct(earlier, changes, last_name, transaction)?;
+                (None, Some(stored_record), _) => {
+                    self.apply_late_changes(stored_record, changes, last_name, transaction)?;
                     continue;
                 }
                 // The file was deleted before the indexer could read it, so only the changelog describes it.
-                (None, None, Some(name)) if has_unlink(changes) => (unread_entry(name), Accuracy::NeverRead),
+                (None, None, Some(name)) if has_unlink(changes) => {
+                    (entry_from_changelog(name), Accuracy::NeverRead)
+                }
                 (None, None, _) => continue,
             };
 
+            // An error of Lustre affects only this file, which the caller queues for a retry.
             let path = paths.of(&entry, index)?.map(<[u8]>::to_vec);
             let copy =
-                match initial_state(changes, &entry.attributes, path.as_deref(), self.ports.file_system) {
+                match initial_copy_state(changes, &entry.attributes, path.as_deref(), self.ports.file_system)
+                {
                     Ok(copy) => copy,
                     Err(error) => {
                         failed.push((changes, error));
@@ -77,11 +82,15 @@ impl Recorder<'_> {
             let Entry { parent, attributes, .. } = entry;
             let mut record = Deleted { fid, parent, path, attributes, copy, accuracy, ..Deleted::default() };
             self.start_grace_period(&mut record, last_name);
-            note_unread_changes(&mut record, changes);
+            mark_outdated_attributes(&mut record, changes);
+
+            // A file has both a row and a record if the MDT lost its first deletion in a crash. The new
+            // deletion needs a new grace period.
+            delete_outdated_record(stored_record.as_ref(), index)?;
 
             // One transaction drops the row and adds the record, so that the index always has one of them.
-            forget_earlier_deletion(earlier.as_ref(), index)?;
-            if accuracy != Accuracy::NeverRead {
+            let has_row = accuracy != Accuracy::NeverRead;
+            if has_row {
                 transaction.drop_rows.push(fid);
             }
             transaction.add_deleted.push(record);
@@ -96,31 +105,32 @@ impl Recorder<'_> {
         record.logged = last_name.map(|name| name.until);
         record.time = self.now;
         record.uptime = self.uptime;
-        record.evidence = if self.reads_changelogs { Evidence::Pending } else { Evidence::Missing };
+        record.evidence = if self.reads_changelogs { Evidence::Pending } else { Evidence::Unproven };
     }
 
     /// Applies changes that arrive after the file's disappearance was noticed.
     ///
     /// A new state of the copy is written to the index at once, and all other changes go into `transaction`.
     /// A later unlink starts the grace period again.
-    fn correct(
+    fn apply_late_changes(
         &self,
         stored: &Deleted,
         changes: &[Change],
         last_name: Option<&FormerName>,
         transaction: &mut Transaction,
     ) -> Result<()> {
-        // A move to another MDT is final, because records can be applied in any order.
+        // All other states are final for the indexer. A removal or an undelete has taken the copy, or the
+        // file has moved to another MDT, which a changelog record that is applied out of order must not undo.
         let can_change = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
-        if let Some(reported) = reported_state(changes)
+        if let Some(reported) = copy_state_from_changelog(changes)
             && can_change
             && reported != stored.copy
         {
-            self.ports.index.swap_copy_state(stored.fid, stored.copy, Some(reported))?;
+            self.ports.index.compare_and_set_copy_state(stored.fid, stored.copy, reported)?;
         }
 
         let mut record = stored.clone();
-        note_unread_changes(&mut record, changes);
+        mark_outdated_attributes(&mut record, changes);
 
         // The file has lost a name after the one in the record, so it was deleted later than the record says.
         let is_newer =
@@ -128,9 +138,11 @@ impl Recorder<'_> {
         if can_change && last_name.is_some_and(is_newer) {
             self.start_grace_period(&mut record, last_name);
         }
+
         if has_unlink(changes) && record.evidence != Evidence::Pending {
-            // This can be the late record of a hard link.
-            transaction.enqueue(Queue::Unlinked, &[Change::Touched(record.fid)]);
+            // The file's own path is final, but this unlink can be that of another hard link, which needs its
+            // own record.
+            transaction.enqueue(Queue::PathSearches, &[Change::ReadAgain(record.fid)]);
         }
 
         if record != *stored {
@@ -140,12 +152,12 @@ impl Recorder<'_> {
     }
 }
 
-/// Queues the records whose paths are preliminary for [`super::locate`].
+/// Queues the records whose paths are preliminary for [`super::path_search`].
 fn queue_path_searches(transaction: &mut Transaction) {
     let records = transaction.add_deleted.iter().chain(&transaction.update_deleted);
     let pending = records.filter(|record| record.evidence == Evidence::Pending);
-    let changes: Vec<_> = pending.map(|record| Change::Touched(record.fid)).collect();
-    transaction.enqueue(Queue::Unlinked, &changes);
+    let changes: Vec<_> = pending.map(|record| Change::ReadAgain(record.fid)).collect();
+    transaction.enqueue(Queue::PathSearches, &changes);
 }
 
 fn has_unlink(changes: &[Change]) -> bool {
@@ -153,7 +165,7 @@ fn has_unlink(changes: &[Change]) -> bool {
 }
 
 /// Returns all that the changelog shows about a file that the indexer has never read.
-fn unread_entry(name: &FormerName) -> Entry {
+fn entry_from_changelog(name: &FormerName) -> Entry {
     let is_directory = name.lost.cause == NameLoss::DirectoryRemoved;
     let file_type = if is_directory { FileType::Directory } else { FileType::File };
     Entry {
@@ -165,7 +177,7 @@ fn unread_entry(name: &FormerName) -> Entry {
 }
 
 /// The file can no longer be read, but undelete must not take its outdated attributes for the last ones.
-fn note_unread_changes(record: &mut Deleted, changes: &[Change]) {
+fn mark_outdated_attributes(record: &mut Deleted, changes: &[Change]) {
     let file = &mut record.attributes;
     for change in changes {
         match change {
@@ -182,7 +194,7 @@ fn note_unread_changes(record: &mut Deleted, changes: &[Change]) {
 }
 
 /// Returns the state of a vanished file's copy according to the changelog, if it has a record of the cause.
-pub(super) fn reported_state(changes: &[Change]) -> Option<CopyState> {
+pub(super) fn copy_state_from_changelog(changes: &[Change]) -> Option<CopyState> {
     // A migration sorts last, and takes precedence.
     changes.iter().rev().find_map(|change| match change {
         Change::Migrated { new, .. } => Some(CopyState::Migrated(*new)),
@@ -191,13 +203,13 @@ pub(super) fn reported_state(changes: &[Change]) -> Option<CopyState> {
     })
 }
 
-fn initial_state(
+fn initial_copy_state(
     changes: &[Change],
     old: &Attributes,
     path: Option<&[u8]>,
     file_system: &dyn FileSystem,
 ) -> Result<CopyState> {
-    if let Some(state) = reported_state(changes) {
+    if let Some(state) = copy_state_from_changelog(changes) {
         return Ok(state);
     }
     if !old.hsm.may_have_copy() {
@@ -215,13 +227,13 @@ fn initial_state(
 
 /// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again,
 /// it needs a new record with a new grace period.
-fn forget_earlier_deletion(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
+fn delete_outdated_record(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
     if let Some(earlier) = earlier
         && matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
     {
         // This fails if the record is a new one, from an engine that has taken over.
         index.commit(&Transaction::default())?;
-        index.swap_copy_state(earlier.fid, earlier.copy, None)?;
+        index.drop_record_if_copy_state_is(earlier.fid, earlier.copy)?;
     }
     Ok(())
 }

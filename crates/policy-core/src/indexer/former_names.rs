@@ -44,7 +44,7 @@ impl FormerNames {
     }
 
     /// Returns the name that a directory had at `moment`, if it has lost that name since.
-    pub(super) fn at(&self, directory: Fid, moment: Position) -> Option<&FormerName> {
+    pub(super) fn name_at(&self, directory: Fid, moment: Position) -> Option<&FormerName> {
         self.of(directory).iter().find(|name| name.until.order() > moment.order())
     }
 }
@@ -56,23 +56,18 @@ impl Indexer {
     /// were lost before it, once the deletions of a further `RETENTION` have their final paths. Unreadable
     /// files or directories extend that wait to `RETENTION_DURING_ERRORS`.
     pub(super) fn forget_old_names(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
-        let Some((cutoff, reached_at)) = self.state.next_names_cutoff else {
-            // A cutoff in the future would leave later deletions without paths, so two clocks must agree on
-            // it.
-            let now = RecordTime::from(Timestamp::from(ports.clock.now()));
-            let latest = cursors.0.values().map(|cursor| cursor.read_until).max();
-            let cutoff = latest.unwrap_or_default().min(now);
-            if cutoff > self.state.names_kept_since {
-                self.state.next_names_cutoff = Some((cutoff, self.uptime(ports)));
-            }
+        let Some((cutoff, chosen_at)) = self.state.next_names_cutoff else {
+            self.choose_names_cutoff(cursors, ports);
             return Ok(());
         };
-        // `located` is the uptime up to which all deleted files have their final paths.
-        let age = self.state.located.since(reached_at);
+
+        let age = self.state.paths_final_until.since(chosen_at);
         if age < RETENTION {
             return Ok(());
         }
-        let has_errors = self.state.last_unreadable_directory >= Some(reached_at)
+
+        // A deletion that waits for a retry will need the names later.
+        let has_errors = self.state.last_unreadable_directory >= Some(chosen_at)
             || ports.index.queue_size(Queue::FailedChanges)?.changes > 0;
         if has_errors && age < RETENTION_DURING_ERRORS {
             return Ok(());
@@ -81,5 +76,16 @@ impl Indexer {
         self.state.names_kept_since = cutoff;
         self.state.next_names_cutoff = None;
         self.commit(ports, Transaction { forget_names_before: Some(cutoff), ..Transaction::default() })
+    }
+
+    /// A cutoff in the future would leave later deletions without paths. It is therefore the earlier of two
+    /// times: that of the latest changelog record, and that of this host.
+    fn choose_names_cutoff(&mut self, cursors: &Cursors, ports: Ports<'_>) {
+        let now = RecordTime::from(Timestamp::from(ports.clock.now()));
+        let latest = cursors.0.values().map(|cursor| cursor.after_latest_record).max();
+        let cutoff = latest.unwrap_or_default().min(now);
+        if cutoff > self.state.names_kept_since {
+            self.state.next_names_cutoff = Some((cutoff, self.uptime(ports)));
+        }
     }
 }

@@ -22,7 +22,7 @@ pub(super) type Directories = FxHashMap<Fid, Option<Directory>>;
 pub(super) enum Resolution {
     Found(LastPath),
     /// This directory needs a first pass, because it has had none or has new records.
-    Needs(Fid),
+    NeedsLookup(Fid),
     /// A directory could not be looked up.
     Unreadable,
     /// A directory has been deleted without a changelog record.
@@ -47,7 +47,7 @@ pub(super) enum Changelogs {
 
 impl Changelogs {
     /// Returns whether the readers have seen every record of these changelogs from `time` on.
-    pub(super) fn are_complete_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
+    pub(super) fn have_no_gap_since(&self, time: RecordTime, cursors: &Cursors) -> bool {
         if cursors.0.is_empty() {
             return false;
         }
@@ -60,13 +60,26 @@ impl Changelogs {
 
             // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it
             // is known to have lost records.
-            let may_be_idle = match cursor.complete_since {
+            let may_be_idle = match cursor.gapless_since {
                 Some(_) => cursor.last_gap.is_none(),
                 None => !cursor.user_lost,
             };
-            cursor.is_complete_since(time) || (may_be_idle && !is_needed)
+            cursor.has_no_gap_since(time) || (may_be_idle && !is_needed)
         })
     }
+}
+
+/// What a directory on the way to the root was at the time of an unlink.
+enum Parent<'a> {
+    Root,
+    Named(&'a Link),
+    /// It adds no name to the path, because it is a stripe of this directory, or had this FID at that time.
+    SameAs(Fid),
+    /// Like `SameAs`, but the only evidence is the index.
+    ProbablyStripeOf(Fid),
+    /// It belongs to Lustre or to coordinatool.
+    Internal,
+    Unknown,
 }
 
 pub(super) struct Resolver<'a> {
@@ -81,20 +94,21 @@ impl Resolver<'_> {
     /// Walks from the unlinked name up to the root, with the name that each directory had at the time of
     /// `unlink`.
     ///
-    /// This makes no call to Lustre. It returns `Needs` for the first directory that the caller has to look
-    /// up, or to look up again, and `Unknown` after `MAX_DEPTH` steps.
+    /// This makes no call to Lustre. It returns `NeedsLookup` for the first directory that the caller has to
+    /// look up, or to look up again, and `Unknown` after `MAX_DEPTH` steps.
     pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
-        // A rename is logged by the MDT of the new parent. If its record is missing, the wrong path therefore
-        // leads through a directory of that MDT.
+        // A missing changelog record of a rename would make the path wrong. The MDT of the new parent logs a
+        // rename, so the path depends on the changelogs of all MDTs that it passes through.
         let mut mdts = BTreeSet::from([unlink.mdt]);
         let mut has_guessed_stripe = false;
 
+        // `link` is the name of `child` in the directory `link.parent`.
         let mut child = unlink.lost.fid;
         let mut link = unlink.lost.link.clone();
-        let mut steps: Vec<Link> = Vec::new();
+        let mut links_below: Vec<Link> = Vec::new();
         for _ in 0..MAX_DEPTH {
             let directory = match self.directories.get(&link.parent) {
-                None => return Ok(Resolution::Needs(link.parent)),
+                None => return Ok(Resolution::NeedsLookup(link.parent)),
                 Some(None) => return Ok(Resolution::Unreadable),
                 Some(Some(directory)) => directory,
             };
@@ -102,53 +116,69 @@ impl Resolver<'_> {
 
             // A rename that the first pass did not have can be later than its lookups, so they must be
             // repeated.
-            let former = self.names.at(link.parent, unlink.until);
-            if former != self.first_pass_names.at(link.parent, unlink.until) {
-                return Ok(Resolution::Needs(link.parent));
+            let former = self.names.name_at(link.parent, unlink.until);
+            if former != self.first_pass_names.name_at(link.parent, unlink.until) {
+                return Ok(Resolution::NeedsLookup(link.parent));
             }
 
-            // Find the name of the directory. An arm that only finds another FID for it repeats this level.
-            let next = match (&directory.location, former) {
-                (Location::Internal, None) => return Ok(Resolution::Internal),
-                (Location::Root, _) => {
-                    steps.push(link);
+            match self.identify_parent(child, &link, &directory.location, former)? {
+                Parent::Named(name) => {
+                    child = link.parent;
+                    links_below.push(std::mem::replace(&mut link, name.clone()));
+                }
+                Parent::SameAs(fid) => link.parent = fid,
+                Parent::ProbablyStripeOf(fid) => {
+                    has_guessed_stripe = true;
+                    link.parent = fid;
+                }
+                Parent::Root => {
+                    links_below.push(link);
                     let depends_on = if has_guessed_stripe { Changelogs::All } else { Changelogs::Of(mdts) };
-                    return Ok(Resolution::Found(join(&steps, depends_on)));
+                    return Ok(Resolution::Found(join(&links_below, depends_on)));
                 }
-                // The directory has since moved to another MDT with its entries, and had another FID at that
-                // time.
-                (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
-                    link.parent = former.lost.link.parent;
-                    continue;
-                }
-                // The directory has been renamed or removed since.
-                (_, Some(former)) => &former.lost.link,
-                (Location::Named(present), None) => present,
-                // A stripe has no name of its own in a path.
-                (Location::StripeOf(striped), None) => {
-                    link.parent = *striped;
-                    continue;
-                }
-                (Location::Deleted, None) => match self.names.of(link.parent).last() {
-                    // A directory outlives its entries, even if the clock of its MDT is behind.
-                    Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => &last.lost.link,
-                    Some(_) => return Ok(Resolution::Unknown),
-                    // A directory that is gone without any record may have been a stripe.
-                    None => {
-                        let Some(striped) = self.owner_of_deleted_stripe(child, &link)? else {
-                            return Ok(Resolution::Unknown);
-                        };
-                        has_guessed_stripe = true;
-                        link.parent = striped;
-                        continue;
-                    }
-                },
-            };
-
-            child = link.parent;
-            steps.push(std::mem::replace(&mut link, next.clone()));
+                Parent::Internal => return Ok(Resolution::Internal),
+                Parent::Unknown => return Ok(Resolution::Unknown),
+            }
         }
         Ok(Resolution::Unknown)
+    }
+
+    /// Determines what the directory `link.parent` was at the time of the unlink. `location` is its present
+    /// state, and `former` the first name that it has lost since then.
+    fn identify_parent<'n>(
+        &'n self,
+        child: Fid,
+        link: &Link,
+        location: &'n Location,
+        former: Option<&'n FormerName>,
+    ) -> Result<Parent<'n>> {
+        Ok(match (location, former) {
+            (Location::Root, _) => Parent::Root,
+            // The directory has since moved to another MDT with its entries, and had another FID at that
+            // time.
+            (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
+                Parent::SameAs(former.lost.link.parent)
+            }
+            // The directory has been renamed or removed since.
+            (_, Some(former)) => Parent::Named(&former.lost.link),
+            (Location::Named(present), None) => Parent::Named(present),
+            (Location::StripeOf(striped), None) => Parent::SameAs(*striped),
+            (Location::Internal, None) => Parent::Internal,
+            (Location::Deleted, None) => self.identify_deleted_parent(child, link)?,
+        })
+    }
+
+    /// Like [`Self::identify_parent`], for a deleted directory that has no changelog record after the unlink.
+    fn identify_deleted_parent(&self, child: Fid, link: &Link) -> Result<Parent<'_>> {
+        Ok(match self.names.of(link.parent).last() {
+            // A directory outlives its entries, even if the clock of its MDT is behind.
+            Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => Parent::Named(&last.lost.link),
+            Some(_) => Parent::Unknown,
+            // A directory that is gone without any record may have been a stripe.
+            None => {
+                self.owner_of_deleted_stripe(child, link)?.map_or(Parent::Unknown, Parent::ProbablyStripeOf)
+            }
+        })
     }
 
     /// The stripes of a directory are deleted without records. The index has the directory itself as the

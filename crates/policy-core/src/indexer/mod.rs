@@ -6,7 +6,7 @@
 mod deletions;
 mod former_names;
 mod last_path;
-mod locate;
+mod path_search;
 mod refresh;
 mod rows;
 mod scan;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use self::locate::Group;
+use self::path_search::PathSearch;
 use self::second_reading::SecondReadings;
 use crate::Step;
 use crate::documents::{self, Cursors, IndexerState, MdtIndex};
@@ -52,8 +52,8 @@ pub struct Indexer {
     started: Mono,
     uptime_at_start: Uptime,
     next_retry: Mono,
-    /// The deleted files that wait for the readers to confirm their paths.
-    locating: Option<Group>,
+    /// The deleted files whose directories have been looked up, and that wait for the changelog readers.
+    path_search: Option<PathSearch>,
     second_readings: SecondReadings,
 }
 
@@ -71,28 +71,35 @@ impl Indexer {
             state,
             started,
             next_retry: started,
-            locating: None,
+            path_search: None,
             second_readings: SecondReadings::default(),
         };
         indexer.commit(ports, Transaction::default())?;
         Ok(indexer)
     }
 
+    /// Does one piece of each kind of work: changed files, the scan, retries, and the paths of deleted files.
     pub fn step(&mut self, ports: Ports<'_>) -> Result<Step> {
         // The cursors are read before the queue, so the queue holds every record that they cover.
         let cursors = Cursors::load(ports.index, &self.settings.mdts)?;
-        let drained = cursors.0.values().map(|cursor| cursor.drained).min().unwrap_or(self.state.uptime);
+        let queued_until =
+            cursors.0.values().map(|cursor| cursor.read_to_end_at).min().unwrap_or(self.state.uptime);
         let is_behind = self.process(Queue::Changes, ports)? >= Queue::Changes.batch_len();
         if !is_behind {
-            self.state.settled = drained;
+            self.state.changes_applied_until = queued_until;
         }
+
         self.start_scan_if_due(&cursors, ports)?;
         let listed = self.process(Queue::Directories, ports)?;
-        self.sweep(listed == 0, ports)?;
+        if listed == 0 || self.is_checking_unseen_rows() {
+            self.check_unseen_rows(ports)?;
+        }
+
         self.retry_if_due(ports)?;
         self.read_directories_again(ports)?;
-        self.locate(&cursors, ports)?;
+        self.advance_path_search(&cursors, ports)?;
         self.forget_old_names(&cursors, ports)?;
+
         if self.uptime(ports).since(self.state.uptime) >= UPTIME_INTERVAL {
             self.commit(ports, Transaction::default())?;
         }

@@ -1,6 +1,6 @@
 //! Reads changed files again.
 
-use super::deletions::{Recorder, Vanished, reported_state};
+use super::deletions::{Recorder, Vanished, copy_state_from_changelog};
 use super::rows::NewRows;
 use super::{Indexer, Ports};
 use crate::deleted::CopyState;
@@ -13,8 +13,8 @@ impl Indexer {
     /// error: the transaction queues it for a retry. The caller commits the transaction.
     pub(super) fn refresh(&mut self, changes: &[Change], ports: Ports<'_>) -> Result<Transaction> {
         let changes = sorted_by_file(changes);
-        let files: Vec<_> = changes.chunk_by(|one, other| one.fid() == other.fid()).collect();
-        let fids: Vec<_> = files.iter().map(|changes| changes[0].fid()).collect();
+        let changes_by_file: Vec<_> = changes.chunk_by(|one, other| one.fid() == other.fid()).collect();
+        let fids: Vec<_> = changes_by_file.iter().map(|changes| changes[0].fid()).collect();
         let previous_rows = ports.index.rows(&fids)?;
         let lookups = ports.file_system.look_up(&fids);
         let now = ports.clock.now().into();
@@ -25,23 +25,28 @@ impl Indexer {
         let mut vanished = Vec::new();
         let mut lost_hard_links = Vec::new();
         let mut failed = Vec::new();
-        for ((changes, lookup), row) in files.into_iter().zip(lookups).zip(previous_rows) {
+        for ((changes, lookup), row) in changes_by_file.into_iter().zip(lookups).zip(previous_rows) {
             let fid = changes[0].fid();
-            // A move to another MDT must not wait for a retry, during which it could be taken for a deletion.
-            let has_moved = matches!(reported_state(changes), Some(CopyState::Migrated(_)));
+
+            // The old FID of a file that has moved to another MDT is gone, even if its lookup fails. Waiting
+            // for a retry is unsafe, because the move could be taken for a deletion meanwhile.
+            let has_moved = matches!(copy_state_from_changelog(changes), Some(CopyState::Migrated(_)));
             let lookup = if has_moved { lookup.or(Ok(Lookup::Gone)) } else { lookup };
 
             match lookup {
                 Err(error) => failed.push((changes, error)),
                 Ok(Lookup::Found(mut entry)) => {
+                    // Lustre does not store the time of a restore. Without a new one, `add` keeps that of the
+                    // old row.
                     entry.attributes.restored =
                         if changes.contains(&Change::Restored(fid)) { Some(now) } else { None };
                     rows.add(entry, row.as_ref());
                     // The file exists despite an unlink, so it has lost one of several names.
                     if changes.contains(&Change::Unlinked(fid)) {
-                        lost_hard_links.push(Change::Touched(fid));
+                        lost_hard_links.push(Change::ReadAgain(fid));
                     }
                 }
+                // The files of Lustre and of coordinatool are not indexed.
                 Ok(Lookup::Internal) => transaction.drop_rows.extend(row.map(|row| row.entry.fid)),
                 Ok(Lookup::Gone | Lookup::Unlinked) => vanished.push(Vanished { fid, changes, row }),
             }
@@ -49,9 +54,10 @@ impl Indexer {
 
         let reads_changelogs = !self.settings.mdts.is_empty();
         let recorder = Recorder { ports, now, uptime: self.uptime(ports), reads_changelogs };
-        failed.extend(recorder.record(vanished, &mut transaction)?);
+        failed.extend(recorder.record_deletions(vanished, &mut transaction)?);
         rows.add_to(&mut transaction);
-        transaction.enqueue(Queue::Unlinked, &lost_hard_links);
+        // The path search records each deleted hard link, so that undelete can recreate it.
+        transaction.enqueue(Queue::PathSearches, &lost_hard_links);
 
         // Failed files are retried from their own queue, so that they do not hold up the others.
         if let Some((_, error)) = failed.last() {
@@ -66,7 +72,7 @@ impl Indexer {
 /// Sorts the changes by FID, and adds one for the new FID of each migrated file.
 fn sorted_by_file(changes: &[Change]) -> Vec<Change> {
     let successors = changes.iter().filter_map(|change| match change {
-        Change::Migrated { new, .. } => Some(Change::Touched(*new)),
+        Change::Migrated { new, .. } => Some(Change::ReadAgain(*new)),
         _ => None,
     });
     let mut sorted: Vec<_> = changes.iter().copied().chain(successors).collect();

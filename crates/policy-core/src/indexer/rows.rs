@@ -24,7 +24,7 @@ impl NewRows {
         // Each directory is listed once per scan, however it was found. That includes a directory that was
         // moved from the unscanned to the scanned part of the tree.
         if attributes.file_type == FileType::Directory && previous.is_none_or(|row| row.scan < self.scan) {
-            self.unlisted_directories.push(Change::Touched(entry.fid));
+            self.unlisted_directories.push(Change::ReadAgain(entry.fid));
         }
         if let Some(Row { entry: Entry { attributes: old, .. }, .. }) = previous {
             let was_restored = old.hsm.has(HS_RELEASED) && !attributes.hsm.has(HS_RELEASED);

@@ -1,15 +1,14 @@
-//! Scans. A scan lists every directory, and then *sweeps* the index: it looks up each row that it has not
+//! Scans. A scan lists every directory, and then looks up each row of the index that it has not
 //! seen. Its progress is in the index, so it continues after a restart.
 
 use super::rows::NewRows;
 use super::{Indexer, Ports};
-use crate::Fid;
 use crate::documents::{self, Controls, Cursors, Scan};
 use crate::file::{Entry, FileType, ScanNumber};
 use crate::ports::{Change, Queue, Result, Transaction};
 
-/// The number of index pages that one step sweeps.
-const SWEEP_PAGES: usize = 64;
+/// The number of index pages that one step searches for rows that the scan has not seen.
+const PAGES_PER_STEP: usize = 64;
 
 impl Indexer {
     /// Starts a scan in any of four cases: none has ever completed; a changelog has had a gap since the last
@@ -17,7 +16,8 @@ impl Indexer {
     /// last one ended. Does nothing while a scan runs, or until every changelog reader has started.
     pub(super) fn start_scan_if_due(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         // Changes during a scan are only noticed if the changelogs are already being read.
-        if self.state.running_scan.is_some() || cursors.0.values().any(|cursor| cursor.user.is_empty()) {
+        let is_reader_missing = cursors.0.values().any(|cursor| !cursor.has_been_read());
+        if self.state.running_scan.is_some() || is_reader_missing {
             return Ok(());
         }
 
@@ -25,9 +25,9 @@ impl Indexer {
         let requests = documents::load::<Controls>(ports.index, Controls::KEY)?.scan_requests;
         let is_due = self.state.completed_scan.as_ref().is_none_or(|last| {
             let age = self.state.uptime.since(last.ended_uptime);
-            !cursors.are_covered_by(last)
-                || last.requests != requests
-                || self.settings.scan_interval.is_some_and(|interval| age >= interval)
+            let has_new_gap = !cursors.have_no_gap_since_start_of(last);
+            let is_requested = last.requests != requests;
+            has_new_gap || is_requested || self.settings.scan_interval.is_some_and(|interval| age >= interval)
         });
         if !is_due {
             return Ok(());
@@ -35,12 +35,13 @@ impl Indexer {
 
         let number = ScanNumber(self.state.scan_number().0 + 1);
         tracing::info!(scan = number.0, "scanning the file system");
-        let gaps = cursors.0.iter().map(|(mdt, cursor)| (*mdt, cursor.gaps)).collect();
+        let gaps = cursors.0.iter().map(|(mdt, cursor)| (*mdt, cursor.gap_count)).collect();
         let started = ports.clock.now().into();
         self.state.running_scan = Some(Scan { number, started, gaps, requests, ..Scan::default() });
 
-        // Reading the root under the new scan number queues it for listing.
-        let transaction = self.refresh(&[Change::Touched(ports.file_system.root())], ports)?;
+        // `refresh` queues each directory for listing whose row is from an earlier scan, so this starts the
+        // walk.
+        let transaction = self.refresh(&[Change::ReadAgain(ports.file_system.root())], ports)?;
         self.commit(ports, transaction)
     }
 
@@ -55,7 +56,7 @@ impl Indexer {
         for (directory, result) in directories.into_iter().zip(results) {
             if let Err(error) = result {
                 self.state.last_error = Some(error.to_string());
-                failed.push(Change::Touched(directory));
+                failed.push(Change::ReadAgain(directory));
             }
         }
         let mut transaction = Transaction::default();
@@ -86,35 +87,36 @@ impl Indexer {
         self.commit(ports, transaction)
     }
 
+    /// Returns whether a scan has listed all directories, and has begun its last phase.
+    pub(super) fn is_checking_unseen_rows(&self) -> bool {
+        self.state.running_scan.as_ref().is_some_and(|scan| scan.checked_up_to.is_some())
+    }
+
     /// Looks up the next rows that the scan has not seen, and completes the scan at the end of the index.
     ///
-    /// The sweep begins only when `all_listed` shows that no directory waits to be listed. Once begun, it
-    /// continues in every call.
-    pub(super) fn sweep(&mut self, all_listed: bool, ports: Ports<'_>) -> Result<()> {
+    /// The first call for a scan must wait until no directory is left to list.
+    pub(super) fn check_unseen_rows(&mut self, ports: Ports<'_>) -> Result<()> {
         let Some(mut scan) = self.state.running_scan.clone() else { return Ok(()) };
-        let mut swept = match scan.swept {
-            Some(last_fid) => last_fid,
-            None if all_listed => Fid::default(),
-            None => return Ok(()),
-        };
+        // The index is sorted by FID, and the default FID is lower than all.
+        let mut checked_up_to = scan.checked_up_to.unwrap_or_default();
 
         // A row that this scan has seen carries the scan's number.
         let mut page = Vec::new();
         let mut unseen = Vec::new();
-        for _ in 0..SWEEP_PAGES {
-            ports.index.rows_after(swept, &mut page)?;
+        for _ in 0..PAGES_PER_STEP {
+            ports.index.rows_after(checked_up_to, &mut page)?;
             let Some(last) = page.last() else { break };
-            swept = last.entry.fid;
+            checked_up_to = last.entry.fid;
             let missed = page.iter().filter(|row| row.scan < scan.number);
-            unseen.extend(missed.map(|row| Change::Touched(row.entry.fid)));
+            unseen.extend(missed.map(|row| Change::ReadAgain(row.entry.fid)));
             if unseen.len() >= Queue::Changes.batch_len() {
                 break;
             }
         }
 
-        // A scan also misses files that were being moved, so only the MDT can confirm a deletion.
+        // An unseen file can be deleted, or it was being moved during the scan. Only the MDT can tell.
         let transaction = self.refresh(&unseen, ports)?;
-        scan.swept = Some(swept);
+        scan.checked_up_to = Some(checked_up_to);
 
         let has_reached_end = page.is_empty();
         if has_reached_end {

@@ -23,7 +23,7 @@ pub(super) struct SecondReadings(VecDeque<(Mono, Vec<Change>)>);
 impl SecondReadings {
     pub(super) fn add(&mut self, changed: &[Row], now: Mono) {
         let directories = changed.iter().filter(|row| row.entry.attributes.file_type == FileType::Directory);
-        let changes: Vec<_> = directories.map(|row| Change::Touched(row.entry.fid)).collect();
+        let changes: Vec<_> = directories.map(|row| Change::ReadAgain(row.entry.fid)).collect();
         if !changes.is_empty() {
             self.0.push_back((now + DELAY, changes));
         }
@@ -61,7 +61,7 @@ mod tests {
         readings.add(&rows, start);
 
         assert_eq!(readings.take_due(start + CLEAR_INTERVAL), []);
-        assert_eq!(readings.take_due(start + DELAY), [Change::Touched(rows[1].entry.fid)]);
+        assert_eq!(readings.take_due(start + DELAY), [Change::ReadAgain(rows[1].entry.fid)]);
         assert_eq!(readings.take_due(start + 2 * DELAY), []);
     }
 }

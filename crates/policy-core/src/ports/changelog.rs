@@ -92,8 +92,8 @@ pub struct FormerName {
 /// A reason to read a file again. The order of changes does not matter, and repeating one is harmless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Any other event.
-    Touched(Fid),
+    /// Any other event. Queues also use it for a file without an event.
+    ReadAgain(Fid),
     Restored(Fid),
     /// The file has changed since it was archived.
     Dirtied(Fid),
@@ -119,7 +119,7 @@ pub enum Change {
 impl Change {
     pub fn fid(self) -> Fid {
         match self {
-            Self::Touched(fid)
+            Self::ReadAgain(fid)
             | Self::Restored(fid)
             | Self::Dirtied(fid)
             | Self::Written(fid)

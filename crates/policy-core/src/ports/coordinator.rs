@@ -5,7 +5,7 @@ use crate::Fid;
 use crate::file::ArchiveId;
 
 pub trait Coordinator {
-    fn load(&self) -> Result<Load>;
+    fn query_load(&self) -> Result<Load>;
 
     /// Returns one result per FID.
     fn requests(&self, fids: &[Fid]) -> Result<Vec<FileRequests>>;
@@ -35,12 +35,12 @@ impl Load {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileRequests {
     /// An archive request is queued or running.
-    pub archiving: bool,
+    pub has_pending_archive: bool,
     /// A remove request is queued or running.
-    pub removing: bool,
+    pub has_pending_remove: bool,
     /// A remove request may have deleted the copy without the MDT's knowledge, and no archive has succeeded
     /// since.
-    pub copy_in_doubt: bool,
+    pub copy_may_be_removed: bool,
     /// The latest archive or remove request in the daemon's history.
     pub last: Option<Completion>,
     pub history: HistoryId,
@@ -49,8 +49,8 @@ pub struct FileRequests {
 impl FileRequests {
     pub fn is_pending(&self, kind: RequestKind) -> bool {
         match kind {
-            RequestKind::Archive => self.archiving,
-            RequestKind::Remove => self.removing,
+            RequestKind::Archive => self.has_pending_archive,
+            RequestKind::Remove => self.has_pending_remove,
         }
     }
 }

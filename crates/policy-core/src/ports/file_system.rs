@@ -27,7 +27,7 @@ pub trait FileSystem {
     fn inspect(&self, fids: &[Fid], xattrs: &[String]) -> Vec<Result<Lookup<Details>>>;
 
     /// Finds the present places of directories that changelog records name.
-    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>>;
+    fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>>;
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>>;
 
@@ -66,8 +66,8 @@ pub enum Location {
 
 /// The calls that change files on behalf of a rule.
 pub trait Actions {
-    /// Fails with [`super::Error::Superseded`] if another engine has claimed the file system.
-    fn confirm_claim(&self) -> Result<()>;
+    /// Fails with [`super::Error::Superseded`] if another engine has taken over the file system.
+    fn confirm_still_active(&self) -> Result<()>;
 
     /// Submits HSM requests to the MDTs. An error does not prove that a request was not submitted.
     fn submit(&self, requests: &[Request]) -> Vec<Result<()>>;

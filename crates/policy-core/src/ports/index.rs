@@ -62,6 +62,17 @@ pub trait Index {
         Ok(self.rows(&[fid])?.pop().flatten())
     }
 
+    /// Durably sets the copy state of a deleted file if it is `expected`, and returns whether it was.
+    fn compare_and_set_copy_state(&self, fid: Fid, expected: CopyState, new: CopyState) -> Result<bool> {
+        self.swap_copy_state(fid, expected, Some(new))
+    }
+
+    /// Durably deletes the record of a deleted file if its copy state is `expected`, and returns whether it
+    /// was.
+    fn drop_record_if_copy_state_is(&self, fid: Fid, expected: CopyState) -> Result<bool> {
+        self.swap_copy_state(fid, expected, None)
+    }
+
     fn deleted_file(&self, fid: Fid) -> Result<Option<Deleted>> {
         Ok(self.deleted(&[fid])?.pop().flatten())
     }
@@ -112,14 +123,14 @@ pub enum Queue {
     /// Directories that could not be listed completely.
     FailedDirectories,
     /// Files that have lost a name whose path is not determined yet.
-    Unlinked,
+    PathSearches,
 }
 
 impl Queue {
     /// The number of changes that the indexer processes in one step.
     pub fn batch_len(self) -> usize {
         match self {
-            Self::Changes | Self::FailedChanges | Self::Unlinked => 8192,
+            Self::Changes | Self::FailedChanges | Self::PathSearches => 8192,
             Self::Directories | Self::FailedDirectories => 512,
         }
     }

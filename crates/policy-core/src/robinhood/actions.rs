@@ -19,7 +19,7 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) fn of_policy(definition: &Block) -> Result<Self> {
         let manager = definition.required("status_manager")?;
-        let (name, arguments) = manager.call()?;
+        let (name, arguments) = manager.value_and_arguments()?;
         match format!("{name}({})", arguments.join(",")).to_ascii_lowercase().as_str() {
             "lhsm(archive)" => Ok(Self::Archive),
             "lhsm(release)" => Ok(Self::Release),
@@ -56,11 +56,11 @@ pub(super) struct Invocation<'a> {
 
 impl Invocation<'_> {
     pub(super) fn request(&self, kind: Kind) -> Result<Request> {
-        match (self.action.call()?, kind) {
+        match (self.action.value_and_arguments()?, kind) {
             (("lhsm.archive", []), Kind::Archive)
             | (("lhsm.release", []), Kind::Release)
-            | (("lhsm.hsm_remove" | "lhsm.remove", []), Kind::Remove) => self.of_module(),
-            (("cmd", [command]), _) => self.of_command(command, kind),
+            | (("lhsm.hsm_remove" | "lhsm.remove", []), Kind::Remove) => self.request_of_module(),
+            (("cmd", [command]), _) => self.request_of_command(command, kind),
             ((name, _), _) => {
                 Err(self.action.place.error(format!("the action `{name}` is not supported here")))
             }
@@ -68,11 +68,11 @@ impl Invocation<'_> {
     }
 
     /// `lhsm_action` in `lhsm.c` sends all parameters except the archive id as the request's data.
-    fn of_module(&self) -> Result<Request> {
+    fn request_of_module(&self) -> Result<Request> {
         let mut archive_id = 0;
         let mut hints = Vec::new();
         for (name, value) in &self.parameters {
-            let value = self.expand(value, 0)?;
+            let value = self.expand_placeholders(value)?;
             if *name == "archive_id" {
                 archive_id = self.archive_id(&value)?;
             } else if value.contains(',') {
@@ -84,9 +84,11 @@ impl Invocation<'_> {
         Ok(Request { archive_id, hints: hints.join(",") })
     }
 
-    /// Accepts only a plain `lfs hsm_*` command for the policy's own file, because the rule will not run it.
-    /// A command receives only the parameters that it names.
-    fn of_command(&self, command: &str, kind: Kind) -> Result<Request> {
+    /// Returns the request that the action `cmd("lfs hsm_ACTION ...")` submits.
+    ///
+    /// The converted rule submits that request itself and runs no command. Any other command, option or file
+    /// is therefore an error.
+    fn request_of_command(&self, command: &str, kind: Kind) -> Result<Request> {
         let mut words = split_words(command).ok_or_else(|| self.unsupported_command(kind))?.into_iter();
         let is_lfs = matches!(words.next().as_deref(), Some("lfs" | "/bin/lfs" | "/usr/bin/lfs"));
         if !is_lfs || words.next() != Some(format!("hsm_{}", kind.name())) {
@@ -97,18 +99,20 @@ impl Invocation<'_> {
         let mut files = Vec::new();
         while let Some(word) = words.next() {
             if !word.starts_with('-') {
-                files.push(self.expand(&word, 0)?);
+                files.push(self.expand_placeholders(&word)?);
                 continue;
             }
 
+            // Each supported option has a value, either in the same word or in the next one.
             let (option, value) = match split_attached_value(&word) {
                 Some((option, value)) => (option, value.to_owned()),
                 None => (word.as_str(), words.next().ok_or_else(|| self.unsupported_command(kind))?),
             };
-            let value = self.expand(&value, 0)?;
+            let value = self.expand_placeholders(&value)?;
             match option {
                 "-a" | "--archive" => request.archive_id = self.archive_id(&value)?,
                 "-D" | "--data" => request.hints = value,
+                // The engine always uses its own mount point.
                 "-m" | "--mntpath" if value == self.mount => {}
                 _ => return Err(self.unsupported_command(kind)),
             }
@@ -135,7 +139,12 @@ impl Invocation<'_> {
     }
 
     /// Replaces robinhood's placeholders by their values, or by our placeholders.
-    fn expand(&self, template: &str, depth: usize) -> Result<String> {
+    fn expand_placeholders(&self, text: &str) -> Result<String> {
+        self.expand_at_depth(text, 0)
+    }
+
+    /// `depth` is the number of parameters that are being expanded.
+    fn expand_at_depth(&self, template: &str, depth: usize) -> Result<String> {
         let mut expanded = String::new();
         let mut rest = template;
         while let Some((before, inner)) = rest.split_once('{')
@@ -156,7 +165,7 @@ impl Invocation<'_> {
         if depth < MAX_PARAMETER_DEPTH
             && let Some(value) = self.parameters.get(name)
         {
-            return self.expand(value, depth + 1);
+            return self.expand_at_depth(value, depth + 1);
         }
         Ok(match (name.to_ascii_lowercase().as_str(), self.class) {
             (same @ ("fid" | "name"), _) => format!("{{{same}}}"),

@@ -45,7 +45,7 @@ impl<'a> Classes<'a> {
             return Err(unknown.unsupported());
         }
         block.required("definition")?.expression()?.substitute(&|term| {
-            self.count_terms(1, &term.place)?;
+            self.charge_size_budget(1, &term.place)?;
             match term.form {
                 Form::Class if depth == MAX_DEPTH => Err(term
                     .place
@@ -57,7 +57,7 @@ impl<'a> Classes<'a> {
     }
 
     /// Call this before terms are copied.
-    pub(super) fn count_terms(&self, terms: usize, place: &Place) -> Result<()> {
+    pub(super) fn charge_size_budget(&self, terms: usize, place: &Place) -> Result<()> {
         self.expanded_terms.set(self.expanded_terms.get() + terms);
         if self.expanded_terms.get() > MAX_EXPANDED_TERMS {
             return Err(

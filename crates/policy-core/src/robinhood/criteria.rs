@@ -44,7 +44,7 @@ pub(super) fn unscanned(ignore: &Item, site: &Site<'_>) -> Result<Formula> {
         && let (name, "==", value) = comparison(term)?
         && name == "path"
     {
-        return translator.equality(term, "tree", value);
+        return translator.translate_equality(term, "tree", value);
     }
     let mut hidden = vec![translator.expression(ignore.expression()?)?];
     for directory in ignore.expression()?.substitute(&|term| translator.below_directory(term))?.alternatives()
@@ -92,22 +92,24 @@ impl Translator<'_> {
             name if ORDERED_CRITERIA.contains(&name) => {
                 ordered(name, operator, value).ok_or_else(|| unsupported(term))
             }
-            name if operator == "==" => self.equality(term, name, value),
-            name if operator == "!=" => Ok(!self.equality(term, name, value)?),
+            name if operator == "==" => self.translate_equality(term, name, value),
+            name if operator == "!=" => Ok(!self.translate_equality(term, name, value)?),
             _ => Err(unsupported(term)),
         }
     }
 
-    /// Translates `name == value`. `name` is the term's criterion in lower case.
-    fn equality(&self, term: &Term, name: &str, value: &str) -> Result<Formula> {
+    /// Translates robinhood's `name == value` into a condition of the policy file. `name` is the term's
+    /// criterion in lower case. Fails if there is no equivalent, which is `None` in the `match`.
+    fn translate_equality(&self, term: &Term, name: &str, value: &str) -> Result<Formula> {
         let formula = match name {
-            "tree" => self.path(value).map(|path| pattern_test("path under", &path)),
-            "path" => self.path(value).map(|path| pattern_test("path ==", &path)),
+            "tree" => self.path_pattern(value).map(|path| pattern_test("path under", &path)),
+            "path" => self.path_pattern(value).map(|path| pattern_test("path ==", &path)),
             // Our patterns have `**` only in paths.
             _ if value.contains("**") => None,
             "name" | "iname" | "owner" | "group" => Some(pattern_test(&format!("{name} =="), value)),
 
-            // Rules act only on regular files in a known state, so these two tests have a fixed result.
+            // Rules act only on regular files, and `self.status` is the HSM status for which this translation
+            // is made. These two tests therefore have a fixed result.
             "type" => file_type(value).map(|file_type| Formula::Constant(file_type == "file")),
             "status" if STATUSES.contains(&value) => {
                 self.status.map(|status| Formula::Constant(status == value))
@@ -146,8 +148,8 @@ impl Translator<'_> {
                 ));
             }
             ("name", "==") => Some(format!("**/{value}/*")),
-            ("path", "==") => self.path(value).map(|path| format!("{path}/*")),
-            ("tree", "==") => self.path(value),
+            ("path", "==") => self.path_pattern(value).map(|path| format!("{path}/*")),
+            ("tree", "==") => self.path_pattern(value),
             _ => None,
         };
         Ok(Expression::Leaf(pattern.map(|pattern| format!("path under {}", quoted(&pattern)))))
@@ -155,7 +157,7 @@ impl Translator<'_> {
 
     /// Translates a path pattern (`process_any_level_condition` and `TestPathRegexp`). Returns `None` if no
     /// pattern of ours matches the same files.
-    fn path(&self, pattern: &str) -> Option<String> {
+    fn path_pattern(&self, pattern: &str) -> Option<String> {
         let mut names: Vec<_> = pattern.strip_suffix('/').unwrap_or(pattern).split('/').collect();
 
         // Our parser would drop `.` and empty names, but in robinhood such a pattern matches no file.
@@ -167,7 +169,8 @@ impl Translator<'_> {
             return None;
         }
 
-        // After a leading `**`, robinhood also matches the names in the mount point.
+        // After a leading `**`, robinhood also matches the names in the mount point, which our paths do not
+        // have.
         if let ["**", second, ..] = names[..] {
             let glob = Glob::parse(second).ok()?;
             if self.site.mount.split('/').any(|name| glob.matches(name.as_bytes())) {
@@ -175,13 +178,15 @@ impl Translator<'_> {
             }
         }
 
-        // Any other `**` stands for at least one name.
+        // In robinhood, any other `**` stands for at least one name. Ours also matches none.
         for name in names.iter_mut().skip(1).filter(|name| **name == "**") {
             *name = "*/**";
         }
 
-        // `fs_path` can be a subdirectory. An absolute pattern keeps its meaning when `mount` is corrected.
-        if !matches!(names[..], ["" | "**", ..]) {
+        // A relative pattern starts at robinhood's `fs_path`, which can be a subdirectory of the mount point.
+        // Make it absolute, so that it keeps its meaning if the administrator then corrects `mount`.
+        let is_relative = !matches!(names[..], ["" | "**", ..]);
+        if is_relative {
             names.insert(0, self.site.mount);
         }
         Some(names.join("/"))

@@ -40,7 +40,7 @@ struct Lexer<'a> {
 
 impl Lexer<'_> {
     /// Adds the tokens of one file, and those of the files that it includes.
-    fn add_file(&mut self, path: &Path, text: &str, depth: usize) -> Result<()> {
+    fn add_file(&mut self, path: &Path, text: &str, include_depth: usize) -> Result<()> {
         let mut place = Place { file: path.into(), line: 1 };
         self.total_bytes += text.len();
         if self.total_bytes > MAX_TOTAL_BYTES {
@@ -50,7 +50,7 @@ impl Lexer<'_> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         let mut rest = text.as_str();
         while !rest.is_empty() {
-            let after = self.consume(rest, &place, depth)?;
+            let after = self.consume(rest, &place, include_depth)?;
             let consumed = &rest[..rest.len() - after.len()];
             place.line += consumed.matches('\n').count();
             rest = after;
@@ -60,9 +60,8 @@ impl Lexer<'_> {
 
     /// Consumes white space, a comment, an include or a token, and returns the text after it.
     ///
-    /// A token is appended to `tokens`, and so are all tokens of an included file. `depth` is the nesting of
-    /// includes.
-    fn consume<'t>(&mut self, text: &'t str, place: &Place, depth: usize) -> Result<&'t str> {
+    /// A token is appended to `tokens`, and so are all tokens of an included file.
+    fn consume<'t>(&mut self, text: &'t str, place: &Place, include_depth: usize) -> Result<&'t str> {
         if text.starts_with(char::is_whitespace) {
             return Ok(text.trim_start());
         }
@@ -73,12 +72,13 @@ impl Lexer<'_> {
         if let Some((directive, argument)) = text.split_at_checked(INCLUDE.len())
             && directive.eq_ignore_ascii_case(INCLUDE)
         {
-            let (name, after) = quoted(argument.trim_start(), place)?;
-            self.include(name, place, depth)?;
+            let (name, after) = parse_quoted(argument.trim_start(), place)?;
+            self.add_included_file(name, place, include_depth)?;
             return Ok(after);
         }
 
-        let (token, after) = self.token(text, place)?;
+        let (token, after) = self.parse_token(text, place)?;
+        // Robinhood would silently truncate a longer value, so the conversion could mean something else.
         if let Token::Value(value) | Token::Identifier(value) = &token
             && value.len() > MAX_VALUE_BYTES
         {
@@ -88,8 +88,8 @@ impl Lexer<'_> {
         Ok(after)
     }
 
-    fn include(&mut self, name: String, place: &Place, depth: usize) -> Result<()> {
-        if depth == MAX_INCLUDE_DEPTH {
+    fn add_included_file(&mut self, name: String, place: &Place, include_depth: usize) -> Result<()> {
+        if include_depth == MAX_INCLUDE_DEPTH {
             return Err(
                 place.error(format!("includes form a loop or are more than {MAX_INCLUDE_DEPTH} deep"))
             );
@@ -100,15 +100,15 @@ impl Lexer<'_> {
         };
         let path = place.file.parent().unwrap_or(Path::new("")).join(name);
         let text = self.sources.read(&path).map_err(|cause| place.error(format!("%include: {cause}")))?;
-        self.add_file(&path, &text, depth + 1)
+        self.add_file(&path, &text, include_depth + 1)
     }
 
-    fn token<'t>(&self, text: &'t str, place: &Place) -> Result<(Token, &'t str)> {
+    fn parse_token<'t>(&self, text: &'t str, place: &Place) -> Result<(Token, &'t str)> {
         if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| text.starts_with(symbol)) {
             return Ok((Token::Symbol(if symbol == "<>" { "!=" } else { symbol }), &text[symbol.len()..]));
         }
         if text.starts_with(['"', '\'']) {
-            return quoted(text, place).map(|(value, after)| (Token::Value(value), after));
+            return parse_quoted(text, place).map(|(value, after)| (Token::Value(value), after));
         }
 
         let end = text.find(|c: char| c.is_whitespace() || "\"'#(),;=<>!{}".contains(c));
@@ -140,7 +140,7 @@ fn is_identifier(word: &str) -> bool {
 }
 
 /// Returns the string at the start of `text`, and the text after it.
-fn quoted<'t>(text: &'t str, place: &Place) -> Result<(String, &'t str)> {
+fn parse_quoted<'t>(text: &'t str, place: &Place) -> Result<(String, &'t str)> {
     let mut characters = text.chars();
     let Some(quote @ ('"' | '\'')) = characters.next() else { return Err(place.error("expected a quote")) };
     let mut value = String::new();

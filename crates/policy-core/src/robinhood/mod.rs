@@ -98,12 +98,15 @@ type Notes = BTreeSet<String>;
 pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Result<Import> {
     let file = parser::parse(path, sources)?;
     let site = Site::read(&file, accounts)?;
+
+    // The new file starts with the global settings. Our own parser checks it after each addition.
     let mut notes = Vec::new();
-    let mut import = Import { yaml: site.settings(&mut notes)?, notes, ..Import::default() };
+    let yaml = site.settings(&mut notes)?;
+    let mut import = Import { yaml, notes, ..Import::default() };
     let mut warnings = validate(&import.yaml, accounts, &file.place)?;
 
-    if let Some(excess) = file.all("define_policy").nth(MAX_RULES) {
-        return Err(excess.place.error(format!("more than {MAX_RULES} policies are defined")));
+    if let Some(first_over_limit) = file.all("define_policy").nth(MAX_RULES) {
+        return Err(first_over_limit.place.error(format!("more than {MAX_RULES} policies are defined")));
     }
 
     // A policy that cannot be converted does not prevent the others. Each success checks the whole file
@@ -115,12 +118,13 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
                 warnings = new_warnings;
                 import.converted.push(name);
             }
+            // The policy is defined, but has no rules.
             Ok(None) => {}
             Err(cause) => import.failed.push(Failure { policy: name, cause }),
         }
     }
 
-    import.report_other_blocks(&file);
+    import.report_unconverted_blocks(&file);
     import.notes.extend(warnings);
     Ok(import)
 }
@@ -139,7 +143,7 @@ impl Import {
         Ok(Some(warnings))
     }
 
-    fn report_other_blocks(&mut self, file: &Block) {
+    fn report_unconverted_blocks(&mut self, file: &Block) {
         let policies = policy::names(file);
         let is_read = |item: &Item| item.is_any(OTHER_BLOCKS) || policy::owner(item, &policies).is_some();
         for item in file.items.iter().filter(|item| !is_read(item)) {

@@ -50,8 +50,8 @@ pub(super) fn convert(definition: &Item, site: &Site<'_>, notes: &mut Notes) -> 
     };
 
     // An unknown key could restrict the policy, so it must not be dropped.
-    policy.definition.allow_only(DEFINITION_KEYS)?;
-    policy.rules.allow_only(&["ignore", "ignore_fileclass", "rule", "policy"])?;
+    policy.definition.reject_keys_except(DEFINITION_KEYS)?;
+    policy.rules.reject_keys_except(&["ignore", "ignore_fileclass", "rule", "policy"])?;
     triggers::check_parameters(policy.parameters, notes)?;
 
     policy.to_yaml(notes).map(Some)
@@ -125,24 +125,28 @@ impl Policy<'_> {
     /// watermark, and gets one rule per group.
     fn add_rules(&self, trigger: &Block, rules: &mut Vec<Vec<String>>, notes: &mut Notes) -> Result<()> {
         let watermarks = triggers::watermarks(trigger, self.kind)?;
-        self.check_order(!watermarks.is_empty(), notes)?;
-        let mut common_lines = yaml::exclusion("unless", &self.ignored()?);
+        let has_watermark = !watermarks.is_empty();
+        self.check_sort_order(has_watermark, notes)?;
+
+        // All rules of the trigger share these lines.
+        let mut common_lines = yaml::exclusion("unless", &self.ignored_files()?);
         common_lines.extend(triggers::schedule(trigger, self.parameters, self.kind, notes)?);
 
-        let groups = self.groups(trigger, notes)?;
-        if rules.len() + groups.len() * watermarks.len().max(1) > MAX_RULES {
+        let groups = self.group_by_settings(trigger, notes)?;
+        let rules_per_group = watermarks.len().max(1);
+        if rules.len() + groups.len() * rules_per_group > MAX_RULES {
             return Err(trigger.place.error(format!("the result would have more than {MAX_RULES} rules")));
         }
 
         for Group { alternatives, settings } in groups {
             let when = Formula::any(alternatives);
-            if watermarks.is_empty() {
+            if !has_watermark {
                 rules.push([settings.clone(), yaml::when(&when), common_lines.clone()].concat());
             }
             for watermark in &watermarks {
-                let when = Formula::all([when.clone(), watermark.files.clone()]);
+                let when = Formula::all([when.clone(), watermark.file_condition.clone()]);
                 let mut lines = [settings.clone(), yaml::when(&when), common_lines.clone()].concat();
-                lines.push(watermark.line.clone());
+                lines.push(watermark.yaml_line.clone());
                 rules.push(lines);
             }
         }
@@ -165,12 +169,12 @@ impl Policy<'_> {
     }
 
     /// With a watermark, the order decides which files are released. Otherwise it only decides when.
-    fn check_order(&self, has_watermark: bool, notes: &mut Notes) -> Result<()> {
+    fn check_sort_order(&self, has_watermark: bool, notes: &mut Notes) -> Result<()> {
         let order = match self.parameters.optional("lru_sort_attr")? {
             Some(order) => order,
             None => self.definition.required("default_lru_sort_attr")?,
         };
-        let (attribute, direction) = order.call()?;
+        let (attribute, direction) = order.value_and_arguments()?;
         let is_ours = match (attribute.to_ascii_lowercase().as_str(), self.kind) {
             ("none", _) | ("last_mod", Kind::Archive) | ("rm_time", Kind::Remove) => true,
             ("last_access", Kind::Release) => !self.site.last_access_only_atime,
@@ -197,7 +201,7 @@ impl Policy<'_> {
     }
 
     /// Returns the files that are out of scope or ignored.
-    fn ignored(&self) -> Result<Formula> {
+    fn ignored_files(&self) -> Result<Formula> {
         let mut ignored = vec![!self.translate(&expression_or(self.definition.required("scope")?, "all")?)?];
         for ignore in self.rules.all("ignore") {
             ignored.push(self.translate(ignore.expression()?)?);
@@ -208,31 +212,36 @@ impl Policy<'_> {
         Ok(Formula::any(ignored))
     }
 
-    /// Turns robinhood's ordered rules into conditions that exclude each other, grouped by their settings.
-    fn groups(&self, trigger: &Block, notes: &mut Notes) -> Result<Vec<Group>> {
+    /// Turns robinhood's ordered rules into conditions that exclude each other, grouped by their action's
+    /// settings.
+    ///
+    /// In robinhood, the first rule whose file class matches decides about a file, even if its condition is
+    /// false. Each result therefore requires that the file is in no earlier class.
+    fn group_by_settings(&self, trigger: &Block, notes: &mut Notes) -> Result<Vec<Group>> {
         // The default rule applies last, wherever it stands in the file.
         let mut rules: Vec<_> =
             self.rules.items.iter().filter(|item| item.is_any(&["rule", "policy"])).collect();
         rules.sort_by_key(|rule| rule.has_id("default"));
         let mut cases = Vec::new();
         for rule in rules {
-            cases.extend(self.cases(rule, trigger, notes)?);
+            cases.extend(self.cases_of_rule(rule, trigger, notes)?);
         }
 
         let mut groups: Vec<Group> = Vec::new();
         let mut in_no_earlier_class = Formula::Constant(true);
         // Neighboring cases that differ only in their class share one condition, which keeps the result
         // short.
-        for alike in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
-            let Case { condition, settings, .. } = &alike[0];
-            let class = Formula::any(alike.iter().map(|case| case.class.clone()));
-            // Each condition repeats all earlier classes. This fails before the result grows too large.
-            self.site.classes.count_terms(in_no_earlier_class.leaves().len(), &self.rules.place)?;
+        for similar_cases in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
+            let Case { condition, settings, .. } = &similar_cases[0];
+            let class = Formula::any(similar_cases.iter().map(|case| case.class.clone()));
+            // Each condition repeats all earlier classes, so the result can grow too large.
+            self.site.classes.charge_size_budget(in_no_earlier_class.leaves().len(), &self.rules.place)?;
             let selected = Formula::all([class.clone(), condition.clone(), in_no_earlier_class.clone()]);
             in_no_earlier_class = Formula::all([in_no_earlier_class, !class]);
 
             match groups.iter_mut().find(|group| group.settings == *settings) {
                 Some(group) => group.alternatives.push(selected),
+                // No file can match, so this needs no rule.
                 None if selected == Formula::Constant(false) => {}
                 None => groups.push(Group { alternatives: vec![selected], settings: settings.clone() }),
             }
@@ -245,22 +254,33 @@ impl Policy<'_> {
     }
 
     /// Returns one case for each target class of a rule, because a class can have its own action parameters.
-    fn cases(&self, rule: &Item, trigger: &Block, notes: &mut Notes) -> Result<Vec<Case>> {
+    /// The default rule has no class, and gets one case for all files.
+    fn cases_of_rule(&self, rule: &Item, trigger: &Block, notes: &mut Notes) -> Result<Vec<Case>> {
         let block = rule.block()?;
-        let own_parameters = format!("{}_action_params", self.name);
-        block.allow_only(&["target_fileclass", "condition", "action", "action_params", &own_parameters])?;
-        let (condition, grace) = self.condition(block.required("condition")?)?;
+        let policy_params_key = format!("{}_action_params", self.name);
+        block.reject_keys_except(&[
+            "target_fileclass",
+            "condition",
+            "action",
+            "action_params",
+            &policy_params_key,
+        ])?;
+
+        // In a remove policy, `rm_time > AGE` becomes the rule's grace period.
+        let (condition, grace) = self.split_off_grace_period(block.required("condition")?)?;
         let action = self.action(block)?;
 
         let mut cases = Vec::new();
-        for (target, class) in self.targets(rule)? {
-            // Work out the request that robinhood would send for a file of this class.
+        for (class_block, class) in self.target_classes(rule)? {
+            // The policy, the trigger, the rule and the class can each set parameters. The later ones
+            // override.
             let mut levels = vec![self.parameters, trigger, block];
-            levels.extend(target.map(Item::block).transpose()?);
-            let parameters = action_parameters(&levels, &own_parameters)?;
-            // This fails if the converted rules would grow too large.
-            self.site.classes.count_terms(condition.leaves().len() + parameters.len(), &rule.place)?;
-            let class_name = target.map(Item::id).transpose()?;
+            levels.extend(class_block.map(Item::block).transpose()?);
+            let parameters = action_parameters(&levels, &policy_params_key)?;
+            self.site.classes.charge_size_budget(condition.leaves().len() + parameters.len(), &rule.place)?;
+
+            // Work out the request that robinhood would send for a file of this class.
+            let class_name = class_block.map(Item::id).transpose()?;
             let invocation = Invocation {
                 action,
                 parameters,
@@ -293,7 +313,7 @@ impl Policy<'_> {
     }
 
     /// Returns each target class with its definition. The default rule has no class.
-    fn targets(&self, rule: &Item) -> Result<Vec<(Option<&Item>, Formula)>> {
+    fn target_classes(&self, rule: &Item) -> Result<Vec<(Option<&Item>, Formula)>> {
         let mut targets = Vec::new();
         for reference in rule.block()?.all("target_fileclass") {
             let (class, definition) = self.class(reference)?;
@@ -308,7 +328,7 @@ impl Policy<'_> {
     }
 
     /// Returns a rule's condition without its lower bound on `rm_time`, and that bound.
-    fn condition(&self, condition: &Item) -> Result<(Formula, Duration)> {
+    fn split_off_grace_period(&self, condition: &Item) -> Result<(Formula, Duration)> {
         let mut grace = Duration::ZERO;
         let mut others = Vec::new();
         for requirement in expression_or(condition, "true")?.requirements() {

@@ -56,7 +56,7 @@ impl<'a> Site<'a> {
         ];
         lines.extend(self.changelog_users()?);
         if let Some(scan) = self.file.block("FS_Scan")? {
-            scan.allow_only(SCAN_KEYS)?;
+            scan.reject_keys_except(SCAN_KEYS)?;
             if scan.all("Ignore").next().is_some() {
                 let note = "`Ignore` in `FS_Scan` became `exclude`, so those files are never archived; \
                             robinhood archived them if it found them in a changelog";

@@ -81,7 +81,7 @@ impl Block {
         self.optional(name)?.map(|item| item.parse(parser)).transpose()
     }
 
-    pub(super) fn allow_only(&self, names: &[&str]) -> Result<()> {
+    pub(super) fn reject_keys_except(&self, names: &[&str]) -> Result<()> {
         self.items.iter().find(|item| !item.is_any(names)).map_or(Ok(()), |item| Err(item.unsupported()))
     }
 }
@@ -127,13 +127,15 @@ impl Item {
     }
 
     /// Returns the value and its arguments.
-    pub(super) fn call(&self) -> Result<(&str, &[String])> {
+    pub(super) fn value_and_arguments(&self) -> Result<(&str, &[String])> {
         let Body::Value { text, arguments } = &self.body else { return Err(self.needs("a value")) };
         Ok((text, arguments))
     }
 
     pub(super) fn text(&self) -> Result<&str> {
-        let (text, []) = self.call()? else { return Err(self.needs("a value without arguments")) };
+        let (text, []) = self.value_and_arguments()? else {
+            return Err(self.needs("a value without arguments"));
+        };
         Ok(text)
     }
 

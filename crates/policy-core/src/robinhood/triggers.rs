@@ -50,7 +50,7 @@ const TUNING_PARAMETERS: &[&str] = &[
 ];
 
 pub(super) fn check_parameters(parameters: &Block, notes: &mut Notes) -> Result<()> {
-    parameters.allow_only(&[CONVERTED_PARAMETERS, TUNING_PARAMETERS].concat())?;
+    parameters.reject_keys_except(&[CONVERTED_PARAMETERS, TUNING_PARAMETERS].concat())?;
     if let Some(schedulers) = parameters.optional("schedulers")? {
         if !matches!(schedulers.text()?, "" | "common.rate_limit") {
             return Err(schedulers.place.error("the only supported scheduler is common.rate_limit"));
@@ -61,21 +61,21 @@ pub(super) fn check_parameters(parameters: &Block, notes: &mut Notes) -> Result<
 }
 
 pub(super) struct Watermark {
-    pub line: String,
+    pub yaml_line: String,
     /// Robinhood takes only the files whose layout names the trigger's pool (`set_target_filter` in
     /// `policy_run.c`).
-    pub files: Formula,
+    pub file_condition: Formula,
 }
 
 /// Returns the watermark of each rule that the trigger needs. A periodic trigger has none.
 ///
 /// A trigger on the usage is accepted only in a release policy.
 pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> {
-    let event = trigger.required("trigger_on")?;
-    let (name, pools) = event.call()?;
+    let trigger_on = trigger.required("trigger_on")?;
+    let (name, pools) = trigger_on.value_and_arguments()?;
     let scopes = match (name.to_ascii_lowercase().as_str(), pools, kind) {
         ("periodic" | "scheduled", [], _) => {
-            trigger.allow_only(TRIGGER_KEYS)?;
+            trigger.reject_keys_except(TRIGGER_KEYS)?;
             return Ok(Vec::new());
         }
         ("ost_usage", [], Kind::Release) => vec![Scope::EachOst],
@@ -83,15 +83,15 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
         // A watermark has one pool, so each pool needs its own rule.
         ("pool_usage", [_, ..], Kind::Release) => {
             let scopes = pools.iter().map(|pool| parse_pool_name(pool).map(Scope::Pool));
-            scopes.collect::<std::result::Result<_, _>>().map_err(|cause| event.place.error(cause))?
+            scopes.collect::<std::result::Result<_, _>>().map_err(|cause| trigger_on.place.error(cause))?
         }
         _ => {
             let message = format!("{} rules have no trigger like this `{name}`", kind.name());
-            return Err(event.place.error(message));
+            return Err(trigger_on.place.error(message));
         }
     };
 
-    trigger.allow_only(&[TRIGGER_KEYS, THRESHOLD_KEYS].concat())?;
+    trigger.reject_keys_except(&[TRIGGER_KEYS, THRESHOLD_KEYS].concat())?;
     let high = trigger.required("high_threshold_pct")?.parse(values::percent)?;
     let low = trigger.required("low_threshold_pct")?.parse(values::percent)?;
     Ok(scopes.into_iter().map(|scope| scope.watermark(high, low)).collect())
@@ -106,14 +106,14 @@ enum Scope {
 
 impl Scope {
     fn watermark(self, high: f64, low: f64) -> Watermark {
-        let (keys, files) = match self {
+        let (keys, file_condition) = match self {
             Self::EachOst => (String::new(), Formula::Constant(true)),
             Self::FileSystem => (", per_ost: false".to_owned(), Formula::Constant(true)),
             Self::Pool(pool) => {
                 (format!(", per_ost: false, pool: {pool}"), Formula::Leaf(format!("pool == \"{pool}\"")))
             }
         };
-        Watermark { line: format!("watermark: {{high: {high}%, low: {low}%{keys}}}"), files }
+        Watermark { yaml_line: format!("watermark: {{high: {high}%, low: {low}%{keys}}}"), file_condition }
     }
 }
 
@@ -124,7 +124,7 @@ pub(super) fn schedule(
     kind: Kind,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
-    let limits = limits(trigger, parameters, kind, notes)?;
+    let limits = limit_entries(trigger, parameters, kind, notes)?;
     let every = trigger.required("check_interval")?.parse(values::duration)?;
 
     let mut lines = vec![format!("every: {}", format_duration(every))];
@@ -134,11 +134,13 @@ pub(super) fn schedule(
     Ok(lines)
 }
 
-/// Returns the entries of `limits`.
-fn limits(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) -> Result<Vec<String>> {
+/// Converts the caps, the error thresholds and the thread count into entries of the YAML mapping `limits`.
+/// Adds a note for each limit that robinhood does not have.
+fn limit_entries(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) -> Result<Vec<String>> {
     let mut limits = Vec::new();
     let file_cap = lower_cap(trigger, parameters, "max_action_count", values::count)?;
-    limits.extend(max_files(file_cap, notes));
+    limits.extend(max_files_entry(file_cap, notes));
+    // Release and remove rules have a default `max_share`.
     if kind != Kind::Archive {
         notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
     }
@@ -146,7 +148,7 @@ fn limits(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) ->
         limits.push(format!("max_bytes: {}", format_size(bytes)));
     }
 
-    // Our defaults apply unless both thresholds are set.
+    // The error thresholds are converted only if both are above zero. Otherwise the engine's defaults apply.
     if let Some(errors @ 1..) = parameters.parse("suspend_error_min", values::count)?
         && let Some(rate) = parameters.parse("suspend_error_pct", values::percent)?
         && rate > 0.0
@@ -154,7 +156,8 @@ fn limits(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) ->
         limits.push(format!("min_errors: {errors}, max_error_rate: {rate}%"));
     }
 
-    // For the other actions, robinhood's threads only submit requests, and do not wait for them.
+    // `nb_threads` limits only releases. For archives and removes, robinhood's threads only submit requests,
+    // and do not wait for them.
     if let (Kind::Release, Some(threads)) = (kind, parameters.parse("nb_threads", values::count)?) {
         limits.push(format!("parallel: {}", threads.min(MAX_PARALLEL_OPERATIONS as u64)));
     }
@@ -175,7 +178,7 @@ fn lower_cap(
 
 /// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from
 /// robinhood's.
-fn max_files(cap: Option<u64>, notes: &mut Notes) -> Option<String> {
+fn max_files_entry(cap: Option<u64>, notes: &mut Notes) -> Option<String> {
     let Some(files) = cap else {
         notes.insert(format!(
             "robinhood had no cap, but a run now takes at most {DEFAULT_MAX_FILES} files; raise `max_files` \

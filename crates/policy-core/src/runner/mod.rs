@@ -1,6 +1,6 @@
 //! Runs one rule: decides when a run starts and ends, and stores its reports.
 
-pub mod pressure;
+mod freed_space_wait;
 mod recheck;
 mod release;
 mod relocate;
@@ -9,20 +9,20 @@ mod results;
 mod run;
 mod second_check;
 pub mod selection;
-mod settling;
 mod smallest;
+pub mod space_to_free;
 mod submitted;
 
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 
-use self::pressure::Pressure;
+use self::freed_space_wait::FreedSpaceWait;
 pub(crate) use self::results::MAX_DEFERRAL;
 use self::results::StepResults;
 use self::run::Run;
 use self::selection::Selection;
-use self::settling::Settling;
+use self::space_to_free::SpaceToFree;
 use crate::decision::Decider;
 use crate::documents::{
     self, Blocked, Controls, Cursors, IndexerState, MdtIndex, Mode, RuleState, RunEnd, RunReport,
@@ -54,34 +54,38 @@ struct Context<'a> {
     decider: Decider<'a>,
 }
 
-/// Each action confirms the claim first, so that an engine that was replaced changes no further file.
+/// Each action first confirms that this engine is the active one, so that an engine that was replaced changes
+/// no further file.
 impl Context<'_> {
     fn perform(&self, operations: &[(Fid, Operation)]) -> Result<Vec<Result<Outcome>>> {
-        self.ports.actions.confirm_claim()?;
+        self.ports.actions.confirm_still_active()?;
         Ok(self.ports.actions.perform(operations))
     }
 
     fn mark_dirty(&self, fid: Fid) -> Result<()> {
-        self.ports.actions.confirm_claim()?;
+        self.ports.actions.confirm_still_active()?;
         self.ports.actions.mark_dirty(fid)
     }
 }
 
+/// The result of one piece of a rule's work.
 enum Progress {
     Busy,
     Waiting,
     Blocked(Blocked),
     /// A watermark run has taken its last file.
-    Settling(Settling),
+    LastFileTaken(FreedSpaceWait),
     Ended(RunEnd),
 }
 
 #[derive(Debug)]
 enum Phase {
     Idle,
+    /// The run reads the index.
     Selecting(Selection),
     Acting(Run),
-    Settling(Settling),
+    /// A watermark run waits for the OSTs to report the space that it has freed.
+    AwaitingFreedSpace(FreedSpaceWait),
 }
 
 #[derive(Debug)]
@@ -106,8 +110,11 @@ impl Runner {
         let state: RuleState = documents::load(ports.index, &key)?;
         let now = ports.clock.now();
 
-        // Restarts keep the schedule. Otherwise each would allow a destructive rule another full run.
-        let next_run = now.mono + state.next_run.since(now.into()).min(rule.every);
+        // Restarts keep the schedule. Otherwise each would allow a destructive rule another full run. The
+        // stored time is from the wall clock, which can have been set back, so the wait is at most one
+        // interval.
+        let remaining_wait = state.next_run.since(now.into()).min(rule.every);
+        let next_run = now.mono + remaining_wait;
         let mut runner = Self {
             mdts,
             state,
@@ -125,7 +132,8 @@ impl Runner {
 
         // The candidates of an interrupted run were only in memory. A rule that deletes nothing selects them
         // again now.
-        if runner.state.current.is_some() && !rule.action.is_destructive() {
+        let was_interrupted = runner.state.current.is_some();
+        if was_interrupted && !rule.action.is_destructive() {
             runner.next_run = now.mono;
         }
         runner.end_run(rule, RunEnd::Interrupted, now.into());
@@ -168,15 +176,16 @@ impl Runner {
             // The status shows any other error, and the next step tries again.
             Err(error) => Progress::Blocked(Blocked::Error(error.to_string())),
         };
+
         let step = match progress {
-            Progress::Busy | Progress::Settling(_) => Step::Busy,
+            Progress::Busy | Progress::LastFileTaken(_) => Step::Busy,
             Progress::Waiting | Progress::Blocked(_) | Progress::Ended(_) => Step::Idle,
         };
 
         self.state.blocked = None;
         match progress {
             Progress::Busy | Progress::Waiting => {}
-            Progress::Settling(settling) => self.phase = Phase::Settling(settling),
+            Progress::LastFileTaken(wait) => self.phase = Phase::AwaitingFreedSpace(wait),
             Progress::Ended(end) => self.end_run(rule, end, now.into()),
             Progress::Blocked(reason) => {
                 if stored_state.blocked.as_ref() != Some(&reason) {
@@ -204,33 +213,36 @@ impl Runner {
     ) -> Result<Progress> {
         let Decider { policy, rule, .. } = context.decider;
         let controls: Controls = documents::load(context.ports.index, Controls::KEY)?;
+        // Each `ctool policy run` increments this counter. The rule's state has the last value that was
+        // served.
         let run_requests = controls.run_requests.get(&rule.name).copied().unwrap_or(0);
 
         // A wrong clock makes files look older than they are, so destructive rules wait after a jump.
         if self.has_clock_jumped(now) {
             self.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
-            // Only a `ctool policy run` from after the jump may end the wait.
+            // Drop earlier requests. Only a `ctool policy run` from after the jump may end the wait.
             self.state.run_requests = run_requests;
             self.end_run(rule, RunEnd::ClockJump, now.into());
         }
         self.last_step = now;
         let is_requested = run_requests != self.state.run_requests;
         if rule.action.is_destructive() && now.mono < self.clock_jump_wait_end && !is_requested {
-            self.measure_while_stopped(context, now);
+            self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Blocked(Blocked::ClockJump));
         }
 
-        // Pausing or disabling a rule also stops its current run.
+        // A rule in dry-run mode never starts to act, so one that is acting has just been disabled.
         let mode = controls.mode(policy, rule);
-        if mode == Mode::Paused || (mode == Mode::DryRun && matches!(self.phase, Phase::Acting(_))) {
-            self.measure_while_stopped(context, now);
+        let was_disabled = mode == Mode::DryRun && matches!(self.phase, Phase::Acting(_));
+        if mode == Mode::Paused || was_disabled {
+            self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Ended(RunEnd::Stopped));
         }
 
         if self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }
-        if self.would_release_early(context)? {
+        if self.is_release_with_clock_ahead(context)? {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
 
@@ -246,7 +258,7 @@ impl Runner {
     }
 
     /// Does one step of the current run. A run goes through the phases `Selecting`, which reads the index,
-    /// `Acting` and, if it has a watermark, `Settling`, which waits for the OSTs to report the freed space.
+    /// `Acting` and, if it has a watermark, `AwaitingFreedSpace`.
     fn continue_run(
         &mut self,
         context: &Context<'_>,
@@ -259,10 +271,10 @@ impl Runner {
         match &mut self.phase {
             Phase::Idle => Ok(Progress::Waiting),
             Phase::Selecting(selection) => {
-                let step = selection.advance(&context.decider, index)?;
-                let expired = selection.take_expired_deferrals();
-                transaction.drop_deferrals.extend(expired.into_iter().map(|fid| (rule.name.clone(), fid)));
-                if step == Step::Busy {
+                let step = selection.read_next_page(&context.decider, index)?;
+                selection.drop_old_deferrals(rule, transaction);
+                let has_more_pages = step == Step::Busy;
+                if has_more_pages {
                     return Ok(Progress::Busy);
                 }
 
@@ -280,16 +292,18 @@ impl Runner {
                 let mut results = StepResults::new(rule, now.into(), report, transaction);
                 let progress = run.advance(context, &mut results);
                 // Even a step that fails can have changed files, which the indexer must read again.
-                results.finish();
+                results.queue_changed_files();
                 progress
             }
-            Phase::Settling(settling) if now.mono < settling.next_measurement => Ok(Progress::Waiting),
-            Phase::Settling(settling) => {
+            Phase::AwaitingFreedSpace(wait) if now.mono < wait.next_measurement => Ok(Progress::Waiting),
+            Phase::AwaitingFreedSpace(wait) => {
                 let osts = context.ports.file_system.osts()?;
-                let Some(end) = settling.update(&osts, now.mono) else { return Ok(Progress::Waiting) };
+                let Some(end) = wait.update(&osts, now.mono) else { return Ok(Progress::Waiting) };
 
-                self.state.full_osts = settling.pressure.full_osts();
-                self.state.unfreed.extend(settling.pressure.unfreed_space(now.into()));
+                // Later runs skip the OSTs on which this run has freed nothing, for example because of a
+                // snapshot.
+                self.state.full_osts = wait.space_to_free.full_osts();
+                self.state.unfreed.extend(wait.space_to_free.groups_that_freed_nothing(now.into()));
                 Ok(Progress::Ended(end))
             }
         }
@@ -302,7 +316,7 @@ impl Runner {
     }
 
     /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
-    fn would_release_early(&self, context: &Context<'_>) -> Result<bool> {
+    fn is_release_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
         if !matches!(context.decider.rule.action, Action::Release { .. }) {
             return Ok(false);
         }
@@ -321,24 +335,24 @@ impl Runner {
         })
     }
 
-    /// Returns `None` if the rule has no watermark.
-    fn measure(&mut self, context: &Context<'_>) -> Result<Option<Pressure>> {
+    /// Queries the OSTs, and stores which ones are full. Returns `None` if the rule has no watermark.
+    fn measure_osts(&mut self, context: &Context<'_>) -> Result<Option<SpaceToFree>> {
         let Some(watermark) = context.decider.rule.action.watermark() else { return Ok(None) };
-        let mut pressure =
-            Pressure::measure(watermark, &context.ports.file_system.osts()?, &self.state.full_osts)?;
-        pressure.skip_unfreed_groups(&mut self.state.unfreed, context.decider.now);
-        self.state.full_osts = pressure.full_osts();
-        Ok(Some(pressure))
+        let mut space_to_free =
+            SpaceToFree::measure(watermark, &context.ports.file_system.osts()?, &self.state.full_osts)?;
+        space_to_free.skip_unfreed_groups(&mut self.state.unfreed, context.decider.now);
+        self.state.full_osts = space_to_free.full_osts();
+        Ok(Some(space_to_free))
     }
 
     /// Keeps the alert about full OSTs current. An error must not replace the reason why the rule is stopped.
-    fn measure_while_stopped(&mut self, context: &Context<'_>, now: Now) {
+    fn update_full_osts_for_alert(&mut self, context: &Context<'_>, now: Now) {
         let rule = context.decider.rule;
         if now.mono < self.next_idle_measurement {
             return;
         }
         self.next_idle_measurement = now.mono + rule.every;
-        if let Err(error) = self.measure(context) {
+        if let Err(error) = self.measure_osts(context) {
             tracing::warn!(rule = rule.name, "cannot check the watermark: {error}");
         }
     }
@@ -373,23 +387,25 @@ impl Runner {
     ) -> Result<Progress> {
         let rule = context.decider.rule;
         if matches!(rule.action, Action::Release { .. }) {
-            // A crash or an error can have left released files without their second check.
-            second_check::run(context, transaction)?;
+            // Each release is followed by a check for files that a user has protected meanwhile. A crash or
+            // an error can have interrupted that check.
+            second_check::restore_newly_protected_files(context, transaction)?;
         }
 
-        let pressure = self.measure(context)?;
+        let space_to_free = self.measure_osts(context)?;
         self.next_run = now.mono + rule.every;
         self.state.next_run = context.decider.now.plus(rule.every);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
 
         // A watermark rule with no space to free does not need to read the index.
-        if pressure.as_ref().is_some_and(Pressure::is_relieved) {
-            let end =
-                if self.state.unfreed.is_empty() { RunEnd::BelowWatermark } else { RunEnd::SpaceNotFreed };
+        if space_to_free.as_ref().is_some_and(SpaceToFree::needs_no_more_files) {
+            // An OST can be full and still be skipped, because an earlier run has freed nothing on it.
+            let skips_full_osts = !self.state.unfreed.is_empty();
+            let end = if skips_full_osts { RunEnd::SpaceNotFreed } else { RunEnd::BelowWatermark };
             return Ok(Progress::Ended(end));
         }
 
-        self.phase = Phase::Selecting(Selection::new(pressure));
+        self.phase = Phase::Selecting(Selection::new(space_to_free));
         Ok(Progress::Busy)
     }
 

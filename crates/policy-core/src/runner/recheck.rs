@@ -18,7 +18,7 @@ const ATIME_PRECISION: Duration = Duration::from_secs(60);
 /// Reads the candidates from Lustre, and returns those to which the rule still applies.
 ///
 /// Each other candidate is recorded in `results` as skipped or failed, which delays its next attempt.
-pub(super) fn living_files(
+pub(super) fn eligible_living_files(
     context: &Context<'_>,
     batch: &[Candidate],
     results: &mut StepResults<'_>,
@@ -28,7 +28,7 @@ pub(super) fn living_files(
     let rows = ports.index.rows(&fids)?;
     let lookups = ports.file_system.inspect(&fids, &decider.policy.xattrs());
 
-    let mut due = Vec::new();
+    let mut eligible = Vec::new();
     for ((candidate, lookup), row) in batch.iter().zip(lookups).zip(rows) {
         let mut file = match lookup {
             Ok(Lookup::Found(file)) => file,
@@ -42,25 +42,30 @@ pub(super) fn living_files(
             }
         };
 
-        // Only the index has the time of the last restore.
+        // A restore counts as an access, but Lustre does not record its time. Only the index has it.
         file.attributes.restored = row.and_then(|row| row.entry.attributes.restored);
 
-        match decider.inspected(&file) {
-            Verdict::No(reason) => results.skip(candidate, reason),
+        match decider.decide_from_lustre(&file) {
+            Verdict::Ineligible(reason) => results.skip(candidate, reason),
             Verdict::NotBefore(_) => results.postpone(candidate, "the file has changed recently"),
             Verdict::Unknown => results.skip(candidate, "an attribute that the policy tests is unknown"),
-            Verdict::Due if is_ranked_too_early(decider.rule, candidate, &file) => {
+            // The run takes the least recently used files first, and this one is no longer among them.
+            Verdict::Eligible if was_read_since_indexing(decider.rule, candidate, &file) => {
                 results.skip(candidate, "the file was read again");
             }
-            Verdict::Due => due.push((Candidate { size: file.attributes.size, ..*candidate }, file)),
+            Verdict::Eligible => {
+                // The report counts the exact size. The index can have the MDT's estimate.
+                let candidate = Candidate { size: file.attributes.size, ..*candidate };
+                eligible.push((candidate, file));
+            }
         }
     }
-    Ok(due)
+    Ok(eligible)
 }
 
 /// A watermark rule takes the least recently used files first. Reads leave no changelog record, so the index
 /// can rank a file too early. After one skip, its row is as current as the MDT can make it.
-fn is_ranked_too_early(rule: &Rule, candidate: &Candidate, file: &Details) -> bool {
+fn was_read_since_indexing(rule: &Rule, candidate: &Candidate, file: &Details) -> bool {
     rule.action.watermark().is_some()
         && candidate.attempts == 0
         && file.attributes.last_access() > candidate.since.plus(ATIME_PRECISION)
@@ -70,24 +75,28 @@ fn is_ranked_too_early(rule: &Rule, candidate: &Candidate, file: &Details) -> bo
 ///
 /// The mark is written to the index at once, and prevents an undelete. Each other candidate is recorded in
 /// `results` as skipped or failed. If its file turns out to exist, its record is deleted.
-pub(super) fn deleted_files(
+pub(super) fn mark_copies_for_removal(
     context: &Context<'_>,
     batch: &[Candidate],
     results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Deleted)>> {
     let Context { ports, decider } = context;
     let fids = fids_of(batch);
-    let settled = documents::load::<IndexerState>(ports.index, IndexerState::KEY)?.settled;
+    let indexer: IndexerState = documents::load(ports.index, IndexerState::KEY)?;
     let lookups = ports.file_system.look_up(&fids);
-    let rows = ports.index.rows(&fids)?;
-    let records = ports.index.deleted(&fids)?;
+    let living_rows = ports.index.rows(&fids)?;
+    let deletion_records = ports.index.deleted(&fids)?;
 
     // The mark prevents an undelete, so only the active engine may set it.
-    ports.actions.confirm_claim()?;
+    ports.actions.confirm_still_active()?;
 
-    let mut due = Vec::new();
-    for (((candidate, record), lookup), row) in batch.iter().zip(records).zip(lookups).zip(rows) {
-        let Some(file) = record.filter(|file| decider.deleted(file, settled) == Verdict::Due) else {
+    let mut marked = Vec::new();
+    for (((candidate, record), lookup), living_row) in
+        batch.iter().zip(deletion_records).zip(lookups).zip(living_rows)
+    {
+        let Some(file) = record.filter(|file| {
+            decider.decide_for_deleted(file, indexer.changes_applied_until) == Verdict::Eligible
+        }) else {
             results.skip(candidate, "the file was undeleted, or the rule no longer applies to it");
             continue;
         };
@@ -96,22 +105,25 @@ pub(super) fn deleted_files(
         match lookup {
             Err(error) => results.fail(candidate, error),
             Ok(Lookup::Unlinked) => results.skip(candidate, "a process still has the deleted file open"),
-            // The file exists, so its record as a deleted file is wrong. Drop that record.
+            // The file exists, so its record as a deleted file is wrong.
             Ok(Lookup::Found(_) | Lookup::Internal) => {
-                ports.index.swap_copy_state(file.fid, file.copy, None)?;
+                ports.index.drop_record_if_copy_state_is(file.fid, file.copy)?;
                 results.skip(candidate, Reason::NotDeleted);
             }
-            // The record is from a deletion that the MDT lost in a crash. The indexer will replace it.
-            Ok(Lookup::Gone) if row.is_some() => results.postpone(candidate, "the file was deleted again"),
+            // The index has seen the file alive after its deletion, so the MDT lost that deletion in a crash.
+            // The indexer will record the new one, with a new grace period.
+            Ok(Lookup::Gone) if living_row.is_some() => {
+                results.postpone(candidate, "the file was deleted again")
+            }
             Ok(Lookup::Gone) => {
-                // An undelete swaps the same state, so only one of the two gets the copy.
-                if ports.index.swap_copy_state(file.fid, file.copy, Some(CopyState::Removing))? {
-                    due.push((*candidate, file));
+                // An undelete changes the same state atomically, so only one of the two gets the copy.
+                if ports.index.compare_and_set_copy_state(file.fid, file.copy, CopyState::Removing)? {
+                    marked.push((*candidate, file));
                 } else {
                     results.skip(candidate, Reason::Undeleting);
                 }
             }
         }
     }
-    Ok(due)
+    Ok(marked)
 }

@@ -15,11 +15,21 @@ use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 /// meanwhile.
 const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
+/// A candidate with the attributes that Lustre has just reported.
 type Inspected = (Candidate, Details);
 
+/// A file whose copy has been looked for in the archive.
+struct CheckedFile {
+    candidate: Candidate,
+    file: Details,
+    copy_check: Result<CopyCheck>,
+}
+
 /// Releases the files whose copies are safe, and returns them as they were before. A file whose copy is bad
-/// or outdated is marked as dirty instead, so that it is archived again. Afterwards, `second_check` restores
-/// any file that a user has moved or protected meanwhile.
+/// or outdated is marked as dirty instead, so that it is archived again.
+///
+/// Lustre cannot make a release depend on a path or an xattr. A user can therefore still protect a file after
+/// the last check, and such a file is restored at the end.
 pub(super) fn release(
     context: &Context<'_>,
     files: Vec<Inspected>,
@@ -29,9 +39,10 @@ pub(super) fn release(
         return Ok(Vec::new());
     }
 
-    // The commit comes first, so that it does not lengthen the time between the last checks and the release.
-    second_check::schedule(context, files.iter().map(|(_, file)| file))?;
-    let files = with_safe_copies(context, files, results)?;
+    // Store the files in the index, so that the check at the end also follows a crash. This slow commit comes
+    // first, to keep the time between the checks of the copies and the release short.
+    second_check::store_files_to_check(context, files.iter().map(|(_, file)| file))?;
+    let files = keep_files_with_safe_copies(context, files, results)?;
 
     let operations: Vec<_> = files.iter().map(|(_, file)| (file.fid, Operation::Release)).collect();
     let mut released = Vec::new();
@@ -42,51 +53,52 @@ pub(super) fn release(
                 released.push(file);
             }
             Ok(Outcome::InUse) => results.skip(&candidate, "the file is in use"),
-            // A new mirror, or a migration before Lustre 2.16, changes the data version without setting
-            // `dirty`.
+            // The MDT refuses the release if the data version is not the archived one. A new mirror, or a
+            // migration before Lustre 2.16, changes that version without setting `dirty`.
             Ok(Outcome::NotPermitted) => {
-                archive_again(context, &candidate, "the data version differs from the archived one", results);
+                let problem = "the data version differs from the archived one";
+                mark_dirty_and_fail(context, &candidate, problem, results);
             }
             Err(error) => results.fail(&candidate, error),
         }
     }
 
-    second_check::run(context, results.transaction)?;
+    second_check::restore_newly_protected_files(context, results.transaction)?;
     Ok(released)
 }
 
 /// Returns the files that may be released: their copies exist, and no request is about to replace or remove
 /// them.
 ///
-/// A file is postponed if its archive is paused, or if it has such a request. A file whose copy is bad or in
-/// doubt is marked as dirty, and counts as failed.
-fn with_safe_copies(
+/// A file is postponed if it has such a request, or if its archive is paused or unavailable. A file whose
+/// copy is bad or may have been removed is marked as dirty, and counts as failed.
+fn keep_files_with_safe_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
     results: &mut StepResults<'_>,
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
-    let (files, checks): (Vec<_>, Vec<_>) = check_copies(context, files, results)?.into_iter().unzip();
+    let checked = check_copies(context, files, results)?;
 
     // The daemon is queried last, to keep the time short in which a remove request can arrive unnoticed.
-    let load = ports.coordinator.load()?;
-    let fids: Vec<_> = files.iter().map(|(_, file)| file.fid).collect();
+    let load = ports.coordinator.query_load()?;
+    let fids: Vec<_> = checked.iter().map(|checked| checked.file.fid).collect();
     let requests = ports.coordinator.requests(&fids)?;
 
     let mut safe = Vec::new();
-    for (((candidate, file), check), requests) in files.into_iter().zip(checks).zip(requests) {
+    for (CheckedFile { candidate, file, copy_check }, requests) in checked.into_iter().zip(requests) {
         if load.is_paused(file.attributes.hsm.archive) {
             results.postpone(&candidate, Blocked::ArchivePaused);
-        } else if requests.removing || requests.archiving {
+        } else if requests.has_pending_remove || requests.has_pending_archive {
             results.postpone(&candidate, "the file has a pending archive or remove request");
-        } else if requests.copy_in_doubt {
-            archive_again(context, &candidate, "a remove request may have deleted the copy", results);
+        } else if requests.copy_may_be_removed {
+            mark_dirty_and_fail(context, &candidate, "a remove request may have deleted the copy", results);
         } else {
-            match check {
+            match copy_check {
                 // The engine cannot read the archives of other copytools, so it relies on Lustre's flags
                 // there.
                 Ok(CopyCheck::Good | CopyCheck::NotSupported) => safe.push((candidate, file)),
-                Ok(CopyCheck::Bad(problem)) => archive_again(context, &candidate, &problem, results),
+                Ok(CopyCheck::Bad(problem)) => mark_dirty_and_fail(context, &candidate, &problem, results),
                 Err(error) => results.fail(&candidate, error),
             }
         }
@@ -94,28 +106,39 @@ fn with_safe_copies(
     Ok(safe)
 }
 
+/// Looks for the copy of each file in its archive. If that is slow, this also drops the files that have
+/// changed meanwhile.
 fn check_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,
     results: &mut StepResults<'_>,
-) -> Result<Vec<(Inspected, Result<CopyCheck>)>> {
+) -> Result<Vec<CheckedFile>> {
     let ports = context.ports;
     let started = ports.clock.now().mono;
     let checks = ports.archives.check(&files.iter().map(|(_, file)| file).collect::<Vec<_>>());
-    let mut checked: Vec<_> = files.into_iter().zip(checks).collect();
+    let checked = files.into_iter().zip(checks);
+    let mut checked: Vec<_> =
+        checked.map(|((candidate, file), copy_check)| CheckedFile { candidate, file, copy_check }).collect();
 
     if ports.clock.now().mono.since(started) > MAX_CHECK_TIME {
-        let candidates: Vec<_> = checked.iter().map(|((candidate, _), _)| *candidate).collect();
-        let still_due = recheck::living_files(context, &candidates, results)?;
-        // A file that is still due but has changed is left to the next run.
-        checked.retain(|(file, _)| still_due.contains(file));
+        let candidates: Vec<_> = checked.iter().map(|checked| checked.candidate).collect();
+        let still_eligible = recheck::eligible_living_files(context, &candidates, results)?;
+        // A file that is still eligible but has changed is left to the next run.
+        checked.retain(|old| {
+            still_eligible.iter().any(|(candidate, file)| *candidate == old.candidate && *file == old.file)
+        });
     }
     Ok(checked)
 }
 
 /// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault
 /// stops the run before it has affected many files.
-fn archive_again(context: &Context<'_>, file: &Candidate, problem: &str, results: &mut StepResults<'_>) {
+fn mark_dirty_and_fail(
+    context: &Context<'_>,
+    file: &Candidate,
+    problem: &str,
+    results: &mut StepResults<'_>,
+) {
     let ports = context.ports;
     let entry = match ports.file_system.look_up(&[file.fid]).pop() {
         Some(Ok(Lookup::Found(entry))) => entry,

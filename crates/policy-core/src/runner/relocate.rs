@@ -16,7 +16,7 @@ pub(super) fn relocate(
     files: Vec<(Candidate, Details)>,
     results: &mut StepResults<'_>,
 ) -> Result<Vec<Details>> {
-    let (planned, operations) = plan(context, files, results)?;
+    let Plan { files, operations } = plan_operations(context, files, results)?;
     let outcomes = context.perform(&operations)?;
 
     // Some versions of `lfs` exit with 0 after a failure, so the layouts are read again.
@@ -24,7 +24,7 @@ pub(super) fn relocate(
     let lookups = context.ports.file_system.look_up(&fids);
 
     let mut changed = Vec::new();
-    for (((candidate, before), outcome), lookup) in planned.into_iter().zip(outcomes).zip(lookups) {
+    for (((candidate, before), outcome), lookup) in files.into_iter().zip(outcomes).zip(lookups) {
         match (outcome, lookup) {
             // A deletion explains any error of `lfs`, and must not count as a failure of the rule.
             (_, Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal)) => {
@@ -46,12 +46,18 @@ pub(super) fn relocate(
 }
 
 /// The files that need an operation, and their operations in the same order.
-type Plan = (Vec<(Candidate, Details)>, Vec<(Fid, Operation)>);
+#[derive(Default)]
+struct Plan {
+    files: Vec<(Candidate, Details)>,
+    operations: Vec<(Fid, Operation)>,
+}
 
-/// Chooses the next operation for each file. A file that needs none, or whose layout is unknown, is left out
-/// without an entry in `results`. Dropping a mirror is postponed unless another mirror is fresh and on
-/// healthy OSTs.
-fn plan(
+/// Chooses the next operation for each file. Dropping a mirror is postponed unless another mirror is in sync
+/// and on healthy OSTs.
+///
+/// The caller has already skipped the files that need no operation or have an unknown layout, so these need
+/// no entry in `results`.
+fn plan_operations(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,
     results: &mut StepResults<'_>,
@@ -59,10 +65,10 @@ fn plan(
     // The health of the OSTs matters only for dropping a mirror, which only a destructive rule does.
     let action = &context.decider.rule.action;
     let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };
+    // `can_drop` uses a binary search.
     osts.sort_unstable_by_key(|ost| ost.index);
 
-    let mut planned = Vec::new();
-    let mut operations = Vec::new();
+    let mut plan = Plan::default();
     for (candidate, file) in files {
         let Some(layout) = &file.attributes.layout else { continue };
         match next_operation(action, layout) {
@@ -71,11 +77,11 @@ fn plan(
                 results.postpone(&candidate, "no other mirror is fresh and on healthy OSTs");
             }
             Some(operation) => {
-                operations.push((file.fid, operation));
-                planned.push((candidate, file));
+                plan.operations.push((file.fid, operation));
+                plan.files.push((candidate, file));
             }
             None => {}
         }
     }
-    Ok((planned, operations))
+    Ok(plan)
 }

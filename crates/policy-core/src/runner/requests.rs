@@ -23,11 +23,14 @@ const PARALLEL_DURING_RESTORES: usize = 10;
 
 /// The unfinished requests of a run.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<SubmittedRequest>);
+pub(super) struct Requests {
+    /// In the order of their submission.
+    unfinished: Vec<SubmittedRequest>,
+}
 
 impl Requests {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.unfinished.is_empty()
     }
 
     /// Records the results of completed requests.
@@ -37,14 +40,15 @@ impl Requests {
         }
 
         let now = context.ports.clock.now().mono;
-        let fids: Vec<_> = self.0.iter().map(|request| request.file.fid).collect();
-        let states = context.ports.coordinator.requests(&fids)?;
+        let fids: Vec<_> = self.unfinished.iter().map(|request| request.file.fid).collect();
+        let daemon_states = context.ports.coordinator.requests(&fids)?;
 
-        for (mut request, state) in std::mem::take(&mut self.0).into_iter().zip(states) {
+        for (mut request, daemon_state) in std::mem::take(&mut self.unfinished).into_iter().zip(daemon_states)
+        {
             let file = request.file;
-            match request.update(state, now, || result_from_file(context, file.fid)) {
+            match request.update(daemon_state, now, || result_from_file(context, file.fid)) {
                 Some(outcome) => record_result(context, &file, outcome, results)?,
-                None => self.0.push(request),
+                None => self.unfinished.push(request),
             }
         }
         Ok(())
@@ -61,21 +65,33 @@ impl Requests {
             return Err(Blocked::ArchivePaused);
         }
 
+        // Requests go to the MDT, which delivers them to the HSM daemon. Only the newest one shows whether
+        // that still works: an older one can be missing because the MDT has dropped it as unnecessary.
         let now = context.ports.clock.now().mono;
-        // Submitting continues if a later request was delivered: the MDT drops requests that it considers
-        // done.
-        if self.0.last().is_some_and(|last| last.is_overdue(now)) {
+        if self.unfinished.last().is_some_and(|newest| newest.is_delivery_overdue(now)) {
             return Err(Blocked::Undelivered);
         }
 
-        // The rule's own limit on unfinished requests.
+        // The rule has its own limit on unfinished requests. It is lower while users wait for restores.
         let mut parallel = rule.limits.parallel;
         if load.queued_restores > 0 {
             parallel = parallel.min(PARALLEL_DURING_RESTORES);
         }
-        let capacity = parallel.saturating_sub(self.0.len()).min(BATCH_FILES);
+        let capacity = parallel.saturating_sub(self.unfinished.len()).min(BATCH_FILES);
 
-        let Some(mdt_limit) = load.mdt_limit else { return Ok(capacity) };
+        match load.mdt_limit {
+            Some(mdt_limit) => Ok(capacity.min(self.free_mdt_slots(context, load, mdt_limit)?)),
+            None => Ok(capacity),
+        }
+    }
+
+    /// Returns how many further requests of this rule fit into an MDT's `hsm.max_requests`.
+    fn free_mdt_slots(
+        &self,
+        context: &Context<'_>,
+        load: &Load,
+        mdt_limit: u64,
+    ) -> std::result::Result<usize, Blocked> {
         // Half of the MDT's slots stay free for restores.
         let free_slots = (mdt_limit / 2).max(1).saturating_sub(load.background_requests) as usize;
         if free_slots == 0 && self.is_empty() {
@@ -84,13 +100,13 @@ impl Requests {
 
         // The daemon cannot count undelivered requests, so each rule takes only its share of the free slots.
         let rule_count = context.decider.policy.rules.iter().filter(|rule| rule.action.needs_mover()).count();
-        let undelivered = self.0.iter().filter(|request| !request.is_delivered()).count();
+        let undelivered = self.unfinished.iter().filter(|request| !request.is_delivered()).count();
         let own_slots = free_slots.div_ceil(rule_count.max(1));
-        Ok(capacity.min(own_slots.saturating_sub(undelivered)))
+        Ok(own_slots.saturating_sub(undelivered))
     }
 
-    /// Checks the candidates in Lustre, and submits a request for each one that is still due and has none
-    /// yet.
+    /// Checks the candidates in Lustre, and submits a request for each one that is still eligible and has
+    /// none yet.
     ///
     /// For a file that already has such a request, the run waits for that one. The copies of a remove rule
     /// are marked as `Removing` in the index before their requests are sent.
@@ -103,39 +119,53 @@ impl Requests {
     ) -> Result<()> {
         let ports = context.ports;
 
-        // The daemon is queried first. Otherwise a request that completes in between would go unnoticed, and
-        // the run would wait for a duplicate that the MDT has silently dropped.
+        // Query the daemon before Lustre. In the other order, an earlier request could complete between the
+        // two queries. The MDT would then silently drop the new request as unnecessary, and the run would
+        // wait for it.
         let fids = fids_of(batch);
-        let mut states: BTreeMap<_, _> = fids.iter().zip(ports.coordinator.requests(&fids)?).collect();
+        let mut daemon_states: BTreeMap<_, _> = fids.iter().zip(ports.coordinator.requests(&fids)?).collect();
 
         let requests = match &context.decider.rule.action {
             Action::Archive { archive, hints, .. } => {
-                archive_requests(context, batch, *archive, hints, load, results)?
+                prepare_archive_requests(context, batch, *archive, hints, load, results)?
             }
             // Only archive and remove rules submit requests.
-            _ => remove_requests(context, batch, results)?,
+            _ => prepare_remove_requests(context, batch, results)?,
         };
         // The checks can take long, and another engine may have taken over meanwhile.
-        ports.actions.confirm_claim()?;
+        ports.actions.confirm_still_active()?;
 
-        // The run adopts a pending request, which comes from a user or from before a restart.
+        // A pending request comes from a user or from before a restart. The run follows it as if it were its
+        // own.
         let mut new_files = Vec::new();
         let mut new_requests = Vec::new();
         for (file, request) in requests {
-            let state = states.remove(&file.fid).unwrap_or_default();
-            if state.is_pending(request.kind) {
-                self.0.push(SubmittedRequest::new(file, request.kind, state, ports.clock.now().mono));
+            let daemon_state = daemon_states.remove(&file.fid).unwrap_or_default();
+            if daemon_state.is_pending(request.kind) {
+                self.unfinished.push(SubmittedRequest::new(
+                    file,
+                    request.kind,
+                    daemon_state,
+                    ports.clock.now().mono,
+                ));
             } else {
-                new_files.push((file, state));
+                new_files.push((file, daemon_state));
                 new_requests.push(request);
             }
         }
 
+        // Submit the others. Each keeps the daemon's earlier state, to tell its result from that of an older
+        // request.
         let submissions = ports.actions.submit(&new_requests);
         let now = ports.clock.now().mono;
-        for ((file, state), submission) in new_files.into_iter().zip(submissions) {
+        for ((file, daemon_state), submission) in new_files.into_iter().zip(submissions) {
             match submission {
-                Ok(()) => self.0.push(SubmittedRequest::new(file, request_kind(context), state, now)),
+                Ok(()) => self.unfinished.push(SubmittedRequest::new(
+                    file,
+                    request_kind(context),
+                    daemon_state,
+                    now,
+                )),
                 Err(error) => results.fail(&file, error),
             }
         }
@@ -147,7 +177,7 @@ impl Requests {
 ///
 /// A file that may already have a copy stays in its archive, so `rule_archive` applies only to the others. A
 /// file whose copy is lost is marked as dirty here, because the MDT would otherwise ignore the request.
-fn archive_requests(
+fn prepare_archive_requests(
     context: &Context<'_>,
     batch: &[Candidate],
     rule_archive: ArchiveId,
@@ -156,8 +186,8 @@ fn archive_requests(
     results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
     let mut requests = Vec::new();
-    for (candidate, file) in recheck::living_files(context, batch, results)? {
-        // The MDT refuses a second archive for a file that has a copy (`mdt_hsm_is_action_compat`).
+    for (candidate, file) in recheck::eligible_living_files(context, batch, results)? {
+        // The MDT refuses another archive id for a file that has a copy (`mdt_hsm_is_action_compat`).
         let hsm = file.attributes.hsm;
         let archive = if hsm.may_have_copy() { hsm.archive } else { rule_archive };
         if load.is_paused(archive) {
@@ -165,7 +195,9 @@ fn archive_requests(
             continue;
         }
 
-        match (hints.render(&file), mark_dirty_if_lost(context, &file)) {
+        let rendered_hints = hints.render(&file);
+        let marked = mark_dirty_if_lost(context, &file);
+        match (rendered_hints, marked) {
             (Ok(data), Ok(())) => {
                 let request = Request { kind: RequestKind::Archive, fid: file.fid, archive, data };
                 requests.push((candidate, request));
@@ -178,13 +210,13 @@ fn archive_requests(
 }
 
 /// Checks the candidates of a remove rule, and builds a request for each one that passes.
-fn remove_requests(
+fn prepare_remove_requests(
     context: &Context<'_>,
     batch: &[Candidate],
     results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
     let mut requests = Vec::new();
-    for (candidate, file) in recheck::deleted_files(context, batch, results)? {
+    for (candidate, file) in recheck::mark_copies_for_removal(context, batch, results)? {
         let archive = file.attributes.hsm.archive;
         requests.push((
             candidate,
@@ -202,7 +234,7 @@ fn record_result(
 ) -> Result<()> {
     // Without its copy, a deleted file no longer needs its record.
     if outcome == RequestOutcome::Succeeded && request_kind(context) == RequestKind::Remove {
-        context.ports.index.swap_copy_state(file.fid, CopyState::Removing, None)?;
+        context.ports.index.drop_record_if_copy_state_is(file.fid, CopyState::Removing)?;
     }
 
     match outcome {

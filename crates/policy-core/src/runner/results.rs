@@ -38,9 +38,10 @@ impl<'a> StepResults<'a> {
         if file.attempts > 0 {
             self.transaction.drop_deferrals.push((self.rule.name.clone(), file.fid));
         }
-        self.changed.push(Change::Touched(file.fid));
+        self.changed.push(Change::ReadAgain(file.fid));
     }
 
+    /// Counts a failure, and defers the file's next attempt.
     pub(super) fn fail(&mut self, file: &Candidate, error: impl Display) {
         tracing::warn!(rule = self.rule.name, fid = %file.fid, "{} failed: {error}", self.rule.action.name());
         self.report.failed += 1;
@@ -48,6 +49,7 @@ impl<'a> StepResults<'a> {
         self.defer(file, error.to_string());
     }
 
+    /// Counts a file as skipped, and defers its next attempt.
     pub(super) fn skip(&mut self, file: &Candidate, reason: impl Display) {
         tracing::debug!(rule = self.rule.name, fid = %file.fid, "skipped: {reason}");
         self.report.skipped += 1;
@@ -65,7 +67,7 @@ impl<'a> StepResults<'a> {
         let attempts = file.attempts.saturating_add(1);
         let deferral = Deferral { fid: file.fid, until: self.now.plus(delay), attempts, reason };
         self.transaction.put_deferrals.push((self.rule.name.clone(), deferral));
-        self.changed.push(Change::Touched(file.fid));
+        self.changed.push(Change::ReadAgain(file.fid));
     }
 
     pub(super) fn has_too_many_errors(&self) -> bool {
@@ -75,7 +77,8 @@ impl<'a> StepResults<'a> {
             && failed as f64 * 100.0 > attempted as f64 * self.rule.limits.max_error_percent
     }
 
-    pub(super) fn finish(self) {
+    /// Makes the indexer read the files of this step again. The files of a remove rule no longer exist.
+    pub(super) fn queue_changed_files(self) {
         if !matches!(self.rule.action, Action::Remove { .. }) {
             self.transaction.enqueue(Queue::Changes, &self.changed);
         }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use super::pressure::Pressure;
+use super::freed_space_wait::FreedSpaceWait;
 use super::requests::Requests;
 use super::results::StepResults;
 use super::selection::{Candidate, Selected, fids_of};
-use super::settling::Settling;
+use super::space_to_free::SpaceToFree;
 use super::{Context, Progress, recheck, release, relocate};
 use crate::documents::RunEnd;
 use crate::policy::Action;
@@ -21,20 +21,28 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Run {
     candidates: VecDeque<Candidate>,
-    end: RunEnd,
-    pressure: Option<Pressure>,
+    /// How the run ends if it processes all candidates.
+    end_if_exhausted: RunEnd,
+    space_to_free: Option<SpaceToFree>,
     next_measurement: Mono,
     requests: Requests,
     /// When the last candidate was submitted.
     exhausted_at: Option<Mono>,
 }
 
+/// The files for one step of a run.
+struct Batch {
+    files: Vec<Candidate>,
+    /// The number of candidates from which `files` were chosen. None of them is needed again.
+    examined_candidates: usize,
+}
+
 impl Run {
     pub(super) fn new(selected: Selected) -> Self {
         Self {
             candidates: selected.candidates.into(),
-            end: selected.end,
-            pressure: selected.pressure,
+            end_if_exhausted: selected.end_if_exhausted,
+            space_to_free: selected.space_to_free,
             next_measurement: Mono::default(),
             requests: Requests::default(),
             exhausted_at: None,
@@ -52,23 +60,26 @@ impl Run {
 
         if results.has_too_many_errors() {
             Ok(Progress::Ended(RunEnd::TooManyErrors))
-        } else if let Some(settling) = self.start_settling(context) {
-            Ok(Progress::Settling(settling))
+        } else if let Some(wait) = self.start_waiting_for_space(context) {
+            Ok(Progress::LastFileTaken(wait))
         } else if self.candidates.is_empty() {
             Ok(self.wait_for_requests(context))
         } else if context.decider.rule.action.needs_mover() {
             self.submit(context, results)
         } else {
-            self.operate(context, results)
+            self.release_or_relocate(context, results)
         }
     }
 
     /// Returns `None` unless this is a watermark run that takes no further file.
-    fn start_settling(&mut self, context: &Context<'_>) -> Option<Settling> {
+    fn start_waiting_for_space(&mut self, context: &Context<'_>) -> Option<FreedSpaceWait> {
         let is_exhausted = self.candidates.is_empty();
-        let pressure = self.pressure.take_if(|pressure| pressure.is_relieved() || is_exhausted)?;
-        let end_if_full = if pressure.is_relieved() { RunEnd::AboveWatermark } else { self.end };
-        Some(Settling::new(pressure, end_if_full, context.ports.clock.now().mono))
+        let space_to_free = self
+            .space_to_free
+            .take_if(|space_to_free| space_to_free.needs_no_more_files() || is_exhausted)?;
+        let end_if_full =
+            if space_to_free.needs_no_more_files() { RunEnd::AboveWatermark } else { self.end_if_exhausted };
+        Some(FreedSpaceWait::new(space_to_free, end_if_full, context.ports.clock.now().mono))
     }
 
     /// One slow request must not keep new files from being archived, so the wait is limited. The next run
@@ -78,7 +89,7 @@ impl Run {
         let now = context.ports.clock.now().mono;
         let waited = now.since(*self.exhausted_at.get_or_insert(now));
         if self.requests.is_empty() {
-            Progress::Ended(self.end)
+            Progress::Ended(self.end_if_exhausted)
         } else if waited >= context.decider.rule.every.max(MIN_WAIT) {
             Progress::Ended(RunEnd::RequestsPending)
         } else {
@@ -88,17 +99,17 @@ impl Run {
 
     fn measure(&mut self, context: &Context<'_>) -> Result<()> {
         let now = context.ports.clock.now().mono;
-        if let Some(pressure) = &mut self.pressure
+        if let Some(space_to_free) = &mut self.space_to_free
             && now >= self.next_measurement
         {
-            pressure.update(&context.ports.file_system.osts()?);
+            space_to_free.update(&context.ports.file_system.osts()?);
             self.next_measurement = now + MEASURE_INTERVAL;
         }
         Ok(())
     }
 
     fn submit(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
-        let load = context.ports.coordinator.load()?;
+        let load = context.ports.coordinator.query_load()?;
         let batch = match self.requests.capacity(context, &load) {
             Err(blocked) => return Ok(Progress::Blocked(blocked)),
             Ok(0) => return Ok(Progress::Waiting),
@@ -111,39 +122,44 @@ impl Run {
 
     /// Releases or relocates the next batch. These actions need no mover, so they are complete when this
     /// returns.
-    fn operate(&mut self, context: &Context<'_>, results: &mut StepResults<'_>) -> Result<Progress> {
-        let rule = context.decider.rule;
-        let is_release = matches!(rule.action, Action::Release { .. });
+    fn release_or_relocate(
+        &mut self,
+        context: &Context<'_>,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
+        let is_release = matches!(context.decider.rule.action, Action::Release { .. });
         if is_release {
-            // A release needs the daemon. While it is down, do not inspect the same files again and again.
-            context.ports.coordinator.load()?;
+            // A release later asks the HSM daemon for pending requests. If the daemon is down, fail now, and
+            // do not inspect the same files again and again.
+            context.ports.coordinator.query_load()?;
         }
 
-        // The rows in the index can be outdated, so Lustre decides which files are still due.
-        let (batch, consumed) = self.next_useful_candidates(context)?;
-        let mut files = recheck::living_files(context, &batch, results)?;
-        if let Some(pressure) = &self.pressure {
-            for (candidate, _) in files.extract_if(.., |(_, file)| !pressure.needs_space_of(&file.attributes))
-            {
+        // The rows in the index can be outdated, so Lustre decides which files are still eligible.
+        let batch = self.next_batch(context)?;
+        let mut files = recheck::eligible_living_files(context, &batch.files, results)?;
+        if let Some(space_to_free) = &self.space_to_free {
+            let not_on_full_osts =
+                files.extract_if(.., |(_, file)| !space_to_free.needs_space_of(&file.attributes));
+            for (candidate, _) in not_on_full_osts {
                 results.postpone(&candidate, "the file has moved to other OSTs");
             }
         }
 
-        let moved = if is_release {
+        let changed_files = if is_release {
             release::release(context, files, results)?
         } else {
             relocate::relocate(context, files, results)?
         };
 
         // OSTs report freed space late, so the run keeps its own estimate.
-        if let Some(pressure) = &mut self.pressure {
-            for file in &moved {
-                pressure.subtract_allocated(file);
+        if let Some(space_to_free) = &mut self.space_to_free {
+            for file in &changed_files {
+                space_to_free.count_allocation_as_freed(file);
             }
         }
 
-        // Only now, so that an error above leaves the batch in the run.
-        self.candidates.drain(..consumed);
+        // The candidates are removed last, so that the next step repeats the batch after an error above.
+        self.candidates.drain(..batch.examined_candidates);
         Ok(Progress::Busy)
     }
 
@@ -151,17 +167,20 @@ impl Run {
         self.candidates.iter().take(count).copied().collect()
     }
 
-    /// Returns the next batch, and the number of candidates that it uses up. A watermark run passes over
-    /// files whose OSTs have enough space by now, and takes no more files than it needs.
-    fn next_useful_candidates(&self, context: &Context<'_>) -> Result<(Vec<Candidate>, usize)> {
+    /// A watermark run passes over files whose OSTs have enough space by now, and takes no more files than it
+    /// needs.
+    fn next_batch(&self, context: &Context<'_>) -> Result<Batch> {
         let next = self.next_candidates(context.decider.rule.limits.parallel);
         let count = next.len();
-        let Some(pressure) = &self.pressure else { return Ok((next, count)) };
+        let Some(space_to_free) = &self.space_to_free else {
+            return Ok(Batch { files: next, examined_candidates: count });
+        };
 
-        let mut after_batch = pressure.clone();
+        let mut after_batch = space_to_free.clone();
         let mut batch = Vec::new();
         for (position, row) in context.ports.index.rows(&fids_of(&next))?.into_iter().enumerate() {
-            let Some(file) = row.map(|row| row.entry.attributes).filter(|file| pressure.needs_space_of(file))
+            let Some(file) =
+                row.map(|row| row.entry.attributes).filter(|file| space_to_free.needs_space_of(file))
             else {
                 continue;
             };
@@ -169,11 +188,11 @@ impl Run {
             // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this
             // file.
             if !after_batch.needs_space_of(&file) {
-                return Ok((batch, position));
+                return Ok(Batch { files: batch, examined_candidates: position });
             }
-            after_batch.subtract(&file);
+            after_batch.count_size_as_freed(&file);
             batch.push(next[position]);
         }
-        Ok((batch, count))
+        Ok(Batch { files: batch, examined_candidates: count })
     }
 }

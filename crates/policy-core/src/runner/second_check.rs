@@ -20,8 +20,9 @@ use crate::ports::{Lookup, Result, Transaction};
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct UncheckedRelease {
     fid: Fid,
-    /// The result of [`hash_protections`] before the release.
-    protections: u64,
+    /// The result of [`hash_user_properties`] before the release.
+    #[serde(rename = "protections")]
+    user_properties_hash: u64,
 }
 
 fn document_key(context: &Context<'_>) -> String {
@@ -29,19 +30,25 @@ fn document_key(context: &Context<'_>) -> String {
 }
 
 /// Must succeed before the files are released.
-pub(super) fn schedule<'f>(context: &Context<'_>, files: impl Iterator<Item = &'f Details>) -> Result<()> {
+pub(super) fn store_files_to_check<'f>(
+    context: &Context<'_>,
+    files: impl Iterator<Item = &'f Details>,
+) -> Result<()> {
     let index = context.ports.index;
     let key = document_key(context);
     let mut unchecked: Vec<UncheckedRelease> = documents::load(index, &key)?;
     for file in files {
         unchecked.retain(|earlier| earlier.fid != file.fid);
-        unchecked.push(UncheckedRelease { fid: file.fid, protections: hash_protections(file) });
+        unchecked.push(UncheckedRelease { fid: file.fid, user_properties_hash: hash_user_properties(file) });
     }
     documents::commit(index, &key, &unchecked, Transaction::default())
 }
 
-/// Checks all scheduled files. Those that fail stay scheduled.
-pub(super) fn run(context: &Context<'_>, transaction: &mut Transaction) -> Result<()> {
+/// Checks all stored files, and restores those that need it. A file whose check fails stays stored.
+pub(super) fn restore_newly_protected_files(
+    context: &Context<'_>,
+    transaction: &mut Transaction,
+) -> Result<()> {
     let Context { ports, decider } = context;
     let key = document_key(context);
     let unchecked: Vec<UncheckedRelease> = documents::load(ports.index, &key)?;
@@ -70,9 +77,13 @@ fn restore_if_protected(
 ) -> Result<()> {
     let Lookup::Found(mut file) = lookup else { return Ok(()) };
 
-    // A release itself changes what a rule can test, such as the pool. Testing the rule on an otherwise
-    // unchanged file could therefore restore every file.
-    if !file.attributes.hsm.has(HS_RELEASED) || hash_protections(&file) == release.protections {
+    if !file.attributes.hsm.has(HS_RELEASED) {
+        return Ok(());
+    }
+
+    // Only a change by a user counts. The release itself changes attributes such as the pool, so testing the
+    // rule on every released file could restore all of them.
+    if hash_user_properties(&file) == release.user_properties_hash {
         return Ok(());
     }
 
@@ -80,11 +91,12 @@ fn restore_if_protected(
     // restore.
     file.attributes.hsm.flags &= !HS_RELEASED;
     file.attributes.layout = None;
-    if context.decider.inspected(&file) == Verdict::Due {
+    if context.decider.decide_from_lustre(&file) == Verdict::Eligible {
         return Ok(());
     }
 
-    // This needs no claim: an engine that was replaced during the release is the only one that knows of it.
+    // Unlike other actions, this does not check that the engine is still active. An engine that was replaced
+    // during the release is the only one that knows of that release.
     context.ports.actions.restore(file.fid)?;
     let rule = &context.decider.rule.name;
     tracing::info!(rule, fid = %file.fid, "restoring a file that was moved or protected during its release");
@@ -93,7 +105,7 @@ fn restore_if_protected(
 
 /// Covers the properties with which a user can protect a file, and which a release leaves unchanged. Another
 /// build may compute another hash, which can only cause a needless restore.
-fn hash_protections(file: &Details) -> u64 {
+fn hash_user_properties(file: &Details) -> u64 {
     let mut hasher = DefaultHasher::new();
     (&file.paths, &file.xattrs).hash(&mut hasher);
     (file.attributes.uid, file.attributes.gid, file.attributes.project).hash(&mut hasher);

@@ -1,14 +1,14 @@
 //! Selects the candidates of a run in one pass over the index. Memory is bounded by the rule's `max_files`.
 
-use super::pressure::Pressure;
 use super::results::MAX_DEFERRAL;
 use super::smallest::Smallest;
+use super::space_to_free::SpaceToFree;
 use crate::decision::{Decider, Verdict};
 use crate::documents::{self, IndexerState, RunEnd};
 use crate::file::{Amount, FileType, Row};
 use crate::paths::Paths;
-use crate::policy::{Action, Limits};
-use crate::ports::{Deferral, Index, PAGE_ROWS, Result};
+use crate::policy::{Action, Limits, Rule};
+use crate::ports::{Deferral, Index, PAGE_ROWS, Result, Transaction};
 use crate::time::Timestamp;
 use crate::{Fid, Step};
 
@@ -18,7 +18,7 @@ const MIN_SHARE_FILES: usize = 100;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
     /// The file will probably be skipped. Such files come last, so that they cannot crowd out the others.
-    pub is_doubtful: bool,
+    pub is_likely_skipped: bool,
     /// The oldest candidates are taken first.
     pub since: Timestamp,
     pub fid: Fid,
@@ -29,14 +29,14 @@ pub struct Candidate {
 
 impl Candidate {
     pub(super) fn new(since: Timestamp, fid: Fid, size: u64) -> Self {
-        Self { is_doubtful: false, since, fid, size, attempts: 0 }
+        Self { is_likely_skipped: false, since, fid, size, attempts: 0 }
     }
 }
 
 /// The files that a rule nominates, before its caps apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Nominated {
-    pub due: Amount,
+    pub eligible: Amount,
     /// Files that depend on an attribute that the index lacks, such as an xattr or a second name.
     pub uncertain: Amount,
     /// Files that wait for a retry.
@@ -54,7 +54,7 @@ enum Table {
 
 #[derive(Debug, Default)]
 pub struct Selection {
-    pressure: Option<Pressure>,
+    space_to_free: Option<SpaceToFree>,
     table: Table,
     after: Fid,
     page: Vec<Row>,
@@ -73,41 +73,54 @@ pub struct Selected {
     pub candidates: Vec<Candidate>,
     pub amount: Amount,
     /// How the run ends if it processes all candidates.
-    pub end: RunEnd,
-    pub(super) pressure: Option<Pressure>,
+    pub end_if_exhausted: RunEnd,
+    pub(super) space_to_free: Option<SpaceToFree>,
 }
 
 impl Selection {
-    pub fn new(pressure: Option<Pressure>) -> Self {
-        Self { pressure, ..Self::default() }
+    pub fn new(space_to_free: Option<SpaceToFree>) -> Self {
+        Self { space_to_free, ..Self::default() }
     }
 
     /// Reads one page of the index, and collects its candidates. Returns `Step::Idle` at the end.
-    ///
-    /// A deferral delays the next attempt for a file that was skipped or has failed. Such a file is no
-    /// candidate until its deferral ends. Long expired deferrals are collected for `take_expired_deferrals`.
-    pub fn advance(&mut self, decider: &Decider<'_>, index: &dyn Index) -> Result<Step> {
+    pub fn read_next_page(&mut self, decider: &Decider<'_>, index: &dyn Index) -> Result<Step> {
         let mut found = Vec::new();
         let last_fid = match self.table {
             Table::Living => self.read_living(decider, index, &mut found)?,
             Table::Deleted => self.read_deleted(decider, index, &mut found)?,
         };
 
-        // A remove rule takes only deleted files. It counts the living ones for `max_share`, and stops
-        // counting when that share no longer limits the run.
         if matches!(decider.rule.action, Action::Remove { .. }) && self.table == Table::Living {
-            let limits = &decider.rule.limits;
-            match last_fid {
-                Some(last_fid) if self.max_files(limits) < limits.max_files => self.after = last_fid,
-                _ => {
-                    self.table = Table::Deleted;
-                    self.after = Fid::default();
-                }
-            }
+            self.continue_counting_living_files(last_fid, &decider.rule.limits);
             return Ok(Step::Busy);
         }
         let Some(last_fid) = last_fid else { return Ok(Step::Idle) };
 
+        self.nominate_page(found, last_fid, decider, index)?;
+        Ok(Step::Busy)
+    }
+
+    /// A remove rule takes only deleted files. It reads the living ones to count them for `max_share`, and
+    /// stops counting when that share no longer limits the run. `last_fid` is `None` after the last page.
+    fn continue_counting_living_files(&mut self, last_fid: Option<Fid>, limits: &Limits) {
+        match last_fid {
+            Some(last_fid) if self.file_limit(limits) < limits.max_files => self.after = last_fid,
+            _ => {
+                self.table = Table::Deleted;
+                self.after = Fid::default();
+            }
+        }
+    }
+
+    /// Adds the files of the page that ends with `last_fid` to the candidates, except for deferred ones. A
+    /// deferral delays the next attempt for a file that was skipped or has failed.
+    fn nominate_page(
+        &mut self,
+        found: Vec<(Candidate, Verdict)>,
+        last_fid: Fid,
+        decider: &Decider<'_>,
+        index: &dyn Index,
+    ) -> Result<()> {
         // One query returns the deferrals of the whole page, sorted by FID.
         let deferrals = index.deferrals(&decider.rule.name, self.after, last_fid)?;
         self.after = last_fid;
@@ -120,17 +133,20 @@ impl Selection {
         // A deferral outlasts its end for a while, because its count of attempts sets the next delay.
         let expired = deferrals.iter().filter(|deferral| deferral.until.plus(MAX_DEFERRAL) < decider.now);
         self.expired_deferrals.extend(expired.map(|deferral| deferral.fid));
-        Ok(Step::Busy)
+        Ok(())
     }
 
-    pub(super) fn take_expired_deferrals(&mut self) -> Vec<Fid> {
-        std::mem::take(&mut self.expired_deferrals)
+    /// Deletes the deferrals that ended long ago, among those of the pages read so far.
+    pub(super) fn drop_old_deferrals(&mut self, rule: &Rule, transaction: &mut Transaction) {
+        let expired = self.expired_deferrals.drain(..);
+        transaction.drop_deferrals.extend(expired.map(|fid| (rule.name.clone(), fid)));
     }
 
     /// Adds the candidates in the next page of living files to `found`. Returns the page's last FID.
     ///
     /// Returns `None` at the end of the index. With a watermark, only files with data on a full OST are
-    /// candidates. This also counts the regular files, for `max_share`, and the files that are not due yet.
+    /// candidates. This also counts the regular files, for `max_share`, and the files whose quiet time has
+    /// not ended.
     fn read_living(
         &mut self,
         decider: &Decider<'_>,
@@ -146,21 +162,21 @@ impl Selection {
 
             // An unknown verdict also makes a candidate: the check in Lustre before the action has all
             // attributes.
-            let verdict = decider.indexed(&row.entry, &mut self.paths, index)?;
+            let verdict = decider.decide_from_index(&row.entry, &mut self.paths, index)?;
             match verdict {
-                Verdict::Due | Verdict::Unknown => {}
+                Verdict::Eligible | Verdict::Unknown => {}
                 Verdict::NotBefore(_) => {
                     self.nominated.waiting.add_file(file.size);
                     continue;
                 }
-                Verdict::No(_) => continue,
+                Verdict::Ineligible(_) => continue,
             }
-            if self.pressure.as_ref().is_some_and(|pressure| !pressure.needs_space_of(file)) {
+            if self.space_to_free.as_ref().is_some_and(|space_to_free| !space_to_free.needs_space_of(file)) {
                 continue;
             }
 
-            // Rules that free space start with the least recently used file, and the others with the oldest
-            // change.
+            // A run starts with the oldest candidate. Rules that free space go by the last use. The others go
+            // by the time since which the data has had no copy, or else by the last change.
             let since = match decider.rule.action {
                 Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
                 _ => row.lacks_copy_since.unwrap_or(file.ctime),
@@ -177,7 +193,8 @@ impl Selection {
         index: &dyn Index,
         found: &mut Vec<(Candidate, Verdict)>,
     ) -> Result<Option<Fid>> {
-        let settled = documents::load::<IndexerState>(index, IndexerState::KEY)?.settled;
+        let changes_applied_until =
+            documents::load::<IndexerState>(index, IndexerState::KEY)?.changes_applied_until;
         let page = index.deleted_after(self.after)?;
         for file in &page {
             if file.attributes.file_type == FileType::File {
@@ -185,12 +202,12 @@ impl Selection {
             }
 
             // An unknown attribute of a deleted file stays unknown.
-            let verdict = decider.deleted(file, settled);
+            let verdict = decider.decide_for_deleted(file, changes_applied_until);
             if let Verdict::NotBefore(_) = verdict {
                 self.nominated.waiting.add_file(file.attributes.size);
-            } else if verdict == Verdict::Due {
+            } else if verdict == Verdict::Eligible {
                 let candidate = Candidate::new(file.time, file.fid, file.attributes.size);
-                found.push((candidate, Verdict::Due));
+                found.push((candidate, Verdict::Eligible));
             }
         }
         Ok(page.last().map(|file| file.fid))
@@ -212,16 +229,16 @@ impl Selection {
             candidate.attempts = deferral.attempts;
         }
 
-        candidate.is_doubtful = verdict == Verdict::Unknown
+        candidate.is_likely_skipped = verdict == Verdict::Unknown
             && (candidate.attempts > 0 || matches!(decider.rule.action, Action::Archive { .. }));
         match verdict {
-            Verdict::Due => self.nominated.due.add_file(candidate.size),
+            Verdict::Eligible => self.nominated.eligible.add_file(candidate.size),
             _ => self.nominated.uncertain.add_file(candidate.size),
         }
         self.oldest.offer(candidate, decider.rule.limits.max_files);
     }
 
-    fn max_files(&self, limits: &Limits) -> usize {
+    fn file_limit(&self, limits: &Limits) -> usize {
         let share = (self.indexed_files as f64 * limits.max_share_percent / 100.0) as usize;
         limits.max_files.min(share.max(MIN_SHARE_FILES))
     }
@@ -229,15 +246,16 @@ impl Selection {
     /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
     ///
     /// The limit on files is the lower of `max_files` and `max_share`, but the share allows at least
-    /// `MIN_SHARE_FILES`. Doubtful candidates come after all others.
+    /// `MIN_SHARE_FILES`. Files that will probably be skipped come after all others.
     pub fn finish(self, limits: &Limits, index: &dyn Index) -> Result<Selected> {
-        let max_files = self.max_files(limits);
+        // The share of all files is known only now, so up to `max_files` candidates were collected.
+        let file_limit = self.file_limit(limits);
         let mut candidates = self.oldest.into_sorted(limits.max_files);
 
         // The file that reaches `max_bytes` is included. Otherwise a larger file than that would never be
         // taken.
         let mut amount = Amount::default();
-        for candidate in candidates.iter().take(max_files) {
+        for candidate in candidates.iter().take(file_limit) {
             amount.add_file(candidate.size);
             if amount.bytes >= limits.max_bytes {
                 break;
@@ -245,9 +263,11 @@ impl Selection {
         }
         candidates.truncate(amount.files as usize);
 
-        let end = if amount.files < self.nominated.due.files + self.nominated.uncertain.files {
+        let nominated_files = self.nominated.eligible.files + self.nominated.uncertain.files;
+        let end_if_exhausted = if amount.files < nominated_files {
             RunEnd::Capped
-        } else if self.pressure.is_some() {
+        } else if self.space_to_free.is_some() {
+            // A watermark run uses up its candidates only if they do not free enough space.
             RunEnd::OutOfCandidates
         } else {
             RunEnd::Completed
@@ -255,41 +275,51 @@ impl Selection {
 
         // A watermark run reports only the amount that it needs. It keeps the other candidates, to replace
         // those that it has to skip.
-        if let Some(pressure) = &self.pressure {
+        if let Some(space_to_free) = &self.space_to_free {
             amount = Amount::default();
-            take_until_relieved(pressure.clone(), &candidates, index, |file| amount.add_file(file.size))?;
+            take_needed_candidates(space_to_free.clone(), &candidates, index, |file| {
+                amount.add_file(file.size)
+            })?;
         }
 
-        Ok(Selected { nominated: self.nominated, candidates, amount, end, pressure: self.pressure })
+        Ok(Selected {
+            nominated: self.nominated,
+            candidates,
+            amount,
+            end_if_exhausted,
+            space_to_free: self.space_to_free,
+        })
     }
 }
 
 impl Selected {
     /// Returns the candidates that a run takes if it skips none.
     pub fn into_expected(self, index: &dyn Index) -> Result<Vec<Candidate>> {
-        let Some(pressure) = self.pressure else { return Ok(self.candidates) };
+        let Some(space_to_free) = self.space_to_free else { return Ok(self.candidates) };
         let mut expected = Vec::new();
-        take_until_relieved(pressure, &self.candidates, index, |candidate| expected.push(*candidate))?;
+        take_needed_candidates(space_to_free, &self.candidates, index, |candidate| {
+            expected.push(*candidate)
+        })?;
         Ok(expected)
     }
 }
 
 /// Passes the candidates that are needed to reach the low watermark to `take`.
-fn take_until_relieved(
-    mut pressure: Pressure,
+fn take_needed_candidates(
+    mut space_to_free: SpaceToFree,
     candidates: &[Candidate],
     index: &dyn Index,
     mut take: impl FnMut(&Candidate),
 ) -> Result<()> {
     for chunk in candidates.chunks(PAGE_ROWS) {
-        if pressure.is_relieved() {
+        if space_to_free.needs_no_more_files() {
             break;
         }
         for (candidate, row) in chunk.iter().zip(index.rows(&fids_of(chunk))?) {
             if let Some(row) = row
-                && pressure.needs_space_of(&row.entry.attributes)
+                && space_to_free.needs_space_of(&row.entry.attributes)
             {
-                pressure.subtract(&row.entry.attributes);
+                space_to_free.count_size_as_freed(&row.entry.attributes);
                 take(candidate);
             }
         }
@@ -320,7 +350,7 @@ rules:
         let old = Candidate::new(Timestamp(1), Fid::new(1, 1, 0), 1);
         let new = Candidate::new(Timestamp(2), Fid::new(1, 2, 0), 1);
         let cases = [
-            (0, Verdict::Due, 1, old),
+            (0, Verdict::Eligible, 1, old),
             (0, Verdict::Unknown, 0, new),
             (1, Verdict::Unknown, 0, old),
             (1, Verdict::Unknown, 1, new),
@@ -330,7 +360,7 @@ rules:
             let deferral = Deferral { fid: old.fid, until: Timestamp(0), attempts, reason: String::new() };
             let mut selection = Selection::new(None);
             selection.nominate(old, verdict, Some(&deferral), &decider);
-            selection.nominate(new, Verdict::Due, None, &decider);
+            selection.nominate(new, Verdict::Eligible, None, &decider);
             assert_eq!(
                 fids_of(&selection.oldest.into_sorted(1)),
                 [expected.fid],

@@ -27,15 +27,15 @@ pub(super) enum RequestOutcome {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Delivery {
-    Awaited {
+    NotSeenYet {
         since: Mono,
     },
     /// The daemon has lost its history, which may have had the result, or the MDT has forgotten the request.
-    Uncertain {
+    ResultMayBeLost {
         since: Mono,
     },
     /// The daemon has listed the request.
-    Confirmed,
+    SeenInDaemon,
 }
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(super) struct SubmittedRequest {
     pub file: Candidate,
     kind: RequestKind,
     /// The file's last completion before this request.
-    earlier: Option<Completion>,
+    earlier_completion: Option<Completion>,
     history: HistoryId,
     delivery: Delivery,
     next_file_check: Mono,
@@ -52,12 +52,15 @@ pub(super) struct SubmittedRequest {
 impl SubmittedRequest {
     /// `before` is the daemon's state from before the submission.
     pub(super) fn new(file: Candidate, kind: RequestKind, before: FileRequests, now: Mono) -> Self {
-        let delivery =
-            if before.is_pending(kind) { Delivery::Confirmed } else { Delivery::Awaited { since: now } };
+        let delivery = if before.is_pending(kind) {
+            Delivery::SeenInDaemon
+        } else {
+            Delivery::NotSeenYet { since: now }
+        };
         Self {
             file,
             kind,
-            earlier: before.last,
+            earlier_completion: before.last,
             history: before.history,
             delivery,
             next_file_check: now + DELIVERY_TIME,
@@ -65,16 +68,18 @@ impl SubmittedRequest {
     }
 
     pub(super) fn is_delivered(&self) -> bool {
-        self.delivery == Delivery::Confirmed
+        self.delivery == Delivery::SeenInDaemon
     }
 
-    pub(super) fn is_overdue(&self, now: Mono) -> bool {
-        matches!(self.delivery, Delivery::Awaited { since } if now.since(since) > DELIVERY_TIME)
+    pub(super) fn is_delivery_overdue(&self, now: Mono) -> bool {
+        matches!(self.delivery, Delivery::NotSeenYet { since } if now.since(since) > DELIVERY_TIME)
     }
 
-    /// Returns `None` while the request is unfinished. `check_file` derives the result from the file's state.
-    /// It costs a call to the MDT, so it is used only after a failure, or if the daemon should have the
-    /// request by now.
+    /// Returns the outcome of the request, or `None` while it is unfinished. `state` is what the HSM daemon
+    /// now has for the file.
+    ///
+    /// `check_file` derives the outcome from the file in Lustre. It costs a call to the MDT, so it is used
+    /// only after a failure, or if the daemon should have the request by now.
     pub(super) fn update(
         &mut self,
         state: FileRequests,
@@ -82,36 +87,38 @@ impl SubmittedRequest {
         check_file: impl FnOnce() -> Option<RequestOutcome>,
     ) -> Option<RequestOutcome> {
         if state.is_pending(self.kind) {
-            self.delivery = Delivery::Confirmed;
+            self.delivery = Delivery::SeenInDaemon;
             return None;
         }
 
         // A completion that the daemon did not have before the submission belongs to this request.
-        if let Some(last) = state.last
-            && last.kind == self.kind
-            && self.earlier.as_ref() != Some(&last)
+        if let Some(completion) = state.last
+            && completion.kind == self.kind
+            && self.earlier_completion.as_ref() != Some(&completion)
         {
-            match last.result {
+            match completion.result {
                 RequestResult::Succeeded => return Some(RequestOutcome::Succeeded),
                 RequestResult::Failed(error) => {
                     // A user who deletes a tree during a run must not stop the run with too many errors.
-                    let is_deleted = check_file() == Some(RequestOutcome::FileDeleted);
-                    return Some(if is_deleted {
-                        RequestOutcome::FileDeleted
-                    } else {
-                        RequestOutcome::Failed(error)
-                    });
+                    if check_file() == Some(RequestOutcome::FileDeleted) {
+                        return Some(RequestOutcome::FileDeleted);
+                    }
+                    return Some(RequestOutcome::Failed(error));
                 }
+                // The daemon resubmits the request if the file still needs it, so wait for another
+                // completion.
                 RequestResult::Forgotten => {
-                    self.earlier = Some(last);
-                    self.become_uncertain(now);
+                    self.earlier_completion = Some(completion);
+                    self.assume_result_may_be_lost(now);
                 }
             }
         }
 
-        // The daemon has restarted, and its former history may have had the result.
-        if state.history != self.history && matches!(self.delivery, Delivery::Awaited { .. }) {
-            self.become_uncertain(now);
+        // A daemon loses its list of completions in a restart or a takeover. That list may have had the
+        // result.
+        let has_daemon_restarted = state.history != self.history;
+        if has_daemon_restarted && matches!(self.delivery, Delivery::NotSeenYet { .. }) {
+            self.assume_result_may_be_lost(now);
         }
 
         // The daemon has no trace of the request. Check the file from time to time, and once more before
@@ -128,19 +135,19 @@ impl SubmittedRequest {
     /// there.
     fn timeout_outcome(&self, now: Mono) -> Option<RequestOutcome> {
         match self.delivery {
-            Delivery::Awaited { since } if now.since(since) >= DELIVERY_TIMEOUT => {
+            Delivery::NotSeenYet { since } if now.since(since) >= DELIVERY_TIMEOUT => {
                 Some(RequestOutcome::NeverDelivered)
             }
-            Delivery::Uncertain { since } if now.since(since) >= DELIVERY_TIME => {
+            Delivery::ResultMayBeLost { since } if now.since(since) >= DELIVERY_TIME => {
                 Some(RequestOutcome::ResultLost)
             }
-            Delivery::Awaited { .. } | Delivery::Uncertain { .. } => None,
-            Delivery::Confirmed => Some(RequestOutcome::ResultLost),
+            Delivery::NotSeenYet { .. } | Delivery::ResultMayBeLost { .. } => None,
+            Delivery::SeenInDaemon => Some(RequestOutcome::ResultLost),
         }
     }
 
-    fn become_uncertain(&mut self, now: Mono) {
-        self.delivery = Delivery::Uncertain { since: now };
+    fn assume_result_may_be_lost(&mut self, now: Mono) {
+        self.delivery = Delivery::ResultMayBeLost { since: now };
         self.next_file_check = now;
     }
 }
@@ -178,7 +185,7 @@ mod tests {
     #[test]
     fn a_request_ends_as_soon_as_the_daemon_or_the_file_shows_its_result() {
         let idle = completed(1, RequestResult::Succeeded);
-        let listed = FileRequests { archiving: true, ..idle.clone() };
+        let listed = FileRequests { has_pending_archive: true, ..idle.clone() };
         let restarted = FileRequests { history: HistoryId(2), ..FileRequests::default() };
         let succeeded = completed(2, RequestResult::Succeeded);
         let failed = completed(2, RequestResult::Failed("EIO".to_owned()));

@@ -150,6 +150,7 @@ impl Status {
         let changelogs = changelog_statuses(&indexer, &cursors);
         let index_status = IndexStatus::new(indexer, &cursors, index)?;
 
+        // The headline has the totals of the last survey, which is a periodic pass over the whole index.
         let mut headline = Usage::load(index)?.map(|usage| usage.headline);
         if let Some(headline) = &mut headline {
             // A changelog gap is noticed only after it has begun, so it can also affect a survey that seemed
@@ -193,7 +194,7 @@ impl IndexStatus {
     pub fn new(indexer: IndexerState, cursors: &Cursors, index: &dyn Index) -> Result<Self> {
         let length = |queue| index.queue_size(queue).map(|size| size.changes);
         let unreadable = length(Queue::FailedChanges)? + length(Queue::FailedDirectories)?;
-        let lag = indexer.uptime.since(indexer.settled);
+        let lag = indexer.uptime.since(indexer.changes_applied_until);
         Ok(Self {
             complete: indexer.is_complete(cursors) && unreadable == 0 && lag <= MAX_INDEX_LAG,
             running_scan: indexer.running_scan,
@@ -217,7 +218,7 @@ fn changelog_statuses(indexer: &IndexerState, cursors: &Cursors) -> Vec<Changelo
             user: cursor.user.clone(),
             user_lost: cursor.user_lost,
             last_record: cursor.position.map(|position| position.index),
-            lag_seconds: indexer.uptime.since(cursor.drained).as_secs(),
+            lag_seconds: indexer.uptime.since(cursor.read_to_end_at).as_secs(),
             gap: cursor.last_gap.clone().filter(|gap| scanned_gaps.is_none_or(|gaps| *gaps < gap.number)),
         }
     });

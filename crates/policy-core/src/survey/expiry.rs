@@ -21,7 +21,7 @@ const MAX_DEPTH: usize = 2048;
 #[derive(Debug)]
 pub(super) struct Expiry {
     /// [`crate::documents::IndexerState::settled`]. Until then, a changelog record can still report a copy.
-    settled: Uptime,
+    changes_applied_until: Uptime,
     keep: Duration,
     periods_with_copies: BTreeSet<u64>,
     /// The deleted directories that have a file with a copy, or a hard link, somewhere below them.
@@ -36,7 +36,7 @@ pub(super) fn has_copy(file: &Deleted) -> bool {
 
 /// The record of a hard link stays as long as its file can be undeleted.
 fn is_name_of_kept_file(record: &Deleted, index: &dyn Index) -> Result<bool> {
-    let CopyState::OtherName(fid) = record.copy else { return Ok(false) };
+    let CopyState::HardLinkOf(fid) = record.copy else { return Ok(false) };
     Ok(index.deleted_file(fid)?.as_ref().is_some_and(has_copy))
 }
 
@@ -45,9 +45,9 @@ fn period(file: &Deleted) -> u64 {
 }
 
 impl Expiry {
-    pub(super) fn new(settled: Uptime, keep: Duration) -> Self {
+    pub(super) fn new(changes_applied_until: Uptime, keep: Duration) -> Self {
         Self {
-            settled,
+            changes_applied_until,
             keep,
             periods_with_copies: BTreeSet::new(),
             directories_with_copies: BTreeSet::new(),
@@ -62,7 +62,7 @@ impl Expiry {
             if has_copy(file) {
                 self.periods_with_copies.insert(period(file));
             }
-            if has_copy(file) || matches!(file.copy, CopyState::OtherName(_)) {
+            if has_copy(file) || matches!(file.copy, CopyState::HardLinkOf(_)) {
                 parents.insert(file.parent);
             }
             self.has_old_records |= self.is_old(file);
@@ -90,7 +90,7 @@ impl Expiry {
         for file in page.iter().filter(|file| self.is_old(file)) {
             if file.copy != CopyState::Absent {
                 if !is_name_of_kept_file(file, index)? {
-                    index.swap_copy_state(file.fid, file.copy, None)?;
+                    index.drop_record_if_copy_state_is(file.fid, file.copy)?;
                 }
             } else if !self.may_complete_a_tree(file) {
                 expire_deleted.push(file.fid);
@@ -135,11 +135,11 @@ impl Expiry {
 
     fn is_old(&self, file: &Deleted) -> bool {
         let lacks_copy = match file.copy {
-            CopyState::Absent | CopyState::Undeleted(_) | CopyState::OtherName(_) => true,
+            CopyState::Absent | CopyState::Undeleted(_) | CopyState::HardLinkOf(_) => true,
             CopyState::Migrated(_) => !file.attributes.hsm.may_have_copy(),
             CopyState::Kept | CopyState::Removing | CopyState::Undeleting(_) => false,
         };
-        lacks_copy && self.settled.since(file.uptime) > self.keep
+        lacks_copy && self.changes_applied_until.since(file.uptime) > self.keep
     }
 
     fn may_complete_a_tree(&self, file: &Deleted) -> bool {

@@ -83,7 +83,7 @@ struct Pass {
 impl Pass {
     fn start(config: &Config, mdts: &[MdtIndex], index: &dyn Index, now: Now) -> Result<Self> {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
-        let expiry = Expiry::new(indexer.settled, config.keep_deleted);
+        let expiry = Expiry::new(indexer.changes_applied_until, config.keep_deleted);
         let mut sums = Sums::default();
         sums.headline.time = now.into();
         sums.headline.complete = IndexStatus::new(indexer, &Cursors::load(index, mdts)?, index)?.complete;
@@ -124,8 +124,8 @@ impl Pass {
     fn count_living(&mut self, config: &Config, index: &dyn Index) -> Result<Option<Fid>> {
         index.rows_after(self.after, &mut self.page)?;
         let now = self.sums.headline.time;
-        // Data that has lacked a copy since this time is overdue.
-        let deadline =
+        // Data that has lacked a copy since this time is overdue, and raises an alert.
+        let overdue_since =
             config.unarchived_alert.map(|age| Timestamp(now.0.saturating_sub_unsigned(age.as_secs())));
 
         for Row { entry, lacks_copy_since, .. } in &self.page {
@@ -134,20 +134,21 @@ impl Pass {
                 self.sums.add_file(file);
             }
 
-            // Each of the three sums is a part of the one before: without a copy, covered by a rule, overdue.
+            // Each of the three sums is a part of the one before: files without a copy, those that an archive
+            // rule selects (`covered`), and the overdue ones.
             let Some(since) = *lacks_copy_since else { continue };
             let headline = &mut self.sums.headline;
             headline.unarchived.add_file(entry.fid, file.size, since);
-            if !is_covered(&config.policy, entry, now, &mut self.paths, index)? {
+            if !is_selected_by_archive_rule(&config.policy, entry, now, &mut self.paths, index)? {
                 continue;
             }
             headline.covered.add_file(entry.fid, file.size, since);
 
-            // A rule with a condition on an age covers a file only long after it was written, so the file
-            // must have been covered at the deadline too.
-            if let Some(deadline) = deadline
-                && since <= deadline
-                && is_covered(&config.policy, entry, deadline, &mut self.paths, index)?
+            // A rule with a condition on an age selects a file only long after it was written. The file is
+            // overdue only if a rule selected it at the deadline too.
+            if let Some(overdue_since) = overdue_since
+                && since <= overdue_since
+                && is_selected_by_archive_rule(&config.policy, entry, overdue_since, &mut self.paths, index)?
             {
                 headline.overdue.add_file(entry.fid, file.size, since);
             }
@@ -169,7 +170,7 @@ impl Pass {
 
 /// Returns whether an archive rule selects a file under its indexed name. A file counts as covered if that
 /// depends on an attribute that the index lacks, because a missed alert is worse than a needless one.
-fn is_covered(
+fn is_selected_by_archive_rule(
     policy: &Policy,
     entry: &Entry,
     now: Timestamp,

@@ -83,7 +83,9 @@ impl Drop for Journal {
     }
 }
 
-/// Writes the journal until `stop` is disconnected, or until another engine has taken over.
+/// Copies changed records of deleted files from the index to the journal file, until `stop` is disconnected,
+/// or until another engine has taken over. The time and the error of each step go to `health`, for the
+/// status.
 fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) {
     loop {
         let result = writer.step();
@@ -97,6 +99,7 @@ fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) 
             Err(error) => (Some(describe("write", &writer.path(), &error)), RETRY_INTERVAL),
         };
 
+        // Log only changes, because a failed step is repeated.
         if error != previous_error {
             match &error {
                 Some(error) => tracing::warn!("{error}"),
@@ -105,12 +108,14 @@ fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) 
         }
         *health.lock() = Health { last_step: Instant::now(), error };
 
+        // This is a sleep that ends early when the engine stops.
         if stop.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
             break;
         }
     }
 
-    // Write the last changes, since the administrator may be about to replace the index.
+    // Write the last changes, since the administrator may be about to replace the index. Use only half of the
+    // time for which the engine waits for this thread.
     let deadline = Instant::now() + STOP_TIMEOUT / 2;
     while matches!(writer.step(), Ok(Step::Busy)) && Instant::now() < deadline {}
 }

@@ -1,8 +1,8 @@
 //! Recovers records from the journal, appends to it, and rewrites it.
 //!
-//! Before the journal changes, the index stores the [`Extent`] that the journal will have. A journal beyond
-//! the stored extents thus has records that the index lacks: the index is new, or comes from a backup. Such a
-//! journal is never overwritten before its records have been recovered.
+//! Before the journal changes, the index stores the [`FileState`] that the journal will have. A journal
+//! beyond the stored extents thus has records that the index lacks: the index is new, or comes from a backup.
+//! Such a journal is never overwritten before its records have been recovered.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -54,8 +54,9 @@ pub enum Error {
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
+/// Identifies one state of the journal file. Each rewrite chooses a new generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Extent {
+struct FileState {
     generation: u64,
     bytes: u64,
 }
@@ -63,7 +64,7 @@ struct Extent {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Document {
     /// Has two elements after a rewrite, because a crash can leave either file.
-    extents: Vec<Extent>,
+    extents: Vec<FileState>,
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +74,7 @@ enum State {
     NeedsRewrite,
     Rewriting(Rewrite),
     Appending {
-        extent: Extent,
+        file_state: FileState,
         rewrite_at_bytes: u64,
     },
 }
@@ -82,13 +83,13 @@ enum State {
 #[derive(Debug)]
 struct Rewrite {
     pending: PendingFile,
-    extent: Extent,
+    file_state: FileState,
     after: Fid,
 }
 
 impl Rewrite {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.extent.bytes += bytes.len() as u64;
+        self.file_state.bytes += bytes.len() as u64;
         self.pending.file().write_all(bytes)
     }
 }
@@ -115,12 +116,12 @@ impl Writer {
             state: State::NeedsRewrite,
             idle_steps: 0,
         };
-        if let Some((file, extent)) = writer.open()?
-            && !writer.is_in_index(extent)?
+        if let Some((file, file_state)) = writer.open()?
+            && !writer.is_in_index(file_state)?
         {
             tracing::info!("recovering the records of deleted files from {}", writer.path().display());
             writer.replay(file, indexer.uptime)?;
-            writer.store_extents(vec![extent])?;
+            writer.store_file_states(vec![file_state])?;
         }
         Ok(writer)
     }
@@ -128,9 +129,9 @@ impl Writer {
     /// Does a bounded amount of work. The next steps after an error rewrite the journal.
     pub fn step(&mut self) -> Result<Step> {
         match std::mem::take(&mut self.state) {
-            State::Appending { extent, rewrite_at_bytes } if extent.bytes < rewrite_at_bytes => {
-                if let Some((extent, step)) = self.append(extent)? {
-                    self.state = State::Appending { extent, rewrite_at_bytes };
+            State::Appending { file_state, rewrite_at_bytes } if file_state.bytes < rewrite_at_bytes => {
+                if let Some((file_state, step)) = self.append(file_state)? {
+                    self.state = State::Appending { file_state, rewrite_at_bytes };
                     return Ok(step);
                 }
             }
@@ -151,7 +152,7 @@ impl Writer {
     }
 
     /// The file is opened for each use, to notice when it has been deleted or replaced.
-    fn open(&self) -> Result<Option<(File, Extent)>> {
+    fn open(&self) -> Result<Option<(File, FileState)>> {
         check_private(&fs::metadata(&self.directory)?)?;
         let file = match File::options().read(true).write(true).open(self.path()) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -163,10 +164,10 @@ impl Writer {
         if header.file_system != self.file_system {
             return Err(Error::OtherFileSystem(header.file_system));
         }
-        Ok(Some((file, Extent { generation: header.generation, bytes: metadata.len() })))
+        Ok(Some((file, FileState { generation: header.generation, bytes: metadata.len() })))
     }
 
-    fn is_in_index(&self, found: Extent) -> Result<bool> {
+    fn is_in_index(&self, found: FileState) -> Result<bool> {
         let document: Document = documents::load(&self.database, DOCUMENT_KEY)?;
         Ok(document
             .extents
@@ -175,7 +176,7 @@ impl Writer {
     }
 
     /// Like every commit, this fails in a superseded engine, which therefore leaves the journal alone.
-    fn store_extents(&self, extents: Vec<Extent>) -> Result {
+    fn store_file_states(&self, extents: Vec<FileState>) -> Result {
         Ok(documents::commit(&self.database, DOCUMENT_KEY, &Document { extents }, Transaction::default())?)
     }
 
@@ -194,7 +195,7 @@ impl Writer {
                 deleted.uptime = uptime;
                 // The changelog records that would have confirmed the path were in the other index.
                 if deleted.evidence == Evidence::Pending {
-                    deleted.evidence = Evidence::Missing;
+                    deleted.evidence = Evidence::Unproven;
                     deleted.logged = None;
                 }
             }
@@ -202,18 +203,18 @@ impl Writer {
         }
     }
 
-    /// Appends the next queued records, syncs the file, and removes them from the queue. Returns the new
-    /// extent, which is the journal's generation and length. Returns `None` if the file is missing or no
-    /// longer has the `expected` extent, and must be rewritten.
-    fn append(&mut self, expected: Extent) -> Result<Option<(Extent, Step)>> {
+    /// Appends the next queued records to the journal file. Returns `None` if the file is missing or no
+    /// longer has the `expected` generation and length, and must be rewritten. Otherwise returns its new
+    /// state, and whether more records are queued.
+    fn append(&mut self, expected: FileState) -> Result<Option<(FileState, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
-        // With nothing to append, the file is checked only in one of many steps.
+
+        // With nothing to append, check only now and then that nobody has deleted or replaced the file.
         if batches.is_empty() && self.idle_steps < IDLE_STEPS_PER_CHECK {
             self.idle_steps += 1;
             return Ok(Some((expected, Step::Idle)));
         }
-
         self.idle_steps = 0;
         let Some((file, _)) = self.open()?.filter(|(_, found)| *found == expected) else { return Ok(None) };
 
@@ -224,26 +225,29 @@ impl Writer {
         for (fid, deleted) in fids.iter().zip(self.database.deleted(&fids)?) {
             format::write_record(*fid, deleted.as_ref(), &mut bytes);
         }
-        let extent = Extent { bytes: expected.bytes + bytes.len() as u64, ..expected };
+        let file_state = FileState { bytes: expected.bytes + bytes.len() as u64, ..expected };
 
-        // The index stores the new extent first, so that it never seems older than the journal. The FIDs
-        // leave the queue last, so that a crash loses none.
         if !batches.is_empty() {
-            self.store_extents(vec![extent])?;
+            // The index stores the new length first. After a crash, a longer journal would look like that of
+            // another engine, or like a newer one than the index.
+            self.store_file_states(vec![file_state])?;
             file.write_all_at(&bytes, expected.bytes)?;
             file.sync_data()?;
+
+            // The FIDs leave the queue last, so that a crash loses none.
             let pop = batches.iter().map(|batch| batch.id).collect();
             self.database.commit(&Transaction { pop, ..Transaction::default() })?;
         }
 
-        Ok(Some((extent, if fids.len() < PAGE_ROWS { Step::Idle } else { Step::Busy })))
+        let was_page_full = fids.len() >= PAGE_ROWS;
+        Ok(Some((file_state, if was_page_full { Step::Busy } else { Step::Idle })))
     }
 
-    /// Returns the extent of the present journal. Fails if replacing that journal would lose records.
-    fn check_replaceable(&self) -> Result<Option<Extent>> {
+    /// Returns the state of the present journal. Fails if replacing that journal would lose records.
+    fn check_replaceable(&self) -> Result<Option<FileState>> {
         match self.open()? {
-            Some((_, extent)) if !self.is_in_index(extent)? => Err(Error::OtherEngine),
-            found => Ok(found.map(|(_, extent)| extent)),
+            Some((_, file_state)) if !self.is_in_index(file_state)? => Err(Error::OtherEngine),
+            found => Ok(found.map(|(_, file_state)| file_state)),
         }
     }
 
@@ -259,7 +263,8 @@ impl Writer {
         // With a fixed name, a superseded engine could rename the unfinished file of its successor.
         let temporary = self.directory.join(format!("{TEMPORARY_PREFIX}{generation:016x}"));
         let pending = PendingFile::open(&self.path(), temporary, File::options().write(true).mode(0o600))?;
-        let mut rewrite = Rewrite { pending, extent: Extent { generation, bytes: 0 }, after: Fid::default() };
+        let mut rewrite =
+            Rewrite { pending, file_state: FileState { generation, bytes: 0 }, after: Fid::default() };
 
         let header = Header { version: format::VERSION, file_system: self.file_system.clone(), generation };
         let mut bytes = Vec::new();
@@ -282,14 +287,17 @@ impl Writer {
     }
 
     fn finish_rewrite(&self, rewrite: Rewrite) -> Result<State> {
-        let extent = rewrite.extent;
+        let file_state = rewrite.file_state;
         rewrite.pending.file().sync_all()?;
 
         // A crash can leave either file, so the index must accept both before the rename.
-        self.store_extents(self.check_replaceable()?.into_iter().chain([extent]).collect())?;
+        self.store_file_states(self.check_replaceable()?.into_iter().chain([file_state]).collect())?;
         rewrite.pending.rename()?;
         File::open(&self.directory)?.sync_all()?;
-        Ok(State::Appending { extent, rewrite_at_bytes: extent.bytes + extent.bytes.max(MIN_GROWTH_BYTES) })
+        Ok(State::Appending {
+            file_state,
+            rewrite_at_bytes: file_state.bytes + file_state.bytes.max(MIN_GROWTH_BYTES),
+        })
     }
 }
 

@@ -41,8 +41,9 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Reads the URL and the certificate authorities, and does not connect yet. Of the options that are set
-    /// below, the URL can override only `connect_timeout`.
+    /// Reads the URL and the certificate authorities, and does not connect yet. The URL can set
+    /// `connect_timeout`, but the engine overrides its application name, its keepalives and
+    /// `target_session_attrs`.
     pub(crate) fn from_file(url_file: &Path) -> std::result::Result<Self, FileError> {
         let Url { mut config, root_certificates } =
             Url::parse(&files::read_secret(url_file)?).map_err(|error| FileError::new(url_file, error))?;

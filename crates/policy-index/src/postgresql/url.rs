@@ -36,6 +36,7 @@ impl Url {
     /// `sslrootcert` or a host that is not local. `sslrootcert=system` selects the system's certificate
     /// authorities.
     pub fn parse(text: &str) -> Result<Self, InvalidUrl> {
+        // The text is a whole file, which an editor may have given a byte order mark.
         let text = text.trim_start_matches('\u{feff}').trim();
         let has_scheme = text.starts_with("postgresql://") || text.starts_with("postgres://");
         if !has_scheme || text.contains(char::is_whitespace) {
@@ -49,6 +50,7 @@ impl Url {
             return Err(InvalidUrl::UnescapedCharacter);
         }
 
+        // The client library does not know all TLS options, so it gets only the others.
         let Options { ssl_mode, root_certificates, others } = Options::parse(query)?;
         let mut config: Config = format!("{address}?{}", others.join("&")).parse()?;
         if config.get_hosts().is_empty() {

@@ -11,8 +11,8 @@ use coordinatool_policy_core::time::{RecordTime, Timestamp};
 use coordinatool_policy_index::Database;
 
 use crate::support::{
-    activate, all_deleted, all_pages, all_rows, assert_fails, commit, deleted, fid, former_name,
-    logged_deletion, row, row_with_xattrs,
+    activate, all_deleted, all_pages, all_rows, assert_index_error, assert_message, commit, deleted, fid,
+    former_name, logged_deletion, row, row_with_xattrs,
 };
 
 /// An empty database.
@@ -35,6 +35,7 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     only_one_engine_is_active,
     commands_neither_create_nor_commit,
     unknown_databases_are_refused,
+    errors_name_their_cause,
     many_threads_share_the_connections,
     a_busy_writer_does_not_starve_another,
 ];
@@ -123,7 +124,7 @@ fn copy_states_change_only_from_the_expected_state(site: &Site<'_>) {
 
 fn an_update_keeps_the_state_of_the_copy(site: &Site<'_>) {
     let index = activate(&site.location);
-    let copy = CopyState::OtherName(fid(9));
+    let copy = CopyState::HardLinkOf(fid(9));
     commit(&index, |change| change.add_deleted = vec![Deleted { copy, ..deleted(1, "preliminary") }]);
     commit(&index, |change| {
         change.update_deleted = vec![logged_deletion(1, "final"), logged_deletion(2, "absent")]
@@ -147,13 +148,13 @@ fn a_command_adds_the_row_of_an_undeleted_file(site: &Site<'_>) {
     commit(&index, |change| change.put_rows = vec![row(1, 5), row(2, 5)]);
     Database::open(&site.location).unwrap().add_undeleted(&row_with_xattrs(1)).unwrap();
     assert_eq!(all_rows(&index), [row_with_xattrs(1), row(2, 5)]);
-    assert_eq!(index.peek(Queue::Changes, 1).unwrap()[0].changes, [Change::Touched(fid(1))]);
+    assert_eq!(index.peek(Queue::Changes, 1).unwrap()[0].changes, [Change::ReadAgain(fid(1))]);
 }
 
 /// The changes of format 1.
 pub fn every_change() -> Vec<Change> {
     vec![
-        Change::Touched(fid(1)),
+        Change::ReadAgain(fid(1)),
         Change::Restored(fid(2)),
         Change::LastLinkRemoved { fid: fid(3), had_copy: false },
         Change::LastLinkRemoved { fid: fid(4), had_copy: true },
@@ -165,13 +166,13 @@ fn queues_keep_their_order(site: &Site<'_>) {
     let index = activate(&site.location);
     commit(&index, |change| {
         change.push = vec![(Queue::Changes, every_change()), (Queue::Directories, every_change())];
-        change.push.extend((1..=1100).map(|number| (Queue::Changes, vec![Change::Touched(fid(number))])));
+        change.push.extend((1..=1100).map(|number| (Queue::Changes, vec![Change::ReadAgain(fid(number))])));
     });
     let peek = |min_changes| index.peek(Queue::Changes, min_changes).unwrap();
     assert_eq!([1, 5, 6, 9999].map(|min_changes| peek(min_changes).len()), [1, 1, 2, 1101]);
     assert_eq!(peek(1)[0].changes, every_change());
     commit(&index, |change| change.pop = vec![peek(1)[0].id]);
-    assert_eq!(peek(1)[0].changes, [Change::Touched(fid(1))]);
+    assert_eq!(peek(1)[0].changes, [Change::ReadAgain(fid(1))]);
     let queues = [Queue::Changes, Queue::Directories, Queue::FailedChanges];
     assert_eq!(queues.map(|queue| index.queue_size(queue).unwrap().changes), [1100, 5, 0]);
 }
@@ -203,7 +204,7 @@ fn a_failed_commit_changes_nothing(site: &Site<'_>) {
     let put_documents = vec![("key".into(), "1".into()), ("key".into(), "\"é\"".into())];
     let transaction = Transaction { put_rows: vec![row(1, 7)], put_documents, ..Transaction::default() };
     (site.sql)("ALTER TABLE documents RENAME TO hidden");
-    assert_fails(index.commit(&transaction), "documents");
+    assert_message(index.commit(&transaction), "documents");
     assert_eq!(all_rows(&index), []);
     assert!(Database::activate(&site.location).unwrap().is_none());
     (site.sql)("ALTER TABLE hidden RENAME TO documents");
@@ -226,25 +227,40 @@ fn only_one_engine_is_active(site: &Site<'_>) {
 
 fn commands_neither_create_nor_commit(site: &Site<'_>) {
     for _ in 0..2 {
-        assert_fails(Database::open(&site.location), "does not exist yet");
+        assert_index_error(Database::open(&site.location));
     }
     activate(&site.location);
-    assert_fails(
-        Database::open(&site.location).unwrap().commit(&Transaction::default()),
-        "only the active engine",
-    );
+    assert_index_error(Database::open(&site.location).unwrap().commit(&Transaction::default()));
+}
+
+/// Changes that make an index unusable, each with a part of the resulting error.
+const UNKNOWN_DATABASES: [(&str, &str); 2] =
+    [("UPDATE policy_index SET version = 3", "version 3"), ("DROP TABLE policy_index", "another program")];
+
+fn try_to_activate(site: &Site<'_>) -> Result<Database, Error> {
+    harness::poll(harness::wait_limit(), || Database::activate(&site.location).transpose()).unwrap()
 }
 
 fn unknown_databases_are_refused(site: &Site<'_>) {
     activate(&site.location);
-    for (sql, cause) in
-        [("UPDATE policy_index SET version = 3", "version 3"), ("DROP TABLE policy_index", "another program")]
-    {
+    for (sql, _) in UNKNOWN_DATABASES {
         (site.sql)(sql);
-        assert_fails(Database::open(&site.location), cause);
-        let activation =
-            harness::poll(harness::wait_limit(), || Database::activate(&site.location).transpose());
-        assert_fails(activation.unwrap(), cause);
+        assert_index_error(Database::open(&site.location));
+        assert_index_error(try_to_activate(site));
+    }
+}
+
+fn errors_name_their_cause(site: &Site<'_>) {
+    assert_message(Database::open(&site.location), "does not exist yet");
+
+    activate(&site.location);
+    let commit = Database::open(&site.location).unwrap().commit(&Transaction::default());
+    assert_message(commit, "only the active engine");
+
+    for (sql, cause) in UNKNOWN_DATABASES {
+        (site.sql)(sql);
+        assert_message(Database::open(&site.location), cause);
+        assert_message(try_to_activate(site), cause);
     }
 }
 

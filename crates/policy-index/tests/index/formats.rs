@@ -16,8 +16,8 @@ use tempfile::TempDir;
 
 use crate::conformance::{deferral, every_change};
 use crate::support::{
-    activate, all_deleted, all_rows, assert_fails, deleted, fid, former_name, logged_deletion, row,
-    row_with_xattrs, sqlite,
+    activate, all_deleted, all_rows, assert_index_error, assert_message, deleted, fid, former_name,
+    logged_deletion, row, row_with_xattrs, sqlite,
 };
 
 /// The first object id of the constructed values.
@@ -78,11 +78,18 @@ fn a_command_reads_an_older_index_but_does_not_change_it() {
     let directory = unpack();
     let index = Database::open(&sqlite(directory.path())).unwrap();
     assert_eq!(all_deleted(&index), deleted_files(Uptime(600)));
-    assert_fails(index.add_undeleted(&row(1, 7)), "restart coordinatool-policy");
+    assert_index_error(index.add_undeleted(&row(1, 7)));
+}
+
+#[test]
+fn the_error_for_an_older_index_gives_the_fix() {
+    let directory = unpack();
+    let index = Database::open(&sqlite(directory.path())).unwrap();
+    assert_message(index.add_undeleted(&row(1, 7)), "restart coordinatool-policy");
 }
 
 fn deleted_files_of_format_2(uptime: Uptime) -> Vec<Deleted> {
-    let states = [(1, CopyState::Undeleted(fid(8))), (2, CopyState::OtherName(fid(9)))];
+    let states = [(1, CopyState::Undeleted(fid(8))), (2, CopyState::HardLinkOf(fid(9)))];
     states.map(|(number, copy)| Deleted { copy, uptime, ..logged_deletion(number, "a/b") }).to_vec()
 }
 
@@ -102,7 +109,7 @@ fn the_additions_of_format_2_are_read() {
     assert_eq!(all_rows(&index), [row_with_xattrs(3), row(4, 7)]);
     assert_eq!(all_deleted(&index), deleted_files_of_format_2(Uptime(600)));
     assert_eq!(index.former_names(&[fid(1)]).unwrap(), [former_name(1, 300)]);
-    assert_eq!(index.peek(Queue::Unlinked, 1).unwrap()[0].changes, changes_of_format_2());
+    assert_eq!(index.peek(Queue::PathSearches, 1).unwrap()[0].changes, changes_of_format_2());
 
     let new = activate(&sqlite(&directory.path().join("new")));
     Writer::recover(new.clone(), &directory.path().join("journal"), "testfs").unwrap();

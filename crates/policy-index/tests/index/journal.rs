@@ -12,7 +12,7 @@ use coordinatool_policy_index::{Database, Journal};
 use harness::{poll, wait_limit};
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{activate, all_deleted, assert_fails, commit, deleted, fid, sqlite};
+use crate::support::{activate, all_deleted, commit, deleted, fid, sqlite};
 
 struct Site(TempDir);
 
@@ -118,7 +118,7 @@ fn an_index_from_a_backup_gets_the_later_records() {
     );
 
     add(&index, 3);
-    assert_fails(drain(&mut writer), "another engine");
+    assert!(matches!(drain(&mut writer), Err(Error::OtherEngine)));
     assert_eq!(site.recovered(), [1, 2].map(restarted));
 }
 
@@ -165,7 +165,7 @@ fn every_damaged_byte_is_noticed_but_a_torn_append_is_ignored() {
     for offset in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[offset] ^= 0x10;
-        assert_fails(read(&damaged), "damaged");
+        assert!(matches!(read(&damaged), Err(Error::Damaged { .. } | Error::NoHeader)), "byte {offset}");
     }
     for length in first_end..bytes.len() {
         assert_eq!(read(&bytes[..length]).unwrap(), [(fid(1), Some(deleted(1, "a")))]);
@@ -175,7 +175,9 @@ fn every_damaged_byte_is_noticed_but_a_torn_append_is_ignored() {
 #[test]
 fn untrusted_journals_are_refused() {
     let (site, index, _) = Site::start();
-    assert_fails(Writer::recover(site.index("new"), &site.path("journal"), "otherfs"), "another file system");
+    let foreign = Writer::recover(site.index("new"), &site.path("journal"), "otherfs");
+    assert!(matches!(foreign, Err(Error::OtherFileSystem(identity)) if identity == "testfs"));
+
     let mut newer = Vec::new();
     format::write_header(
         &format::Header { version: 3, file_system: "testfs".into(), generation: 1 },
@@ -183,9 +185,10 @@ fn untrusted_journals_are_refused() {
     )
     .unwrap();
     fs::write(site.file(), newer).unwrap();
-    assert_fails(site.writer(&index), "version 3");
+    assert!(matches!(site.writer(&index), Err(Error::Version(3))));
+
     fs::set_permissions(site.path("journal"), Permissions::from_mode(0o777)).unwrap();
-    assert_fails(site.writer(&index), "other users");
+    assert!(matches!(site.writer(&index), Err(Error::NotPrivate)));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use coordinatool_policy_index::Database;
 use harness::Postgres;
 
 use crate::conformance::{CASES, Site};
-use crate::support::{activate, all_rows, assert_fails, commit, row};
+use crate::support::{activate, all_rows, assert_index_error, assert_message, commit, row};
 
 #[test]
 fn conforms() {
@@ -29,8 +29,8 @@ fn an_engine_survives_a_server_crash_unless_another_takes_over() {
     assert_eq!(all_rows(&first), []);
     commit(&first, |change| change.put_rows = vec![row(1, 7)]);
     server.stop();
-    assert_fails(first.commit(&Transaction::default()), "cannot write to the index in PostgreSQL");
-    assert_fails(first.document("key"), "cannot read");
+    assert_index_error(first.commit(&Transaction::default()));
+    assert_index_error(first.document("key"));
     server.restart(&[]);
     commit(&first, |change| change.put_rows = vec![row(2, 7)]);
     assert_eq!(all_rows(&first), [row(1, 7), row(2, 7)]);
@@ -66,7 +66,7 @@ fn tls_is_verified_and_never_skipped() {
         (location("roots", "db.test", "s%40cret", "system"), "UnknownIssuer"),
         (location("password", "db.test", "wrong", roots), "password authentication failed"),
     ];
-    assert_fails(Database::activate(&good), "does not support TLS");
+    assert_message(Database::activate(&good), "does not support TLS");
 
     server.sql("ALTER ROLE postgres PASSWORD 's@cret'");
     server.install("server.crt", &identity.cert.pem());
@@ -75,10 +75,25 @@ fn tls_is_verified_and_never_skipped() {
     server.restart(&[&listen, "ssl=on"]);
     assert_eq!(all_rows(&activate(&good)), []);
     for (location, cause) in bad {
-        assert_fails(Database::open(&location), cause);
+        assert_message(Database::open(&location), cause);
     }
 
     let url_file = server.url_file();
     fs::set_permissions(&url_file, Permissions::from_mode(0o644)).unwrap();
-    assert_fails(Database::open(&IndexLocation::Postgres { url_file }), "chmod 600");
+    assert_index_error(Database::open(&IndexLocation::Postgres { url_file }));
+}
+
+#[test]
+fn errors_name_the_operation_or_the_fix() {
+    let mut server = Postgres::start(&[]);
+    let url_file = server.url_file();
+    let location = IndexLocation::Postgres { url_file: url_file.clone() };
+    let index = activate(&location);
+
+    server.stop();
+    assert_message(index.commit(&Transaction::default()), "cannot write to the index in PostgreSQL");
+    assert_message(index.document("key"), "cannot read");
+
+    fs::set_permissions(&url_file, Permissions::from_mode(0o644)).unwrap();
+    assert_message(Database::open(&location), "chmod 600");
 }

@@ -6,7 +6,7 @@ use coordinatool_policy_index::Database;
 use tempfile::tempdir;
 
 use crate::conformance::{CASES, Site};
-use crate::support::{activate, all_rows, assert_fails, commit, row, sqlite};
+use crate::support::{activate, all_rows, assert_index_error, assert_message, commit, row, sqlite};
 
 #[test]
 fn conforms() {
@@ -32,8 +32,15 @@ fn a_damaged_file_is_refused_and_kept() {
     let directory = tempdir().unwrap();
     let path = directory.path().join("index.sqlite");
     fs::write(&path, [7; 8192]).unwrap();
-    assert_fails(Database::activate(&sqlite(directory.path())), "index.sqlite: it is damaged");
+    assert_index_error(Database::activate(&sqlite(directory.path())));
     assert_eq!(fs::read(path).unwrap(), [7; 8192]);
+}
+
+#[test]
+fn the_error_for_a_damaged_file_names_it() {
+    let directory = tempdir().unwrap();
+    fs::write(directory.path().join("index.sqlite"), [7; 8192]).unwrap();
+    assert_message(Database::activate(&sqlite(directory.path())), "index.sqlite: it is damaged");
 }
 
 #[test]

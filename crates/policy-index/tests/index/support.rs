@@ -9,7 +9,7 @@ use coordinatool_policy_core::file::{
     ArchiveId, Attributes, Entry, FileType, Hsm, Link, Row, SavedXattrs, ScanNumber,
 };
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
-use coordinatool_policy_core::ports::{FormerName, Index, LostName, NameLoss, Position, Transaction};
+use coordinatool_policy_core::ports::{Error, FormerName, Index, LostName, NameLoss, Position, Transaction};
 use coordinatool_policy_core::time::{RecordTime, Timestamp, Uptime};
 use coordinatool_policy_index::Database;
 
@@ -81,7 +81,7 @@ pub fn logged_deletion(number: u32, path: &str) -> Deleted {
     Deleted {
         attributes: row_with_xattrs(number).entry.attributes,
         logged: Some(former_name(number, 300).until),
-        evidence: Evidence::Deletion,
+        evidence: Evidence::DeletionProven,
         accuracy: Accuracy::OwnerChanged,
         ..deleted(number, path)
     }
@@ -138,8 +138,16 @@ pub fn all_deleted(index: &Database) -> Vec<Deleted> {
     })
 }
 
+/// Asserts that the index has refused a call, and that the cause is not another engine.
 #[track_caller]
-pub fn assert_fails<T>(result: Result<T, impl Display>, cause: &str) {
+pub fn assert_index_error<T>(result: Result<T, Error>) {
+    let error = result.err().expect("the call succeeded");
+    assert!(matches!(error, Error::Index(_)), "{error:?}");
+}
+
+/// Only for tests of our messages, and for the messages of a database or of the TLS library.
+#[track_caller]
+pub fn assert_message<T>(result: Result<T, impl Display>, text: &str) {
     let error = result.err().expect("the call succeeded").to_string();
-    assert!(error.contains(cause), "{error}");
+    assert!(error.contains(text), "{error}");
 }

@@ -140,7 +140,11 @@ fn old_records_expire_unless_an_undelete_needs_them() {
         expected.extend(is_kept.then_some(record.fid));
         commit(&index, |transaction| transaction.add_deleted.push(record));
     }
-    store(&index, IndexerState::KEY, &IndexerState { settled: Uptime(100 * DAY), ..IndexerState::default() });
+    store(
+        &index,
+        IndexerState::KEY,
+        &IndexerState { changes_applied_until: Uptime(100 * DAY), ..IndexerState::default() },
+    );
     assert_eq!(survey(&index).headline.deleted_with_copy.files, 2);
     assert_eq!(all_deleted(&index).iter().map(|file| file.fid).collect::<Vec<_>>(), expected);
 }
@@ -167,11 +171,11 @@ fn numbers_from_an_incomplete_index_are_marked() {
     assert!(is_complete());
 
     let last_gap = Some(Gap { time: NOW, number: 1, cause: "purged".into() });
-    store(&index, &Cursor::key(MDT), &Cursor { gaps: 1, last_gap, ..Cursor::default() });
+    store(&index, &Cursor::key(MDT), &Cursor { gap_count: 1, last_gap, ..Cursor::default() });
     assert!(!is_complete() && status().changelogs[0].gap.is_some());
     end_scan(1);
     survey(&index);
     assert!(is_complete() && status().changelogs[0].gap.is_none());
-    commit(&index, |transaction| transaction.enqueue(Queue::FailedDirectories, &[Change::Touched(fid(1))]));
+    commit(&index, |transaction| transaction.enqueue(Queue::FailedDirectories, &[Change::ReadAgain(fid(1))]));
     assert!(!is_complete());
 }

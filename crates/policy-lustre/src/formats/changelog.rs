@@ -19,6 +19,18 @@ const EXTRA_BYTES: [usize; 5] = [16, 24, 4, XATTR_NAME_BYTES, 0];
 const CLFE_XATTR: u64 = 8;
 const XATTR_NAME_BYTES: usize = 256;
 
+// The offsets of the fields in `struct changelog_rec`, and in the `struct changelog_ext_rename` that can
+// follow it.
+const CR_NAMELEN: usize = 0;
+const CR_FLAGS: usize = 2;
+const CR_TYPE: usize = 4;
+const CR_INDEX: usize = 8;
+const CR_TIME: usize = 24;
+const CR_TFID: usize = 32;
+const CR_PFID: usize = 48;
+const CR_SFID: usize = HEADER_BYTES;
+const CR_SPFID: usize = HEADER_BYTES + 16;
+
 const CL_MARK: u32 = 0;
 const CL_CREATE: u32 = 1;
 const CL_MKDIR: u32 = 2;
@@ -106,7 +118,8 @@ impl<'a> RawRecord<'a> {
     /// Parses the first record, and returns it with the bytes that follow it. Returns `None` if the record is
     /// truncated or has an unknown extension.
     fn split(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let flags = u16_at(bytes, 2)?;
+        let flags = u16_at(bytes, CR_FLAGS)?;
+
         // The flags show which extensions lie between the header and the names.
         let mut names_offset = HEADER_BYTES;
         if flags & CLF_RENAME != 0 {
@@ -118,32 +131,42 @@ impl<'a> RawRecord<'a> {
 
         let mut xattr = None;
         if flags & CLF_EXTRA_FLAGS != 0 {
-            // An unknown extension has an unknown length.
-            let extra_flags = u64_at(bytes, names_offset).filter(|extra| extra >> EXTRA_BYTES.len() == 0)?;
+            // Each bit adds a further extension. An unknown one has an unknown length, so the names cannot be
+            // found.
+            let extra_flags = u64_at(bytes, names_offset)?;
+            let has_unknown_extension = extra_flags >> EXTRA_BYTES.len() != 0;
+            if has_unknown_extension {
+                return None;
+            }
             let present = EXTRA_BYTES.iter().enumerate().filter(|(bit, _)| extra_flags & (1 << bit) != 0);
             names_offset += size_of::<u64>() + present.map(|(_, bytes)| bytes).sum::<usize>();
+            // The name of the xattr is the last extension that has any bytes.
             if extra_flags & CLFE_XATTR != 0 {
                 xattr = text(bytes.get(names_offset - XATTR_NAME_BYTES..names_offset)?);
             }
         }
 
         // In a rename, a NUL and the old name follow the new name.
-        let (record, rest) = bytes.split_at_checked(names_offset + usize::from(u16_at(bytes, 0)?))?;
+        let (record, rest) =
+            bytes.split_at_checked(names_offset + usize::from(u16_at(bytes, CR_NAMELEN)?))?;
         let mut names = record[names_offset..].split(|byte| *byte == 0);
         let name = names.next().unwrap_or_default();
         let mut source = None;
         if flags & CLF_RENAME != 0 {
-            let parent = fid_at(record, HEADER_BYTES + 16)?;
+            let parent = fid_at(record, CR_SPFID)?;
             let old_name = names.next().unwrap_or_default().to_vec();
-            source = Some((fid_at(record, HEADER_BYTES)?, Link { parent, name: old_name }));
+            source = Some((fid_at(record, CR_SFID)?, Link { parent, name: old_name }));
         }
 
         let raw = Self {
-            kind: u32_at(record, 4)?,
+            kind: u32_at(record, CR_TYPE)?,
             flags,
-            position: Position { index: u64_at(record, 8)?, time: RecordTime(u64_at(record, 24)?) },
-            target: fid_at(record, 32)?,
-            parent: fid_at(record, 48)?,
+            position: Position {
+                index: u64_at(record, CR_INDEX)?,
+                time: RecordTime(u64_at(record, CR_TIME)?),
+            },
+            target: fid_at(record, CR_TFID)?,
+            parent: fid_at(record, CR_PFID)?,
             name,
             source,
             xattr,
@@ -157,6 +180,9 @@ impl<'a> RawRecord<'a> {
     fn changes(&self) -> Option<[Option<Change>; 2]> {
         let Self { flags, target, .. } = *self;
         let source = self.source.as_ref().map(|(fid, _)| *fid);
+
+        // This applies only to an unlink, and to the file that a rename replaces. Other types use these bits
+        // differently.
         let unlinked = if flags & CLF_UNLINK_LAST == 0 {
             Change::Unlinked(target)
         } else {
@@ -166,10 +192,11 @@ impl<'a> RawRecord<'a> {
         let change = match self.kind {
             // With an auditing mask, the indexer's own reads leave records. Reacting to them would never end.
             CL_MARK | CL_OPEN | CL_GETXATTR | CL_DN_OPEN => None,
+            // The file was open only for reading.
             CL_CLOSE if flags & MDS_FMODE_WRITE == 0 => None,
             CL_CLOSE | CL_TRUNC | CL_MTIME => Some(Change::Written(target)),
             CL_UNLINK | CL_RMDIR => Some(unlinked),
-            CL_RENAME => Some(Change::Touched(source?)),
+            CL_RENAME => Some(Change::ReadAgain(source?)),
             CL_SETATTR if flags & LA_UID != 0 => Some(Change::OwnerChanged(target)),
             CL_SETATTR if flags & (LA_MODE | LA_GID) != 0 => Some(Change::AccessChanged(target)),
             CL_SETXATTR if matches!(self.xattr, Some(ACCESS_ACL | DEFAULT_ACL)) => {
@@ -182,8 +209,10 @@ impl<'a> RawRecord<'a> {
             CL_HSM if flags & HSM_DIRTY != 0 => Some(Change::Dirtied(target)),
             // The FID stays the same if only the name moves to another MDT.
             CL_MIGRATE if source? != target => Some(Change::Migrated { old: source?, new: target }),
-            _ => Some(Change::Touched(target)),
+            _ => Some(Change::ReadAgain(target)),
         };
+
+        // In a rename, `target` is the replaced file, or zero if there was none.
         let replaced = if self.kind == CL_RENAME { Some(unlinked) } else { None };
         Some([change, replaced].map(|change| change.filter(|change| !change.fid().is_zero())))
     }

@@ -35,15 +35,20 @@ pub struct FileInfo {
 }
 
 impl FileInfo {
-    /// Returns `None` if `bytes` is too short. A layout that cannot be parsed is no error:
-    /// `attributes.layout` is then `None`, and `components` is empty.
+    /// Parses a `struct lov_user_mds_data`, in which the MDT returns a file's attributes and layout. Returns
+    /// `None` if `bytes` is too short. A layout that cannot be parsed is no error: `attributes.layout` is
+    /// then `None`, and `components` is empty.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let statx = bytes.get(LMD_STX)?;
-        let valid = u64_at(bytes, LMD_FLAGS)?;
+        let valid_fields = u64_at(bytes, LMD_FLAGS)?;
         let layout_bytes = bytes.get(LMD_LMM..)?.get(..u32_at(bytes, LMD_LMMSIZE)? as usize)?;
 
+        // The OSTs have the size of a file. The MDT can have the exact size, an estimate ("lazy" size), or
+        // none.
+        let has_exact_size = valid_fields & OBD_MD_FLSIZE != 0;
+        let has_estimated_size = valid_fields & OBD_MD_FLLAZYSIZE != 0;
         let mut attributes = parse_statx(statx)?;
-        if valid & (OBD_MD_FLSIZE | OBD_MD_FLLAZYSIZE) == 0 {
+        if !has_exact_size && !has_estimated_size {
             attributes.size = 0;
         }
 
@@ -56,9 +61,10 @@ impl FileInfo {
         Some(Self {
             fid: fid_at(bytes, LMD_FID)?,
             attributes,
-            is_exact: !is_file || valid & OBD_MD_FLSIZE != 0,
+            is_exact: !is_file || has_exact_size,
             allocated_bytes: None,
-            has_hsm_state: is_file && valid & OBD_MD_TSTATE != 0,
+            // The MDT sets this flag exactly if the file has an HSM state.
+            has_hsm_state: is_file && valid_fields & OBD_MD_TSTATE != 0,
             components: components.unwrap_or_default(),
         })
     }

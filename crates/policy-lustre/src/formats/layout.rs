@@ -12,6 +12,12 @@ const POOL_NAME_BYTES: usize = 16;
 const COMPONENT_ENTRY_BYTES: usize = 48;
 const OBJECT_BYTES: usize = 24;
 
+// The offsets of the fields in `struct lov_user_md`.
+const LMM_MAGIC: usize = 0;
+const LMM_PATTERN: usize = 4;
+const LMM_STRIPE_SIZE: usize = 24;
+const LMM_STRIPE_COUNT: usize = 28;
+
 const LOV_PATTERN_MDT: u32 = 0x100;
 /// LFSCK has found that an object is missing.
 const LOV_PATTERN_F_HOLE: u32 = 0x4000_0000;
@@ -81,20 +87,23 @@ fn parse_component(entry: &[u8], layout: &[u8]) -> Option<Component> {
 /// The result covers the whole file and has id 0, which `parse_component` replaces. A component with a
 /// missing object counts as stale.
 fn parse_plain(bytes: &[u8], flags: u32) -> Option<Component> {
-    let pool_bytes = match u32_at(bytes, 0)? {
+    let pool_bytes = match u32_at(bytes, LMM_MAGIC)? {
         LOV_MAGIC_V1 => 0,
         LOV_MAGIC_V3 => POOL_NAME_BYTES,
         _ => return None,
     };
     let (pool, objects) = bytes.get(HEADER_BYTES..)?.split_at_checked(pool_bytes)?;
-    let pattern = u32_at(bytes, 4)?;
-    let stripe_bytes = u32_at(bytes, 24)?;
-    let stripe_count = u16_at(bytes, 28)?;
+    let pattern = u32_at(bytes, LMM_PATTERN)?;
+    let stripe_bytes = u32_at(bytes, LMM_STRIPE_SIZE)?;
+    let stripe_count = u16_at(bytes, LMM_STRIPE_COUNT)?;
+
+    // Data on the MDT has no stripes, and neither has the reserve of a self-extending layout.
+    let is_striped = pattern & LOV_PATTERN_MDT == 0 && flags & LCME_FL_EXTENSION == 0;
 
     // The stripe count is the number of objects only if the component has been written and is not released.
     let is_released = pattern & LOV_PATTERN_F_RELEASED != 0;
-    let is_striped = pattern & LOV_PATTERN_MDT == 0 && flags & LCME_FL_EXTENSION == 0;
-    let has_objects = is_striped && !is_released && flags & LCME_FL_INIT != 0;
+    let is_instantiated = flags & LCME_FL_INIT != 0;
+    let has_objects = is_striped && !is_released && is_instantiated;
     let osts = if has_objects { parse_osts(objects, stripe_count)? } else { Vec::new() };
     let striping = Striping { count: stripe_count.cast_signed(), bytes: stripe_bytes };
 

@@ -5,7 +5,7 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
 use coordinatool_policy_core::layout::{Mirror, MirrorId, OstIndex};
 use coordinatool_policy_core::ports::Change::{
-    AccessChanged, LastLinkRemoved, Migrated, OwnerChanged, Restored, Touched, Unlinked, Written,
+    AccessChanged, LastLinkRemoved, Migrated, OwnerChanged, ReadAgain, Restored, Unlinked, Written,
 };
 use coordinatool_policy_core::ports::{NameLoss, Record};
 
@@ -46,19 +46,19 @@ fn changelog_records_name_the_changed_files() {
     let target = |index: usize| records[index - 1].changes[0].unwrap().fid();
     let removed = |oid, had_copy| LastLinkRemoved { fid: fid(oid), had_copy };
     for (index, event, expected) in [
-        (1, "mkdir", vec![Touched(fid(0x55))]),
-        (8, "rename", vec![Touched(fid(0x57))]),
-        (13, "rename over a file", vec![Touched(fid(0x58)), removed(0x59, false)]),
+        (1, "mkdir", vec![ReadAgain(fid(0x55))]),
+        (8, "rename", vec![ReadAgain(fid(0x57))]),
+        (13, "rename over a file", vec![ReadAgain(fid(0x58)), removed(0x59, false)]),
         (17, "unlink of one name", vec![Unlinked(fid(0x57))]),
         (20, "chmod", vec![AccessChanged(target(20))]),
         (21, "chown", vec![OwnerChanged(target(21))]),
-        (24, "setxattr", vec![Touched(target(24))]),
+        (24, "setxattr", vec![ReadAgain(target(24))]),
         (29, "rmdir", vec![removed(0x5f, false)]),
-        (51, "archive", vec![Touched(fid(0x67))]),
+        (51, "archive", vec![ReadAgain(fid(0x67))]),
         (57, "restore", vec![Restored(fid(0x67))]),
         (65, "close after writing", vec![Written(fid(0x67))]),
         (83, "unlink of an archived file", vec![removed(0x67, true)]),
-        (100, "rename over an archived file", vec![Touched(fid(0x6f)), removed(0x6e, true)]),
+        (100, "rename over an archived file", vec![ReadAgain(fid(0x6f)), removed(0x6e, true)]),
         (159, "open", vec![]),
         (160, "close after reading", vec![]),
         (161, "getxattr", vec![]),

@@ -23,8 +23,8 @@ use self::settings::Settings;
 pub struct Destinations {
     mount: Mount,
     archives: BTreeMap<ArchiveId, Archive>,
-    /// See [`Settings::unknown_line`].
-    unknown_line: Option<String>,
+    /// See [`Settings::first_invalid_line`].
+    first_invalid_line: Option<String>,
     control: Control,
     /// [`Archives::check`] reads the copies that no restore has read yet.
     pub verifies_checksums: bool,
@@ -33,7 +33,7 @@ pub struct Destinations {
 impl Destinations {
     /// Reads coordinatool.conf. The destinations need not be available.
     pub fn open(mount: &Path) -> coordinatool_base::error::Result<Self> {
-        let Settings { locations, unknown_line } = Settings::load()?;
+        let Settings { locations, first_invalid_line } = Settings::load()?;
         let mount = Mount::open(mount, None)?;
         let mut archives = BTreeMap::new();
         for location in &locations.archives {
@@ -41,16 +41,22 @@ impl Destinations {
                 archives.insert(ArchiveId(*id), locations.open(location, &mount)?);
             }
         }
-        Ok(Self { mount, archives, unknown_line, control: Control::default(), verifies_checksums: false })
+        Ok(Self {
+            mount,
+            archives,
+            first_invalid_line,
+            control: Control::default(),
+            verifies_checksums: false,
+        })
     }
 
     /// Returns the place of a line in coordinatool.conf that could be a mistyped `destination`.
-    pub fn unknown_line(&self) -> Option<&str> {
-        self.unknown_line.as_deref()
+    pub fn first_invalid_line(&self) -> Option<&str> {
+        self.first_invalid_line.as_deref()
     }
 
     /// Returns one archive if it is configured, or all archives if `id` is unspecified.
-    pub fn matching(&self, id: ArchiveId) -> impl Iterator<Item = (ArchiveId, &Archive)> {
+    pub fn archives_with_id(&self, id: ArchiveId) -> impl Iterator<Item = (ArchiveId, &Archive)> {
         let all = self.archives.iter().map(|(id, archive)| (*id, archive));
         all.filter(move |(own, _)| id == *own || id == ArchiveId::UNSPECIFIED)
     }
@@ -89,26 +95,26 @@ impl Destinations {
     ) -> Result<Option<(ArchiveId, CopyInfo)>> {
         // An archive without a destination is an error here. It must not look like an archive without a copy.
         if id != ArchiveId::UNSPECIFIED {
-            self.archive(id)?;
+            let _configured = self.archive(id)?;
         }
 
         let mut copies = Vec::new();
         let mut damage = None;
-        for (id, archive) in self.matching(id) {
+        for (id, archive) in self.archives_with_id(id) {
             for finding in archive.verify(fid, expected, Depth::Length, &self.control) {
                 match finding.result {
                     Ok(copy) => copies.push((id, copy)),
                     Err(archive::Error::Missing(_)) => {}
                     Err(error @ archive::Error::Damaged(_)) => damage = Some(error),
                     // A destination that cannot be read may have the newest copy.
-                    Err(error) => return Err(failure(error)),
+                    Err(error) => return Err(archive_error(error)),
                 }
             }
         }
 
         let newest = copies.into_iter().max_by_key(|(_, copy)| recency(copy));
         match (newest, damage) {
-            (None, Some(error)) => Err(failure(error)),
+            (None, Some(error)) => Err(archive_error(error)),
             (newest, _) => Ok(newest),
         }
     }
@@ -119,11 +125,11 @@ impl Destinations {
     /// verified only with `verifies_checksums`, and only if the file has not been restored since its last
     /// change.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
-        // Without a destination, another copytool serves the archive, unless its `destination` line is
-        // mistyped.
+        // An archive without a `destination` line belongs to another copytool, and cannot be checked. But if
+        // coordinatool.conf has an invalid line, that may be the mistyped `destination`.
         let id = file.attributes.hsm.archive;
-        if self.matching(id).next().is_none() {
-            let Some(place) = &self.unknown_line else { return Ok(CopyCheck::NotSupported) };
+        if self.archives_with_id(id).next().is_none() {
+            let Some(place) = &self.first_invalid_line else { return Ok(CopyCheck::NotSupported) };
             return Err(Error::Archive(format!(
                 "cannot determine whether archive {} has a destination; correct the invalid line at {place}",
                 id.0
@@ -132,11 +138,11 @@ impl Destinations {
 
         let expected = self.expected_copy(file).map_err(|error| Error::Lustre(error.to_string()))?;
         // A restore since the last change has already verified the checksum.
-        let is_first_release = file.attributes.restored < Some(file.attributes.mtime);
-        let depth = if self.verifies_checksums && is_first_release { Depth::Checksum } else { Depth::Length };
+        let is_verified = file.attributes.restored.is_some_and(|restored| restored >= file.attributes.mtime);
+        let depth = if self.verifies_checksums && !is_verified { Depth::Checksum } else { Depth::Length };
 
         let mut problems = Vec::new();
-        for (_, archive) in self.matching(id) {
+        for (_, archive) in self.archives_with_id(id) {
             let findings = archive.verify(file.fid, &expected, depth, &self.control);
             if findings.iter().all(|finding| finding.result.is_ok()) {
                 return Ok(CopyCheck::Good);
@@ -147,7 +153,7 @@ impl Destinations {
         // A bad copy makes the engine archive the file again. An unavailable destination is no reason for
         // that.
         let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        if problems.iter().all(archive::Error::is_loss) {
+        if problems.iter().all(archive::Error::is_missing_or_damaged) {
             Ok(CopyCheck::Bad(text))
         } else {
             Err(Error::Archive(text))
@@ -190,8 +196,8 @@ impl Archives for Destinations {
         let last_state = referenced_copy(file).unwrap_or_default();
         match self.archive(archive)?.rebind_deleted_file(old, new, &last_state, &self.control) {
             // An earlier call has moved the copy.
-            Err(error) if error.is_loss() && self.find(new, archive, file)?.is_some() => Ok(()),
-            result => result.map_err(failure),
+            Err(error) if error.is_missing_or_damaged() && self.find(new, archive, file)?.is_some() => Ok(()),
+            result => result.map_err(archive_error),
         }
     }
 }
@@ -225,6 +231,6 @@ pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {
     }
 }
 
-fn failure(error: archive::Error) -> Error {
+fn archive_error(error: archive::Error) -> Error {
     Error::Archive(error.to_string())
 }

@@ -15,7 +15,7 @@ const MAX_CONFIG_BYTES: u64 = 16 << 20;
 pub(super) struct Settings {
     pub locations: Locations,
     /// The place of the first line that was not understood. It could be a mistyped `destination`.
-    pub unknown_line: Option<String>,
+    pub first_invalid_line: Option<String>,
 }
 
 impl Settings {
@@ -33,14 +33,15 @@ impl Settings {
     }
 
     /// Reads only `destination` and `archive_format`. An unknown key or a line that is not text is no error,
-    /// but the first one is kept in `unknown_line`. `path` is only for messages.
+    /// but the first one is kept in `first_invalid_line`. `path` is only for messages.
     fn parse(path: &Path, text: &[u8]) -> Result<Self> {
         let mut destinations = Vec::new();
         let mut posix = posix::Options::default();
-        let mut unknown_line = None;
+        let mut first_invalid_line = None;
 
+        // `key` is `None` for an unknown key.
         for line in lines(&decode(text)) {
-            let place = format!("{}:{}", path.display(), line.number);
+            let file_and_line = format!("{}:{}", path.display(), line.number);
             let (key, value) = match line.kind {
                 LineKind::Pair { key, value } => (keys::find(key), value),
                 LineKind::Bare { key } => (keys::find(key), ""),
@@ -48,13 +49,15 @@ impl Settings {
             };
 
             match key.map(|key| key.name) {
-                Some("destination") => destinations.push(Setting { place, value: value.to_owned() }),
+                Some("destination") => {
+                    destinations.push(Setting { place: file_and_line, value: value.to_owned() })
+                }
                 Some("archive_format") => {
-                    posix.format = Some(value.parse().context(place)?);
+                    posix.format = Some(value.parse().context(file_and_line)?);
                 }
                 // The daemon and the movers validate the other keys.
                 Some(_) => {}
-                None => unknown_line = unknown_line.or(Some(place)),
+                None => first_invalid_line = first_invalid_line.or(Some(file_and_line)),
             }
         }
 
@@ -62,9 +65,11 @@ impl Settings {
         let archives = if destinations.is_empty() {
             Vec::new()
         } else {
-            configured_archives(&destinations, &BTreeSet::new())?
+            // Only a mover's `--archive` option selects archive ids.
+            let selected_ids = BTreeSet::new();
+            configured_archives(&destinations, &selected_ids)?
         };
-        Ok(Self { locations: Locations { archives, posix }, unknown_line })
+        Ok(Self { locations: Locations { archives, posix }, first_invalid_line })
     }
 }
 
@@ -76,7 +81,7 @@ mod tests {
     fn a_faulty_line_is_never_taken_for_the_absence_of_destinations() {
         let parse = |text: &str| {
             let settings = Settings::parse(Path::new("conf"), text.as_bytes()).ok()?;
-            Some((settings.locations.archives.len(), settings.unknown_line))
+            Some((settings.locations.archives.len(), settings.first_invalid_line))
         };
         assert_eq!(parse("host mds1\n"), Some((0, None)));
         assert_eq!(parse("\u{feff}destination 1 /a\r\ndestination 2 /b\r\n"), Some((2, None)));

@@ -26,13 +26,13 @@ pub(super) fn run(options: &AuditOptions) -> Result<Exit> {
     let archives = Destinations::open(&site.config.mount)?;
     let auditor = Auditor { site: &site, archives: &archives, selected_ids: &options.archive };
     let destinations = auditor.available_destinations()?;
-    if let Some(place) = archives.unknown_line() {
+    if let Some(place) = archives.first_invalid_line() {
         warn(&format!(
             "the line at {place} is invalid; if it is a mistyped `destination`, the audit omits that one"
         ));
     }
 
-    let summary = Summary { complete: freshness::check(&site)?, ..Summary::default() };
+    let summary = Summary { complete: freshness::warn_and_check_complete(&site)?, ..Summary::default() };
     let mut report = Report { json: options.common.json, bar: Bar::start(), summary };
     site.each_page(|page| {
         auditor.audit_files(page, &mut report);
@@ -84,7 +84,8 @@ impl Auditor<'_> {
             self.archives.archive(ArchiveId(*id))?;
         }
         let mut destinations: Vec<&dyn Destination> = Vec::new();
-        let selected = self.archives.matching(ArchiveId::UNSPECIFIED).filter(|(id, _)| self.is_selected(*id));
+        let selected =
+            self.archives.archives_with_id(ArchiveId::UNSPECIFIED).filter(|(id, _)| self.is_selected(*id));
         for destination in selected.flat_map(|(_, archive)| archive.destinations()) {
             destination.probe(Adopt::Never).map_err(|error| error.to_string())?;
             if !destinations.iter().any(|earlier| is_same(*earlier, &**destination)) {
@@ -104,7 +105,7 @@ impl Auditor<'_> {
             if !needs_copy(hsm) || !self.is_selected(hsm.archive) {
                 continue;
             }
-            if self.archives.matching(hsm.archive).next().is_some() {
+            if self.archives.archives_with_id(hsm.archive).next().is_some() {
                 files.push(entry);
             } else {
                 report.summary.unchecked += 1;
@@ -112,12 +113,12 @@ impl Auditor<'_> {
             }
         }
         report.summary.files += files.len() as u64;
-        report.add(parallel_map(&files, |entry| (entry.fid, self.missing_copy(entry))));
+        report.add(parallel_map(&files, |entry| (entry.fid, self.check_for_missing_copy(entry))));
     }
 
     /// Checks a file that is archived according to the index. Returns a finding if any destination lacks a
     /// good copy, and Lustre confirms that the file still needs one.
-    fn missing_copy(&self, entry: &Entry) -> ports::Result<Option<Finding>> {
+    fn check_for_missing_copy(&self, entry: &Entry) -> ports::Result<Option<Finding>> {
         // Nearly all files pass this check, which needs no call to Lustre.
         if self.has_copies_of_indexed_size(entry) {
             return Ok(None);
@@ -126,11 +127,10 @@ impl Auditor<'_> {
         // The row may be outdated, so check again with the file's present state.
         let fid = entry.fid;
         let Some(file) = self.inspect_if_archived(fid)? else { return Ok(None) };
-        let Some(CopyCheck::Bad(reason)) = self.archives.check(&[&file]).pop().transpose()? else {
-            return Ok(None);
-        };
+        let check = self.archives.check(&[&file]).pop().transpose()?;
+        let Some(CopyCheck::Bad(reason)) = check else { return Ok(None) };
 
-        // A concurrent remove request deletes the copy, which is not damage.
+        // Ask Lustre once more. A remove request may just have deleted the copy, which is not damage.
         if self.inspect_if_archived(fid)?.is_none() {
             return Ok(None);
         }
@@ -146,7 +146,7 @@ impl Auditor<'_> {
 
     fn has_copies_of_indexed_size(&self, entry: &Entry) -> bool {
         let expected = Expected { size: Some(entry.attributes.size), ..Expected::default() };
-        self.archives.matching(entry.attributes.hsm.archive).any(|(_, archive)| {
+        self.archives.archives_with_id(entry.attributes.hsm.archive).any(|(_, archive)| {
             let findings = archive.verify(entry.fid, &expected, Depth::Length, &Control::default());
             findings.iter().all(|finding| finding.result.is_ok())
         })
@@ -163,7 +163,7 @@ impl Auditor<'_> {
     fn audit_copies(&self, destination: &dyn Destination, report: &mut Report) -> Result<()> {
         let users = self
             .archives
-            .matching(ArchiveId::UNSPECIFIED)
+            .archives_with_id(ArchiveId::UNSPECIFIED)
             .filter(|(_, archive)| archive.destinations().iter().any(|own| is_same(&**own, destination)));
         let ids: Vec<_> = users.map(|(id, _)| id).chain([ArchiveId::UNSPECIFIED]).collect();
 
@@ -176,12 +176,12 @@ impl Auditor<'_> {
             // Only a copy that the index cannot explain is checked against Lustre.
             let is_owner = |row: &Row| why_not_owner(row.entry.attributes.hsm, &ids).is_none();
             let with_rows = fids.iter().zip(self.site.index.rows(&fids)?);
-            let suspects: Vec<Fid> = with_rows
+            let unexplained_fids: Vec<Fid> = with_rows
                 .filter(|(_, row)| !row.as_ref().is_some_and(is_owner))
                 .map(|(fid, _)| *fid)
                 .collect();
             report.summary.copies += fids.len() as u64;
-            report.add(parallel_map(&suspects, |fid| (*fid, self.orphan(*fid, destination, &ids))));
+            report.add(parallel_map(&unexplained_fids, |fid| (*fid, self.orphan(*fid, destination, &ids))));
         }
     }
 

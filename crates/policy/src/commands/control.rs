@@ -27,7 +27,7 @@ pub(super) fn send(verb: &str, rule: Option<&str>, options: &EngineOptions) -> R
         Some(name) => engine.send(verb, Some(find_rule(&engine.active_status()?, name)?), &json!({}))?,
         None => engine.send(verb, None, &json!({}))?,
     };
-    show(options, &reply, &reply.message);
+    print_json_or_text(options, &reply, &reply.message);
     Ok(Exit::Success)
 }
 
@@ -49,16 +49,16 @@ pub(super) fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) 
     };
 
     let reply = engine.send("enable", Some(running), &json!({ "definition": definition }))?;
-    show(options, &reply, &format!("{} Its action: {}.", reply.message, running.description));
+    print_json_or_text(options, &reply, &format!("{} Its action: {}.", reply.message, running.description));
     Ok(Exit::Success)
 }
 
 pub(super) fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Result<Exit> {
     let engine = Engine::new(options)?;
     let reply = engine.send("scan", None, &json!({}))?;
-    show(options, &reply, &reply.message);
+    print_json_or_text(options, &reply, &reply.message);
 
-    let Some(waiter) = Waiter::start(&engine, waiting) else { return Ok(Exit::Success) };
+    let Some(waiter) = Waiter::if_requested(&engine, waiting) else { return Ok(Exit::Success) };
     loop {
         let status = waiter.next_status()?;
         let index = status.index.unwrap_or_default();
@@ -69,7 +69,7 @@ pub(super) fn scan(ScanOptions { waiting, engine: options }: &ScanOptions) -> Re
         };
 
         let duration = span(scan.ended.unwrap_or(status.time).since(scan.started));
-        show(options, &index, &format!("Scanned {} entries in {duration}.", scan.entries));
+        print_json_or_text(options, &index, &format!("Scanned {} entries in {duration}.", scan.entries));
         if let Some(error) = &index.last_error {
             warn(&format!("not all files could be read: {error}"));
         }
@@ -95,15 +95,18 @@ pub(super) fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Resu
     for rule in rules {
         match engine.send("run", Some(rule), &json!({})) {
             Ok(reply) => {
-                show(options, &reply, &reply.message);
-                runs.push(AwaitedRun::new(&rule.name, reply.request.unwrap_or_default()));
+                print_json_or_text(options, &reply, &reply.message);
+                // The reply to `run` always numbers the request.
+                let request_number = reply.request.unwrap_or_default();
+                runs.push(AwaitedRun::new(&rule.name, request_number));
             }
             Err(error) => print_error(&error.message),
         }
     }
 
-    let mut has_succeeded = runs.len() == rules.len();
-    if let Some(waiter) = Waiter::start(&engine, waiting) {
+    let were_all_accepted = runs.len() == rules.len();
+    let mut has_succeeded = were_all_accepted;
+    if let Some(waiter) = Waiter::if_requested(&engine, waiting) {
         has_succeeded &= wait_for_runs(runs, &waiter, options)?;
     }
     Ok(Exit::success_if(has_succeeded))
@@ -125,7 +128,7 @@ fn wait_for_runs(
             };
 
             let text = format!("{}: {}", run.name, describe_run(report));
-            show(options, &json!({ "rule": run.name, "run": report }), &text);
+            print_json_or_text(options, &json!({ "rule": run.name, "run": report }), &text);
             have_succeeded &= is_success(report);
         }
     }
@@ -146,7 +149,7 @@ fn is_success(report: &RunReport) -> bool {
     report.failed == 0 && !was_stopped
 }
 
-fn show(options: &EngineOptions, value: &impl Serialize, text: &str) {
+fn print_json_or_text(options: &EngineOptions, value: &impl Serialize, text: &str) {
     if options.common.json {
         print_json(value);
     } else {
@@ -156,15 +159,15 @@ fn show(options: &EngineOptions, value: &impl Serialize, text: &str) {
 
 struct AwaitedRun<'a> {
     name: &'a str,
-    request: u64,
+    request_number: u64,
     started: Option<Timestamp>,
     /// The last obstacle that was reported.
     blocked: Option<Blocked>,
 }
 
 impl<'a> AwaitedRun<'a> {
-    fn new(name: &'a str, request: u64) -> Self {
-        Self { name, request, started: None, blocked: None }
+    fn new(name: &'a str, request_number: u64) -> Self {
+        Self { name, request_number, started: None, blocked: None }
     }
 
     /// Returns the report once the run has ended.
@@ -175,15 +178,13 @@ impl<'a> AwaitedRun<'a> {
         let name = self.name;
         let rule = find_rule(status, name)?;
         let state = &rule.state;
-        if state.blocked != self.blocked
-            && let Some(reason) = &state.blocked
-        {
-            print_error(&format!("{name} is waiting: {reason}"));
-            self.blocked = Some(reason.clone());
+        if let Some(reason) = &state.blocked {
+            self.print_if_new(reason);
         }
 
         // The rule stores the number of the request when it starts the run.
-        if state.run_requests < self.request {
+        let has_started = state.run_requests >= self.request_number;
+        if !has_started {
             return match rule.mode {
                 Mode::Paused => Err(format!("the rule {name} was paused before its run started").into()),
                 Mode::Active | Mode::DryRun => Ok(None),
@@ -192,16 +193,25 @@ impl<'a> AwaitedRun<'a> {
 
         // A run that takes longer than `every` is followed by the next one at once, so the start time
         // identifies ours.
-        if let Some(current) = &state.current
-            && *self.started.get_or_insert(current.started) == current.started
-        {
-            waiter.show_progress(&format!("{name}: {}", describe_run(current)));
-            return Ok(None);
+        if let Some(current) = &state.current {
+            let our_start = *self.started.get_or_insert(current.started);
+            if current.started == our_start {
+                waiter.show_progress(&format!("{name}: {}", describe_run(current)));
+                return Ok(None);
+            }
         }
 
-        // The history omits a run without files, and a short run can end before the first poll.
+        // Our run has ended. Use the last report if it is not in the history, which omits runs without files,
+        // or if it ended before its start time was seen.
         let in_history = state.history.iter().find(|run| Some(run.started) == self.started);
         Ok(in_history.or(state.last.as_ref()))
+    }
+
+    fn print_if_new(&mut self, reason: &Blocked) {
+        if self.blocked.as_ref() != Some(reason) {
+            print_error(&format!("{} is waiting: {reason}", self.name));
+            self.blocked = Some(reason.clone());
+        }
     }
 }
 
@@ -213,7 +223,7 @@ struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     /// Returns `None` without `--wait`.
-    fn start(engine: &'a Engine, options: &WaitOptions) -> Option<Self> {
+    fn if_requested(engine: &'a Engine, options: &WaitOptions) -> Option<Self> {
         if !options.wait {
             return None;
         }

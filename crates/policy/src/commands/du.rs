@@ -58,9 +58,10 @@ pub(super) fn run(options: &DuOptions) -> Result<Exit> {
 
     let mut total = Usage::default();
     let mut sums = BTreeMap::<Key, Usage>::new();
-    let is_complete = query.run(&site, &mut |file| {
+    let is_complete = query.for_each_match(&site, &mut |file| {
         if file.attributes.file_type == FileType::File {
-            let key = Key::of(&file, options.by, &query.top);
+            let key = Key::of(&file, options.by, &query.start_directory);
+            // The number of rows is limited, to bound the memory.
             let has_row = sums.len() < MAX_ROWS || sums.contains_key(&key);
             sums.entry(if has_row { key } else { Key::Other }).or_default().add(&file);
             total.add(&file);

@@ -25,7 +25,8 @@ pub(super) fn run(options: &FindOptions) -> Result<Exit> {
     };
     let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
     let mut listing = Listing::new(&site, format);
-    let is_complete = Query::new(&site, &options.search)?.run(&site, &mut |file| listing.add(&file))?;
+    let is_complete =
+        Query::new(&site, &options.search)?.for_each_match(&site, &mut |file| listing.add(&file))?;
     listing.finish();
     Ok(Exit::success_if(is_complete))
 }

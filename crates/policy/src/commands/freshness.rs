@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Warns if the index is stale or incomplete, and returns whether it is complete. A stale index still counts
 /// as complete, unless it is more than an hour behind the changelogs.
-pub(super) fn check(site: &Site) -> Result<bool> {
+pub(super) fn warn_and_check_complete(site: &Site) -> Result<bool> {
     let indexer = site.indexer()?;
     let Some(scan) = &indexer.completed_scan else {
         warn("the index is incomplete, because the first scan has not finished");
@@ -30,10 +30,11 @@ pub(super) fn check(site: &Site) -> Result<bool> {
     let scan_age = site.now.since(scan.started);
     if site.config.changelog_user == ChangelogUser::None && scan_age > MAX_DELAY {
         warn(&format!("the index is from a scan that started {} ago", span(scan_age)));
-    } else if let Some(problem) = staleness(site, &indexer) {
+    } else if let Some(problem) = describe_staleness(site, &indexer) {
         warn(&problem);
     }
 
+    // A gap in a changelog makes the index incomplete until the next scan has finished.
     let mdts: Vec<_> = setup::changelog_users(&site.config, &site.lustre)?.into_keys().collect();
     let cursors = Cursors::load(&site.index, &mdts)?;
     if !indexer.is_complete(&cursors) {
@@ -51,9 +52,9 @@ pub(super) fn check(site: &Site) -> Result<bool> {
     Ok(complete)
 }
 
-fn staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
+fn describe_staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
     let idle = site.now.since(indexer.updated);
-    let lag = indexer.uptime.since(indexer.settled);
+    let lag = indexer.uptime.since(indexer.changes_applied_until);
     if idle > MAX_DELAY {
         Some(format!(
             "the index was last updated {} ago; check that coordinatool-policy is running",
@@ -70,21 +71,21 @@ fn staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
 ///
 /// Returns at once without changelogs. Fails if the engine is stopped or behind, and at the latest after
 /// `MAX_DELAY`.
-pub(super) fn wait_until_settled(site: &Site) -> Result<()> {
+pub(super) fn wait_for_recent_deletions(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());
     }
 
     let started = Instant::now();
     let mut indexer = site.indexer()?;
-    // A reader can learn of a later uptime only after this moment, and reads to the end of its log after
-    // that.
-    let uptime = indexer.uptime;
+    // The index measures time as the engine's uptime. A changelog reader that sees a later uptime than this
+    // one starts its pass after this call, and so reads all earlier deletions.
+    let uptime_at_call = indexer.uptime;
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));
-    // `located` is the uptime up to which all deleted files have their final paths.
-    while indexer.located <= uptime {
-        let mut problem = staleness(site, &indexer);
+
+    while indexer.paths_final_until <= uptime_at_call {
+        let mut problem = describe_staleness(site, &indexer);
         if problem.is_none() && started.elapsed() > MAX_DELAY {
             problem = Some("the engine is busy or stopped".to_owned());
         }

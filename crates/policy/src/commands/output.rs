@@ -126,7 +126,7 @@ pub(super) fn copy_name(file: &Deleted) -> &'static str {
         CopyState::Undeleting(_) => "undeleting",
         CopyState::Migrated(_) => "migrated",
         CopyState::Undeleted(_) => "undeleted",
-        CopyState::OtherName(_) => "link",
+        CopyState::HardLinkOf(_) => "link",
     }
 }
 

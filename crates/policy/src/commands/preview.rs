@@ -11,8 +11,8 @@ use coordinatool_policy_core::file::Amount;
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::Index;
-use coordinatool_policy_core::runner::pressure::Pressure;
 use coordinatool_policy_core::runner::selection::{Nominated, Selected, Selection};
+use coordinatool_policy_core::runner::space_to_free::SpaceToFree;
 use serde::Serialize;
 
 use super::output::{FilePath, amount, mode_name, print_json, print_table};
@@ -51,7 +51,7 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
     let common = &options.source.common;
     let site = Site::open(options.source.file.as_deref().or(common.policy.as_deref()))?;
     let rules = selected_rules(&site, options.rule.as_deref())?;
-    let mut is_complete = freshness::check(&site)?;
+    let mut is_complete = freshness::warn_and_check_complete(&site)?;
 
     let mut table = Table::new(&["RULE", "ACTION", "MODE", "MATCHING", "NEXT RUN, UP TO"]);
     for rule in rules {
@@ -66,7 +66,7 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
         };
 
         if options.list {
-            list(&site, rule, selected, common.json)?;
+            print_candidates(&site, rule, selected, common.json)?;
         }
         if common.json {
             print_json(&preview);
@@ -90,14 +90,14 @@ fn selected_rules<'a>(site: &'a Site, name: Option<&str>) -> Result<Vec<&'a Rule
     Ok(rules)
 }
 
-fn select(site: &Site, rule: &Rule, pressure: Option<Pressure>) -> Result<Selected> {
+fn select(site: &Site, rule: &Rule, space_to_free: Option<SpaceToFree>) -> Result<Selected> {
     let decider = Decider { policy: &site.config.policy, rule, now: site.now };
-    let mut selection = Selection::new(pressure);
-    while selection.advance(&decider, &site.index)? == Step::Busy {}
+    let mut selection = Selection::new(space_to_free);
+    while selection.read_next_page(&decider, &site.index)? == Step::Busy {}
     Ok(selection.finish(&rule.limits, &site.index)?)
 }
 
-fn list(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> {
+fn print_candidates(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> {
     let mut paths = Paths::default();
     for candidate in selected.into_expected(&site.index)? {
         let fid = candidate.fid;
@@ -122,26 +122,29 @@ impl<'a> Preview<'a> {
     fn new(site: &Site, rule: &'a Rule) -> Result<(Self, Selected)> {
         let watermark = WatermarkLevel::measure(site, rule)?;
 
-        // The first pass counts all matching files. The second one selects only those on the full OSTs.
+        // The first pass over the index ignores the watermark, and counts all matching files. The second one
+        // selects only those on the full OSTs.
         let mut selected = select(site, rule, None)?;
-        let Nominated { due, uncertain, deferred, waiting } = selected.nominated;
+        let Nominated { eligible, uncertain, deferred, waiting } = selected.nominated;
         if let Some(level) = &watermark {
-            selected = select(site, rule, Some(level.pressure.clone()))?;
+            selected = select(site, rule, Some(level.space_to_free.clone()))?;
         }
+
+        // A watermark run that needs fewer than all its candidates is not held back by the rule's limits.
+        let needs_all_candidates = selected.amount.files == selected.candidates.len() as u64;
+        let capped = selected.end_if_exhausted == RunEnd::Capped && needs_all_candidates;
 
         let would_act_now = watermark.as_ref().is_none_or(|level| level.reached);
         let preview = Self {
             rule: &rule.name,
             action: rule.action.name(),
             mode: site.mode(rule)?,
-            matching: due,
+            matching: eligible,
             uncertain,
             waiting,
             deferred,
             next_run: if would_act_now { selected.amount } else { Amount::default() },
-            // A watermark run that needs fewer than all its candidates is not held back by the limits.
-            capped: selected.end == RunEnd::Capped
-                && selected.amount.files == selected.candidates.len() as u64,
+            capped,
             watermark,
             at_watermark: if would_act_now { None } else { Some(selected.amount) },
         };

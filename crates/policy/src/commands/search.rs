@@ -36,7 +36,7 @@ impl<'a> From<&'a Deleted> for Match<'a> {
 }
 
 pub(super) struct Query {
-    pub top: Vec<u8>,
+    pub start_directory: Vec<u8>,
     condition: Condition,
     deleted: bool,
 }
@@ -52,20 +52,23 @@ impl Query {
             .map_or(Ok(Condition::Constant(true)), |text| Condition::parse(text, &context))
             .map_err(|error| Exit::Usage.because(format!("invalid condition: {error}")))?;
         let top = path.map(|path| site.relative(path)).transpose()?.unwrap_or_default();
-        Ok(Self { top, condition, deleted: options.deleted })
+        Ok(Self { start_directory: top, condition, deleted: options.deleted })
     }
 
     /// Passes each matching file to `sink` once. Returns whether the result is complete.
-    pub(super) fn run(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
-        let is_complete = freshness::check(site)?;
+    pub(super) fn for_each_match(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
+        let is_complete = freshness::warn_and_check_complete(site)?;
         let mut search = Search { site, query: self, sink, paths: Paths::default(), undecided: 0 };
-        match (self.deleted, self.top.is_empty()) {
+        match (self.deleted, self.start_directory.is_empty()) {
             (true, true) => search.test_deleted(site.all_deleted())?,
-            (true, false) if site.deleted_below(&self.top).next().is_none() => {
-                warn(&format!("the index has no deleted files at or below {}", site.absolute(&self.top)));
+            (true, false) if site.deleted_below(&self.start_directory).next().is_none() => {
+                warn(&format!(
+                    "the index has no deleted files at or below {}",
+                    site.absolute(&self.start_directory)
+                ));
             }
-            (true, false) => search.test_deleted(site.deleted_below(&self.top))?,
-            (false, true) => site.each_page(|page| search.test(page))?,
+            (true, false) => search.test_deleted(site.deleted_below(&self.start_directory))?,
+            (false, true) => site.each_page(|page| search.test_rows(page))?,
             (false, false) => search.walk()?,
         }
         if search.undecided > 0 {
@@ -108,12 +111,12 @@ impl Search<'_> {
     /// Walks depth first, so that memory is bounded by one page of directories per level.
     fn walk(&mut self) -> Result<()> {
         let site = self.site;
-        let name = site.absolute(&self.query.top);
-        let top = site.lustre.entry_at(&self.query.top)?;
+        let name = site.absolute(&self.query.start_directory);
+        let top = site.lustre.entry_at(&self.query.start_directory)?;
         let top = top.ok_or_else(|| format!("{name} does not exist; use --deleted for deleted files"))?.fid;
         let row = site.index.row(top)?.ok_or_else(|| format!("{name} is not in the index yet"))?;
         let mut page = vec![row];
-        self.test(&page)?;
+        self.test_rows(&page)?;
         // Directories, each with the last entry that has been read.
         let mut unfinished = vec![(top, Fid::default())];
         while let Some((directory, after)) = unfinished.pop() {
@@ -121,7 +124,7 @@ impl Search<'_> {
             unfinished.extend(page.last().map(|last| (directory, last.entry.fid)));
             // Rows that were read at different times can form a cycle, which can only lead back to the top.
             page.retain(|row| row.entry.fid != top);
-            self.test(&page)?;
+            self.test_rows(&page)?;
             let directories = page.iter().filter(|row| row.entry.attributes.file_type == FileType::Directory);
             unfinished.extend(directories.map(|row| (row.entry.fid, Fid::default())));
         }
@@ -131,32 +134,38 @@ impl Search<'_> {
     /// Passes the matching rows to `sink`. The index decides where it can. A file is read from Lustre if the
     /// result depends on a recent read, on an attribute or a path that the index lacks, or on another hard
     /// link.
-    fn test(&mut self, rows: &[Row]) -> Result<()> {
-        let Query { top, condition, .. } = self.query;
-        let mut uncertain = Vec::new();
+    fn test_rows(&mut self, rows: &[Row]) -> Result<()> {
+        let Query { start_directory, condition, .. } = self.query;
+        let mut to_read_from_lustre = Vec::new();
         for Row { entry, .. } in rows {
+            // Reads leave no changelog record, so the atime in the index can be too old.
             if depends_on_unseen_read(condition, entry, self.site.now) {
-                uncertain.push(entry);
+                to_read_from_lustre.push(entry);
                 continue;
             }
 
+            // Try without the path first, because building it needs queries.
             let file = FileView::indexed(entry);
             if condition.evaluate(&file, self.site.now) == Truth::False {
                 continue;
             }
-            // The index can still have the old name of a directory that was just renamed.
-            let path = self.paths.of(entry, &self.site.index)?.filter(|path| is_at_or_below(path, top));
-            match condition.evaluate(&FileView::at(path, &entry.attributes, None), self.site.now) {
+
+            // The index can still have the old name of a directory that was just renamed. A path outside the
+            // searched tree therefore counts as unknown.
+            let path =
+                self.paths.of(entry, &self.site.index)?.filter(|path| is_at_or_below(path, start_directory));
+            let file_with_path = FileView::at(path, &entry.attributes, None);
+            match condition.evaluate(&file_with_path, self.site.now) {
                 Truth::True if path.is_some() => {
                     (self.sink)(Match { fid: entry.fid, path, attributes: &entry.attributes, deleted: None });
                 }
                 Truth::False if !entry.attributes.has_several_names() => {}
                 // The result or the path is unknown, or another name of the file may match.
-                _ => uncertain.push(entry),
+                _ => to_read_from_lustre.push(entry),
             }
         }
-        if !uncertain.is_empty() {
-            self.test_in_lustre(&uncertain);
+        if !to_read_from_lustre.is_empty() {
+            self.test_in_lustre(&to_read_from_lustre);
         }
         Ok(())
     }
@@ -182,7 +191,7 @@ impl Search<'_> {
         // A file with several names matches if any name below the top does.
         let best = match paths {
             Some(paths) => {
-                let inside = paths.iter().filter(|path| is_at_or_below(path, &self.query.top));
+                let inside = paths.iter().filter(|path| is_at_or_below(path, &self.query.start_directory));
                 inside.map(|path| (self.evaluate(file, Some(path)), Some(path.as_slice()))).max()
             }
             None => Some((self.evaluate(file, None), None)),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::policy::{Rule, Watermark};
 use coordinatool_policy_core::ports::{FileSystem, Result};
-use coordinatool_policy_core::runner::pressure::{Pressure, used_percent};
+use coordinatool_policy_core::runner::space_to_free::{SpaceToFree, used_percent};
 use serde::Serialize;
 
 use super::site::Site;
@@ -17,9 +17,9 @@ pub(super) struct WatermarkLevel {
     used_percent: f64,
     high_percent: f64,
     low_percent: f64,
-    /// If the watermark is not reached, this is the pressure that would arise with all OSTs at the watermark.
+    /// If the watermark is not reached, this is the space to free if all OSTs were at the watermark.
     #[serde(skip)]
-    pub pressure: Pressure,
+    pub space_to_free: SpaceToFree,
 }
 
 impl WatermarkLevel {
@@ -28,16 +28,16 @@ impl WatermarkLevel {
         let Some(watermark) = rule.action.watermark() else { return Ok(None) };
         let Watermark { high_percent, low_percent, .. } = *watermark;
         let osts = site.lustre.osts()?;
-        let mut pressure =
-            Pressure::measure(watermark, &osts, &site.rule_state(rule)?.unwrap_or_default().full_osts)?;
-        let reached = !pressure.is_relieved();
+        let mut space_to_free =
+            SpaceToFree::measure(watermark, &osts, &site.rule_state(rule)?.unwrap_or_default().full_osts)?;
+        let reached = !space_to_free.needs_no_more_files();
         let used_percent = used_percent(watermark, &osts)?;
         if !reached {
             let all: BTreeSet<_> = osts.iter().map(|ost| ost.index).collect();
             let filled: Vec<_> = osts.into_iter().map(|ost| filled_to(ost, high_percent)).collect();
-            pressure = Pressure::measure(watermark, &filled, &all)?;
+            space_to_free = SpaceToFree::measure(watermark, &filled, &all)?;
         }
-        Ok(Some(Self { reached, used_percent, high_percent, low_percent, pressure }))
+        Ok(Some(Self { reached, used_percent, high_percent, low_percent, space_to_free }))
     }
 
     pub(super) fn describe(&self) -> String {

@@ -64,24 +64,27 @@ fn system_failure(error: impl Display) -> Failure {
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;
-    let _socket = api::start(engine)?;
-    let (reloads, requests) = mpsc::channel();
-    let supervisor = supervisor::spawn(Arc::clone(engine), requests)?;
+
+    // Dropping this value at the end removes the API's socket.
+    let _socket_file = api::start(engine)?;
+    let (reload_sender, reload_receiver) = mpsc::channel();
+    let supervisor = supervisor::spawn(Arc::clone(engine), reload_receiver)?;
     spawn_local(status::log_alerts(Arc::clone(engine)));
     spawn_local(feed_watchdog());
+    // A standby can wait forever to become active, so systemd must not wait for that.
     systemd::ready("starting");
 
     let signal = loop {
         tokio::select! {
             signal = &mut stop => break signal,
-            _ = hangups.recv() => reloads.send(Reload).map_err(io::Error::other)?,
+            _ = hangups.recv() => reload_sender.send(Reload).map_err(io::Error::other)?,
         }
     };
 
     tracing::info!("received {signal}; stopping");
     systemd::stopping();
     // Closing the channel makes the supervisor stop.
-    drop(reloads);
+    drop(reload_sender);
     if tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_err() {
         tracing::info!("exiting with unfinished work, which the next start repeats");
     }

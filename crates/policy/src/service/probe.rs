@@ -15,8 +15,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Probe {
     mdt: MdtIndex,
-    /// The first value of [`Cursor::drained`].
-    drained_at_start: Uptime,
+    /// The first value of [`Cursor::read_to_end_at`].
+    first_read_to_end_at: Uptime,
     next_probe: Instant,
     last_error: Option<String>,
 }
@@ -24,7 +24,12 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) fn new(mdt: MdtIndex, index: &dyn Index) -> Result<Self> {
         let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
-        Ok(Self { mdt, drained_at_start: cursor.drained, next_probe: Instant::now(), last_error: None })
+        Ok(Self {
+            mdt,
+            first_read_to_end_at: cursor.read_to_end_at,
+            next_probe: Instant::now(),
+            last_error: None,
+        })
     }
 
     pub(super) fn step(&mut self, engine: &Engine, index: &dyn Index) -> Result<()> {
@@ -35,7 +40,7 @@ impl Probe {
         // The reader notices a wrong user only from records that are written after it has reached the end of
         // the log.
         let cursor: Cursor = documents::load(index, &Cursor::key(self.mdt))?;
-        if cursor.drained == self.drained_at_start {
+        if cursor.read_to_end_at == self.first_read_to_end_at {
             return Ok(());
         }
 

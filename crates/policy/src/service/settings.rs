@@ -24,7 +24,7 @@ impl Clients {
         let mut archives = Destinations::open(&config.mount)?;
         archives.verifies_checksums = config.verify_checksums;
         let releases = config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Release { .. }));
-        if releases && archives.matching(ArchiveId::UNSPECIFIED).next().is_none() {
+        if releases && archives.archives_with_id(ArchiveId::UNSPECIFIED).next().is_none() {
             tracing::warn!(
                 "copies are not checked before a release; if you use coordinatool-mover, add its \
                  `destination` lines to coordinatool.conf on this host"

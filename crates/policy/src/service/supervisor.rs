@@ -136,7 +136,7 @@ impl Active {
             return Err(error);
         }
         self.index_failed_since = None;
-        self.term.claim.confirm_claim()?;
+        self.term.claim.confirm_still_active()?;
         self.term.add_mdts(engine.lustre.mdts()?);
         Ok(())
     }

@@ -208,7 +208,7 @@ impl FileSystem for Site {
 
         let references = References::read(&file, fid)?;
         let Some(version) = version else { return references.remove(&file) };
-        match references.replace_or_fail(&file, fid, version)? {
+        match references.replace_or_fail_if_conflicting(&file, fid, version)? {
             Replacement::Done | Replacement::NotPermitted => Ok(()),
             Replacement::Overtaken => Err(Error::Changed),
         }

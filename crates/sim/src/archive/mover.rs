@@ -221,7 +221,8 @@ impl Worker<'_> {
             Expected { size, mtime: Some(metadata.attributes.mtime), stamp: metadata.stamp, reference };
 
         mover.volatile.set_len(0).map_err(|error| Error::lustre("create the temporary file", error))?;
-        let restored = mover.archive.locate(fid, &expected)?.restore(&mover.volatile, &mover.control)?;
+        let restored =
+            mover.archive.find_restore_sources(fid, &expected)?.restore(&mover.volatile, &mover.control)?;
         let is_from_trash =
             file.site.world().storages.iter().any(|one| one.is_in_trash(&restored.copy.location));
 

@@ -45,7 +45,7 @@ impl World {
             fid,
             bytes: file.bytes.clone(),
             mtime: file.mtime,
-            has_marked_mtime: false,
+            has_mover_mtime_mark: false,
             record: None,
             copied_reference: None,
             is_first_archive: false,
@@ -91,8 +91,10 @@ impl World {
                     bucket::key(fid, record)
                 }
             };
-            let copy =
-                StoredCopy { has_marked_mtime: false, ..StoredCopy::new(fid, file.bytes.clone(), record) };
+            let copy = StoredCopy {
+                has_mover_mtime_mark: false,
+                ..StoredCopy::new(fid, file.bytes.clone(), record)
+            };
             storage.contents.copies.insert(name, copy);
         }
         if !earlier.is_empty() || file.stamp.is_some() {

@@ -17,7 +17,7 @@ pub struct StoredCopy {
     pub fid: Fid,
     pub bytes: Vec<u8>,
     pub mtime: i64,
-    pub has_marked_mtime: bool,
+    pub has_mover_mtime_mark: bool,
     pub record: Option<Version>,
     pub copied_reference: Option<Version>,
     /// Only a bucket stores this.
@@ -31,7 +31,7 @@ impl StoredCopy {
             fid,
             bytes,
             mtime: record.mtime,
-            has_marked_mtime: true,
+            has_mover_mtime_mark: true,
             record: Some(record),
             copied_reference: None,
             is_first_archive: false,
@@ -125,8 +125,8 @@ impl Storage {
                 ..Attributes::default()
             },
             version: copy.record,
-            retimed: false,
-            has_marked_mtime: self.kind == Kind::Directory && copy.has_marked_mtime,
+            mtime_was_reset: false,
+            has_mover_mtime_mark: self.kind == Kind::Directory && copy.has_mover_mtime_mark,
             copied_reference: copy.copied_reference,
         })
     }

@@ -8,7 +8,7 @@ use super::site::Site;
 use super::thread::Thread;
 
 impl Actions for Thread<'_> {
-    fn confirm_claim(&self) -> Result<()> {
+    fn confirm_still_active(&self) -> Result<()> {
         self.call("confirm_claim", Error::Lustre, |site, watch| {
             watch.step.has_claim = site.claimant == self.process;
             if watch.step.has_claim { Ok(()) } else { Err(Error::Superseded) }

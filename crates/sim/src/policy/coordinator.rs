@@ -141,7 +141,7 @@ impl Site {
 }
 
 impl Coordinator for Thread<'_> {
-    fn load(&self) -> Result<Load> {
+    fn query_load(&self) -> Result<Load> {
         self.call("load", Error::Coordinator, |site, watch| {
             let daemon = &site.daemon;
             site.report.paused_loads += u64::from(daemon.paused_archive.is_some());
@@ -169,13 +169,13 @@ impl Coordinator for Thread<'_> {
                         .any(|other| other.is_delivered && other.fid == *fid && other.kind == kind)
                 };
                 let requests = FileRequests {
-                    archiving: has(RequestKind::Archive),
-                    removing: has(RequestKind::Remove),
-                    copy_in_doubt: daemon.copies_in_doubt.contains(fid),
+                    has_pending_archive: has(RequestKind::Archive),
+                    has_pending_remove: has(RequestKind::Remove),
+                    copy_may_be_removed: daemon.copies_in_doubt.contains(fid),
                     last: daemon.history.get(fid).cloned(),
                     history: HistoryId(daemon.started_ms.cast_signed()),
                 };
-                if !requests.removing && !requests.copy_in_doubt {
+                if !requests.has_pending_remove && !requests.copy_may_be_removed {
                     watch.step.without_remove.push(*fid);
                 }
                 requests

@@ -167,7 +167,7 @@ impl Index for Thread<'_> {
     fn add_undeleted(&self, row: &Row) -> Result<()> {
         self.call("add_undeleted", Error::Index, |site, _| {
             let mut transaction = Transaction { put_rows: vec![row.clone()], ..Transaction::default() };
-            transaction.enqueue(Queue::Changes, &[Change::Touched(row.entry.fid)]);
+            transaction.enqueue(Queue::Changes, &[Change::ReadAgain(row.entry.fid)]);
             site.database.apply(transaction);
             Ok(())
         })

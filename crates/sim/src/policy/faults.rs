@@ -217,7 +217,7 @@ impl Site {
         }
         // A reader that has never seen a record needs one to notice a gap, and two before it can clear.
         for mdt in [0, 0, 1, 1] {
-            self.log(mdt, Change::Touched(ROOT));
+            self.log(mdt, Change::ReadAgain(ROOT));
         }
     }
 }

@@ -95,7 +95,7 @@ impl FileSystem for Thread<'_> {
         fids.iter().map(inspect).collect()
     }
 
-    fn locate(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
+    fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
         let locate = |&fid| {
             self.call("locate", Error::Lustre, |site, _| {
                 site.file_error(fid)?;

@@ -152,7 +152,7 @@ impl Namespace {
 impl Site {
     pub fn create(&mut self, link: Link, mut inode: Inode) -> Fid {
         let fid = self.namespace.new_fid(self.rng.below(2) as usize);
-        self.log(mdt_of(link.parent), Change::Touched(fid));
+        self.log(mdt_of(link.parent), Change::ReadAgain(fid));
         inode.links = vec![link];
         inode.attributes.ctime = self.time();
         self.note(format_args!("created {fid}: {inode:?}"));
@@ -162,7 +162,7 @@ impl Site {
 
     /// Changes a file if it exists, and logs a record.
     pub fn update(&mut self, fid: Fid, change: impl FnOnce(&mut Inode)) {
-        self.update_as(Change::Touched(fid), change);
+        self.update_as(Change::ReadAgain(fid), change);
     }
 
     pub fn update_as(&mut self, logged: Change, change: impl FnOnce(&mut Inode)) {

@@ -296,7 +296,7 @@ impl Site {
         let unlinked = replaced.map(|other| self.unlink(other, &to));
         let mut lost_names = vec![LostName { fid, link: from.clone(), cause: NameLoss::Renamed }];
         lost_names.extend(unlinked.as_ref().map(|(_, lost)| lost.clone()));
-        let changes = [Some(Change::Touched(fid)), unlinked.map(|(change, _)| change)];
+        let changes = [Some(Change::ReadAgain(fid)), unlinked.map(|(change, _)| change)];
         self.log_with_names(mdt_of(to.parent), changes, lost_names);
         self.ledger.history.record_lost_link(fid, from);
         self.namespace.inodes.entry(fid).and_modify(|inode| {

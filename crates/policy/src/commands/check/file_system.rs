@@ -24,19 +24,21 @@ pub(super) fn check(config: &Config, is_draft: bool, findings: &mut Findings<'_>
     }
 }
 
-/// Reports protections that match nothing, and checks the changelog user and the parameters of each MDT. For
-/// an MDT on another host, the parameters are reported as unchecked, and the changelog is tested by creating
-/// and deleting a few files.
+/// Reports the conditions in `exclude` and `unless` that can match no file, and checks the changelog user and
+/// the parameters of each MDT. For an MDT on another host, the parameters are reported as unchecked, and the
+/// changelog is tested by creating and deleting a few files.
 fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+    // A mistyped path or pool in `exclude` or `unless` would silently protect no file.
     for protection in protections::find_empty(&config.policy, lustre)? {
-        findings.error(protection.rule.as_deref().unwrap_or("exclude"), protection.to_string());
+        let key_in_file = protection.rule.as_deref().unwrap_or("exclude");
+        findings.error(key_in_file, protection.to_string());
     }
 
     let mut remote_mdts = Vec::new();
     for mdt in lustre.mdts()? {
         let name = lustre.mdt_name(mdt);
         let cursor = load_cursor(config, lustre, mdt);
-        check_user(config, &cursor, mdt, &name, findings);
+        check_changelog_user(config, &cursor, mdt, &name, findings);
 
         // The MDT's parameters can be read only on its server.
         if let Some(parameters) = MdtParameters::read(&name) {
@@ -63,7 +65,13 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
 }
 
 /// A client cannot list the changelog users, but the index shows whether the MDT has rejected this one.
-fn check_user(config: &Config, cursor: &Cursor, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+fn check_changelog_user(
+    config: &Config,
+    cursor: &Cursor,
+    mdt: MdtIndex,
+    name: &str,
+    findings: &mut Findings<'_>,
+) {
     if config.changelog_user == ChangelogUser::None {
         return;
     }

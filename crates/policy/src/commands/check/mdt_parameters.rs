@@ -42,6 +42,7 @@ impl MdtParameters {
     /// checked only if the policy has a user for this MDT, and its mask is skipped if that user is not
     /// registered. `name` is the MDT's full name, such as `lustre-MDT0000`.
     pub(super) fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
+        // With this parameter, the MDT removes a copy at once, whatever grace period a remove rule has.
         let has_grace_period =
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
         if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {
@@ -52,6 +53,7 @@ impl MdtParameters {
             findings.error("grace", message);
         }
 
+        // A file that moves to another MDT gets a new FID. The engine must not take that for a deletion.
         if self.migrate_hsm_allowed.as_deref().is_some_and(is_set)
             && config.policy.migrate_hsm_allowed != MdtSetting::On
         {
@@ -67,8 +69,10 @@ impl MdtParameters {
             let message = format!(
                 "changelog_user: {name} has no user {user}; run `lctl --device {name} changelog_register`"
             );
-            // Without a user, the mask shows only MARK. Registering one adds the default types.
-            return findings.error("changelog_user", message);
+            findings.error("changelog_user", message);
+            // The mask is not checked: without a user it shows only MARK, and registering one adds the
+            // default types.
+            return;
         }
 
         let missing = self.changelog_mask.as_deref().map(missing_records).unwrap_or_default();

@@ -20,8 +20,8 @@ pub(super) fn forecast(
     let mut first_obstacle = None;
     while let Some(time) = times.pop_first() {
         match decide(Decider { now: time, ..decider }) {
-            Verdict::Due if time == now => return Verdict::Due,
-            Verdict::Due => return Verdict::NotBefore(time),
+            Verdict::Eligible if time == now => return Verdict::Eligible,
+            Verdict::Eligible => return Verdict::NotBefore(time),
             Verdict::NotBefore(end) => times.extend([end]),
             obstacle => first_obstacle = first_obstacle.or(Some(obstacle)),
         }
@@ -42,20 +42,24 @@ mod tests {
         let attributes = Attributes { size: 1, links: 1, ..Attributes::default() };
         let file = Details { attributes, paths: Some(vec![b"a".to_vec()]), ..Details::default() };
         for (keys, expected) in [
-            ("quiet: 5s", Verdict::Due),
+            ("quiet: 5s", Verdict::Eligible),
             ("quiet: 60s", Verdict::NotBefore(Timestamp(60))),
             ("quiet: 60s, when: last_access >= 90s", Verdict::NotBefore(Timestamp(90))),
             ("quiet: 60s, when: last_access >= 30s", Verdict::NotBefore(Timestamp(60))),
             ("quiet: 5s, unless: last_access < 90s", Verdict::NotBefore(Timestamp(90))),
-            ("quiet: 60s, when: last_access < 30s", Verdict::No(Reason::NoMatch)),
-            ("quiet: 5s, when: last_access > 90s and size > 1KiB", Verdict::No(Reason::NoMatch)),
+            ("quiet: 60s, when: last_access < 30s", Verdict::Ineligible(Reason::NoMatch)),
+            ("quiet: 5s, when: last_access > 90s and size > 1KiB", Verdict::Ineligible(Reason::NoMatch)),
             ("quiet: 60s, when: project == 7", Verdict::Unknown),
         ] {
             let text =
                 format!("mount: /m\nchangelog_user: cl1\nrules: [{{name: a, action: archive, {keys}}}]");
             let policy = config::parse(&text, &NoAccounts).unwrap().config.policy;
             let decider = Decider { policy: &policy, rule: &policy.rules[0], now: Timestamp(10) };
-            assert_eq!(forecast(decider, &file.attributes, |at| at.inspected(&file)), expected, "{keys}");
+            assert_eq!(
+                forecast(decider, &file.attributes, |at| at.decide_from_lustre(&file)),
+                expected,
+                "{keys}"
+            );
         }
     }
 }

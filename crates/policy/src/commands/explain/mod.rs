@@ -52,7 +52,7 @@ struct Decision<'a> {
 
 pub(super) fn run(options: &ExplainOptions) -> Result<Exit> {
     let site = Site::open(options.common.policy.as_deref())?;
-    freshness::check(&site)?;
+    freshness::warn_and_check_complete(&site)?;
     let Some(subject) = Subject::find(&site, &options.file)? else {
         let message = format!("{} does not exist, and its deletion is not recorded", shown(&options.file));
         return Err(Exit::NoMatch.because(message));
@@ -161,23 +161,26 @@ impl Subject {
 fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision<'a>> {
     let policy = &site.config.policy;
     let now = site.now;
-    let settled = site.indexer()?.settled;
+    let changes_applied_until = site.indexer()?.changes_applied_until;
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
-        Subject::Living { file, .. } => decider.inspected(file),
+        Subject::Living { file, .. } => decider.decide_from_lustre(file),
         Subject::Deleted(file) => {
             // The changelogs confirm a recent deletion within seconds.
             let evidence =
-                if file.evidence == Evidence::Pending { Evidence::Complete } else { file.evidence };
-            decider.deleted(&Deleted { evidence, ..file.clone() }, settled.plus(decider.now.since(now)))
+                if file.evidence == Evidence::Pending { Evidence::PathProven } else { file.evidence };
+            decider.decide_for_deleted(
+                &Deleted { evidence, ..file.clone() },
+                changes_applied_until.plus(decider.now.since(now)),
+            )
         }
     });
 
     let (due, text) = match verdict {
-        Verdict::Due => (Some(now), "due now".to_owned()),
+        Verdict::Eligible => (Some(now), "due now".to_owned()),
         Verdict::NotBefore(at) => (Some(at), format!("due in {}, at {}", span(at.since(now)), time(at))),
         Verdict::Unknown => (None, "no: a name or attribute that the policy tests is unknown".to_owned()),
-        Verdict::No(reason @ Reason::Excluded) => (None, format!("no: {reason}: {}", policy.exclude)),
-        Verdict::No(reason) => (None, format!("no: {reason}")),
+        Verdict::Ineligible(reason @ Reason::Excluded) => (None, format!("no: {reason}: {}", policy.exclude)),
+        Verdict::Ineligible(reason) => (None, format!("no: {reason}")),
     };
     let notes = due.map(|due| notes(site, rule, subject, due)).transpose()?.unwrap_or_default();
     Ok(Decision { rule: &rule.name, action: rule.action.name(), due, text, notes })
@@ -217,7 +220,7 @@ fn watermark_note(site: &Site, rule: &Rule, subject: &Subject) -> Option<String>
         Err(error) => return Some(format!("but {error}")),
     };
 
-    Some(if !level.pressure.needs_space_of(subject.attributes()) {
+    Some(if !level.space_to_free.needs_space_of(subject.attributes()) {
         let osts = if level.reached { "that are too full" } else { "of the watermark" };
         format!("but the file has no data on the OSTs {osts}")
     } else if level.reached {

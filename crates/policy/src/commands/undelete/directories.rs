@@ -13,7 +13,7 @@ use coordinatool_policy_core::ports::{self, Creation, FileSystem, Index, Rebuild
 use coordinatool_policy_core::undelete::{add_to_index, safe_attributes};
 use coordinatool_policy_core::{Fid, paths};
 
-use super::Item;
+use super::PathToRecreate;
 use super::report::{Outcome, Recreated, Report, Shortcoming};
 use crate::commands::Result;
 use crate::commands::output::{Names, warn};
@@ -21,20 +21,21 @@ use crate::commands::site::Site;
 
 const ROOT_UID: u32 = 0;
 const PRIVATE_MODE: u16 = 0o700;
+/// Stands for the FID of a directory that a dry run would have created.
+const NOT_CREATED: Fid = Fid::new(0, 0, 0);
 
 pub(super) struct Directories<'a> {
     site: &'a Site,
     /// The path that was given with `--to`. The administrator vouches for its parent.
-    chosen_path: Option<&'a [u8]>,
+    to_option: Option<&'a [u8]>,
     dry_run: bool,
     /// The directories that can still receive files, by path.
-    open: BTreeMap<Vec<u8>, Directory>,
+    unfinished: BTreeMap<Vec<u8>, Directory>,
     names: Names,
 }
 
 #[derive(Clone)]
 struct Directory {
-    /// Zero if a dry run would have created the directory.
     fid: Fid,
     owner: u32,
     /// Present if this or an interrupted command has recreated the directory.
@@ -56,55 +57,68 @@ impl From<Deleted> for Original {
 
 impl<'a> Directories<'a> {
     pub(super) fn new(site: &'a Site, top: &'a [u8], options: &UndeleteOptions) -> Self {
-        let chosen_path = if options.to.is_some() { Some(top) } else { None };
-        Self { site, chosen_path, dry_run: options.dry_run, open: BTreeMap::new(), names: Names::default() }
-    }
-
-    /// Provides the directories above an item, and the item itself if it is a directory.
-    pub(super) fn prepare(&mut self, item: &Item, report: &mut Report<'_>) -> Result<()> {
-        let Item { file, target, .. } = item;
-        let owner = safe_attributes(file, None).uid;
-        if file.attributes.file_type == FileType::Directory {
-            self.provide(target, file.fid, owner, report)
-        } else {
-            self.provide_parent(target, file.parent, owner, report)
+        let to_option = if options.to.is_some() { Some(top) } else { None };
+        Self {
+            site,
+            to_option,
+            dry_run: options.dry_run,
+            unfinished: BTreeMap::new(),
+            names: Names::default(),
         }
     }
 
-    fn provide_parent(
+    /// Provides the directories above an item, and the item itself if it is a directory.
+    pub(super) fn prepare(&mut self, item: &PathToRecreate, report: &mut Report<'_>) -> Result<()> {
+        let PathToRecreate { file, target, .. } = item;
+        let owner = safe_attributes(file, None).uid;
+        if file.attributes.file_type == FileType::Directory {
+            self.ensure_directory(target, file.fid, owner, report)
+        } else {
+            self.ensure_parent(target, file.parent, owner, report)
+        }
+    }
+
+    fn ensure_parent(
         &mut self,
         path: &[u8],
-        former: Fid,
+        original_fid: Fid,
         child_owner: u32,
         report: &mut Report<'_>,
     ) -> Result<()> {
         let parent = paths::split(path).0;
-        if parent.is_empty() || self.chosen_path == Some(path) {
+        if parent.is_empty() || self.to_option == Some(path) {
             return Ok(());
         }
-        self.provide(parent, former, child_owner, report)
+        self.ensure_directory(parent, original_fid, child_owner, report)
     }
 
-    /// Ensures that `path` is a directory that can take the place of the directory `former`.
+    /// Ensures that `path` is a directory that may receive the deleted entries of the directory
+    /// `original_fid`.
     ///
-    /// A missing directory is created. An existing one is accepted if it is `former` itself or has the same
-    /// owner, or if it is the path of `--to` and belongs to root. If `former` is unknown, it must belong to
-    /// root or to `child_owner`, the owner of the entry that is to be recreated in it.
-    fn provide(&mut self, path: &[u8], former: Fid, child_owner: u32, report: &mut Report<'_>) -> Result<()> {
-        let original = self.original(former)?;
-        let former_owner = original.as_ref().map(|original| original.attributes.uid);
-        let directory = match self.existing(path, original.as_ref())? {
+    /// A missing directory is created. An existing one is accepted if it is the original or has the same
+    /// owner, or if it is the path of `--to` and belongs to root. If the index lacks the original, it must
+    /// belong to root or to `child_owner`, the owner of the entry that is to be recreated in it.
+    fn ensure_directory(
+        &mut self,
+        path: &[u8],
+        original_fid: Fid,
+        child_owner: u32,
+        report: &mut Report<'_>,
+    ) -> Result<()> {
+        let original = self.load_original(original_fid)?;
+        let original_owner = original.as_ref().map(|original| original.attributes.uid);
+        let directory = match self.use_existing(path, original.as_ref())? {
             Some(directory) => directory,
             None => self.create(path, original, child_owner, report)?,
         };
         let Directory { fid, owner, .. } = directory;
-        self.open.insert(path.to_vec(), directory);
+        self.unfinished.insert(path.to_vec(), directory);
 
         // Another user can have created a directory of the same name, and must not receive the deleted files.
-        let is_original = fid == former;
-        let is_chosen_by_administrator = self.chosen_path == Some(path) && owner == ROOT_UID;
-        let has_right_owner = match former_owner {
-            Some(former_owner) => owner == former_owner,
+        let is_original = fid == original_fid;
+        let is_chosen_by_administrator = self.to_option == Some(path) && owner == ROOT_UID;
+        let has_right_owner = match original_owner {
+            Some(original_owner) => owner == original_owner,
             None => owner == child_owner || owner == ROOT_UID,
         };
         if is_original || is_chosen_by_administrator || has_right_owner {
@@ -116,12 +130,12 @@ impl<'a> Directories<'a> {
              --to",
             self.site.absolute(path),
             self.names.user(owner),
-            self.names.user(former_owner.unwrap_or(child_owner)),
+            self.names.user(original_owner.unwrap_or(child_owner)),
         );
         Err(message.into())
     }
 
-    fn original(&self, fid: Fid) -> Result<Option<Original>> {
+    fn load_original(&self, fid: Fid) -> Result<Option<Original>> {
         Ok(match self.site.index.row(fid)? {
             Some(row) => {
                 Some(Original { parent: row.entry.parent, attributes: row.entry.attributes, record: None })
@@ -130,8 +144,8 @@ impl<'a> Directories<'a> {
         })
     }
 
-    fn existing(&self, path: &[u8], original: Option<&Original>) -> Result<Option<Directory>> {
-        if let Some(directory) = self.open.get(path) {
+    fn use_existing(&self, path: &[u8], original: Option<&Original>) -> Result<Option<Directory>> {
+        if let Some(directory) = self.unfinished.get(path) {
             return Ok(Some(directory.clone()));
         }
         let Some(entry) = self.site.lustre.entry_at(path)? else { return Ok(None) };
@@ -143,10 +157,10 @@ impl<'a> Directories<'a> {
         let record = original.and_then(|original| original.record.clone());
         if let Some(Original { attributes, .. }) = original
             && !self.dry_run
-            && self.site.lustre.complete_creation(path, attributes)?
+            && self.site.lustre.resume_interrupted_creation(path, attributes)?
         {
             return self
-                .mark_recreated(Directory { fid: entry.fid, owner: attributes.uid, record })
+                .mark_as_undeleting(Directory { fid: entry.fid, owner: attributes.uid, record })
                 .map(Some);
         }
 
@@ -154,8 +168,10 @@ impl<'a> Directories<'a> {
         Ok(Some(Directory { fid: entry.fid, owner: entry.attributes.uid, record }))
     }
 
-    /// Recreates a directory and its missing parents. Without an `original`, only `child_owner` gets access
-    /// to it.
+    /// Recreates a directory and its missing parents, and adds it to `report`. A dry run only reports it.
+    ///
+    /// `original` is what the index has about the deleted directory. Without it, the directory belongs to
+    /// `child_owner`, the owner of the entry that is to be recreated in it, and nobody else gets access.
     fn create(
         &mut self,
         path: &[u8],
@@ -163,21 +179,21 @@ impl<'a> Directories<'a> {
         child_owner: u32,
         report: &mut Report<'_>,
     ) -> Result<Directory> {
-        let is_known = original.is_some();
+        let is_original_indexed = original.is_some();
         let Original { parent, attributes, record } =
             original.unwrap_or_else(|| self.private_directory(child_owner));
         let shortcomings = record.as_ref().map(directory_shortcomings).unwrap_or_default();
         let owner = attributes.uid;
 
-        self.provide_parent(path, parent, owner, report)?;
+        self.ensure_parent(path, parent, owner, report)?;
         let directory = if self.dry_run {
-            Directory { fid: Fid::default(), owner, record: None }
+            Directory { fid: NOT_CREATED, owner, record: None }
         } else {
             let fid = self.create_in_lustre(path, &attributes)?;
-            self.mark_recreated(Directory { fid, owner, record })?
+            self.mark_as_undeleting(Directory { fid, owner, record })?
         };
 
-        if !is_known {
+        if !is_original_indexed {
             warn(&format!(
                 "the former owner and mode of {} are unknown; only {} gets access",
                 self.site.absolute(path),
@@ -203,7 +219,8 @@ impl<'a> Directories<'a> {
         Ok(fid)
     }
 
-    fn mark_recreated(&self, directory: Directory) -> Result<Directory> {
+    /// Stores the new FID in the record of the deleted directory, so that a repeated command recognizes it.
+    fn mark_as_undeleting(&self, directory: Directory) -> Result<Directory> {
         if let Some(record) = &directory.record {
             self.site.index.swap_copy_state(
                 record.fid,
@@ -226,14 +243,14 @@ impl<'a> Directories<'a> {
         Original { parent: Fid::default(), attributes, record: None }
     }
 
-    /// Finishes the directories that no path after `position` can be in, or all if it is `None`. Returns the
+    /// Finishes the directories that no path after `last_path` can be in, or all if it is `None`. Returns the
     /// errors.
-    pub(super) fn finish_before(&mut self, position: Option<&[u8]>) -> Vec<ports::Error> {
+    pub(super) fn finish_before(&mut self, last_path: Option<&[u8]>) -> Vec<ports::Error> {
         let mut errors = Vec::new();
-        for (path, directory) in std::mem::take(&mut self.open).into_iter().rev() {
-            // Not only ancestors stay open: `a.txt` sorts between `a` and `a/b`.
-            if position.is_some_and(|position| position.starts_with(&path)) {
-                self.open.insert(path, directory);
+        for (path, directory) in std::mem::take(&mut self.unfinished).into_iter().rev() {
+            // Not only ancestors stay unfinished: `a.txt` sorts between `a` and `a/b`.
+            if last_path.is_some_and(|last_path| last_path.starts_with(&path)) {
+                self.unfinished.insert(path, directory);
             } else if !self.dry_run {
                 errors.extend(self.finish(&path, directory).err());
             }

@@ -1,18 +1,19 @@
 //! Recreates one deleted file that is not a directory, or predicts the result.
 
 use coordinatool_cli_common::policy::UndeleteOptions;
+use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{FileType, HsmState};
 use coordinatool_policy_core::policy::MdtSetting;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
 use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
-use super::Item;
+use super::PathToRecreate;
 use super::report::{Outcome, Recreated, Shortcoming};
 use crate::archives::{Destinations, stored_copy};
 use crate::commands::site::Site;
 
-pub(super) struct Files<'a> {
+pub(super) struct FileRecreator<'a> {
     pub site: &'a Site,
     pub archives: &'a Destinations,
     pub options: &'a UndeleteOptions,
@@ -25,28 +26,27 @@ enum VersionOutcome {
     WrongLength(String),
 }
 
-impl Files<'_> {
-    /// Brings back the newest deleted file of a path. Only if that one is refused for lack of a copy, the
-    /// earlier files of the path are tried, newest first. They count only if they were regular files in the
-    /// same directory (by FID) and had the same owner, as far as that is known. A refusal is returned as
-    /// `Outcome::Failed`.
-    pub(super) fn recreate(&self, item: &Item) -> Result<Outcome> {
-        let mut attempt = self.attempt(&item.file, &item.target)?;
+impl FileRecreator<'_> {
+    /// Brings back the newest deleted file of a path. If that one has no copy, this tries the earlier
+    /// versions of the path, newest first. A refusal is returned as `Outcome::Failed`.
+    pub(super) fn recreate(&self, item: &PathToRecreate) -> Result<Outcome> {
+        let mut outcome = self.try_version(&item.file, &item.target)?;
 
         // Editors save a file by replacing it. The last version with a copy is then another file.
         for older in item.older.iter().filter(|older| is_version_of(older, &item.file)) {
-            if !matches!(attempt, VersionOutcome::Refused(Refusal::NoCopy)) {
+            if !matches!(outcome, VersionOutcome::Refused(Refusal::NoCopy)) {
                 break;
             }
-            attempt = self.attempt(older, &item.target)?;
-            if let VersionOutcome::Done(recreated) = &mut attempt {
+            outcome = self.try_version(older, &item.target)?;
+            if let VersionOutcome::Done(recreated) = &mut outcome {
                 recreated.shortcomings.insert(Shortcoming::OlderVersion);
             }
         }
 
-        Ok(match attempt {
+        Ok(match outcome {
             VersionOutcome::Done(recreated) => Outcome::Recreated(recreated),
             VersionOutcome::WrongLength(problem) => Outcome::Failed(problem),
+            // The index expects a copy, so the MDT has probably removed it together with the file.
             VersionOutcome::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
                 Outcome::Failed(format!(
                     "{refusal}, although it was archived; check that \
@@ -69,45 +69,57 @@ impl Files<'_> {
 
     /// Undeletes one record at `target`, or predicts the result in a dry run. The record of a hard link
     /// becomes a new link if its file still exists, and otherwise brings that file back.
-    fn attempt(&self, listed: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
+    fn try_version(&self, listed: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
         // The file may have come back under another of its names since it was listed.
         let Some(record) = self.site.index.deleted_file(listed.fid)? else {
             return Ok(VersionOutcome::Refused(Refusal::Changed));
         };
-        let CopyState::OtherName(fid) = record.copy else { return self.with_data(&record, &record, target) };
+        let CopyState::HardLinkOf(fid) = record.copy else {
+            return self.recreate_deleted_file(&record, &record, target);
+        };
 
         match self.undeleter().linked_file(fid)? {
             LinkedFile::Lost => Ok(VersionOutcome::Refused(Refusal::NoCopy)),
-            LinkedFile::Deleted(file) => self.with_data(&record, &file, target),
-            LinkedFile::Living(fid) => {
-                let result = if !self.options.dry_run {
-                    self.undeleter().undelete(&record, target)?
-                } else if self.site.lustre.entry_at(target)?.is_some_and(|entry| entry.fid != fid) {
-                    Undeleted::Refused(Refusal::NameInUse)
-                } else {
-                    Undeleted::Current
-                };
-                Ok(match result {
-                    Undeleted::Refused(refusal) => VersionOutcome::Refused(refusal),
-                    _ => VersionOutcome::Done(Recreated {
-                        size: record.attributes.size,
-                        ..Recreated::default()
-                    }),
-                })
-            }
+            LinkedFile::Deleted(file) => self.recreate_deleted_file(&record, &file, target),
+            LinkedFile::Living(fid) => self.link_to_living_file(&record, fid, target),
         }
     }
 
+    /// Gives the existing file `fid` the further name `target`, or predicts the result in a dry run.
+    fn link_to_living_file(&self, link_record: &Deleted, fid: Fid, target: &[u8]) -> Result<VersionOutcome> {
+        let result = if !self.options.dry_run {
+            self.undeleter().undelete(link_record, target)?
+        } else if self.site.lustre.entry_at(target)?.is_some_and(|entry| entry.fid != fid) {
+            Undeleted::Refused(Refusal::NameInUse)
+        } else {
+            Undeleted::Current
+        };
+
+        Ok(match result {
+            Undeleted::Refused(refusal) => VersionOutcome::Refused(refusal),
+            _ => {
+                VersionOutcome::Done(Recreated { size: link_record.attributes.size, ..Recreated::default() })
+            }
+        })
+    }
+
     /// Recreates the deleted `file` at `target`, or predicts the result in a dry run. It need not have a
-    /// copy. `name` is the record of `file` itself, or that of one of its hard links.
-    fn with_data(&self, name: &Deleted, file: &Deleted, target: &[u8]) -> Result<VersionOutcome> {
+    /// copy. `name_record` is the record of the name that comes back: that of `file` itself, or of one of its
+    /// hard links.
+    fn recreate_deleted_file(
+        &self,
+        name_record: &Deleted,
+        file: &Deleted,
+        target: &[u8],
+    ) -> Result<VersionOutcome> {
         let attributes = &file.attributes;
         let copy = match attributes.file_type {
             FileType::File => self.archives.newest_copy(file.fid, attributes.hsm.archive, attributes)?,
             _ => None,
         };
 
-        // The new file takes the length of its copy, which would hide that the copy is truncated.
+        // The new file takes the length of its copy, which would hide that the copy is truncated. The lengths
+        // must agree only if the file had not changed since it was archived.
         if let Some((_, copy)) = &copy
             && copy.attributes.size != attributes.size
             && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
@@ -120,15 +132,17 @@ impl Files<'_> {
         }
 
         let copy = copy.map(|(archive, copy)| stored_copy(archive, &copy));
-        // An interrupted undelete can have left an empty file at `target`. `complete_creation` then finishes
-        // that file and returns true.
-        let is_empty = copy.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
+        // A file without data is created directly, so an interrupted undelete can have left it at `target`
+        // without its attributes.
+        let needs_no_copy = copy.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
         let result = if self.options.dry_run {
             self.predict(file, target, copy)?
-        } else if is_empty && self.site.lustre.complete_creation(target, &safe_attributes(file, None))? {
-            self.undeleter().finish_creation(file, target)?
+        } else if needs_no_copy
+            && self.site.lustre.resume_interrupted_creation(target, &safe_attributes(file, None))?
+        {
+            self.undeleter().record_creation(file, target)?
         } else {
-            self.undeleter().undelete(name, target)?
+            self.undeleter().undelete(name_record, target)?
         };
 
         let mut shortcomings = Shortcoming::of_attributes(file);

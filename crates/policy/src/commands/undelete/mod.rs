@@ -19,7 +19,7 @@ use coordinatool_policy_core::undelete::{Refusal, is_hidden_name};
 use coordinatool_policy_core::{Fid, paths};
 
 use self::directories::Directories;
-use self::files::Files;
+use self::files::FileRecreator;
 use self::report::{Outcome, Report};
 use super::find::{Format, Listing};
 use super::output::warn;
@@ -34,16 +34,16 @@ const BATCH_PATHS: usize = 256;
 type Records<'a> = Box<dyn Iterator<Item = ports::Result<Deleted>> + 'a>;
 
 /// The version of a path that is to come back.
-struct Item {
+struct PathToRecreate {
     file: Deleted,
     target: Vec<u8>,
     /// The earlier files of the same path, newest first.
     older: Vec<Deleted>,
 }
 
-impl Item {
+impl PathToRecreate {
     fn involves_hard_link(&self) -> bool {
-        self.older.iter().chain([&self.file]).any(|file| matches!(file.copy, CopyState::OtherName(_)))
+        self.older.iter().chain([&self.file]).any(|file| matches!(file.copy, CopyState::HardLinkOf(_)))
     }
 }
 
@@ -54,36 +54,41 @@ pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
     let parsed_fid = options.fid.as_deref().map(str::parse::<Fid>).transpose();
     let fid = parsed_fid.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))?;
     let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;
-    let path = options.path.as_deref().map(|path| relative(&site, path)).transpose()?;
-    let to = options.to.as_deref().map(|path| relative(&site, path)).transpose()?;
+    let selected_path = options.path.as_deref().map(|path| relative_to_mount(&site, path)).transpose()?;
+    let new_path = options.to.as_deref().map(|path| relative_to_mount(&site, path)).transpose()?;
 
     // Only one undelete at a time may change the file system.
     let _lock = if options.list || options.dry_run { None } else { Some(site.lustre.lock_undelete()?) };
 
     // Files that were deleted a moment ago may not have their records yet.
     if !options.no_wait {
-        freshness::wait_until_settled(&site)?;
+        freshness::wait_for_recent_deletions(&site)?;
     }
-    let is_index_complete = freshness::check(&site)?;
+    let is_index_complete = freshness::warn_and_check_complete(&site)?;
 
     // `--fid` selects one record, and a path selects all records at or below it.
-    let single = fid.map(|fid| record_of(&site, fid)).transpose()?;
-    let source = path.or_else(|| single.as_ref()?.path.clone());
-    let top = source.as_deref().unwrap_or_default();
-    let records: Records<'_> = match single {
+    let record_of_fid = fid.map(|fid| record_of(&site, fid)).transpose()?;
+    let old_path = selected_path.or_else(|| record_of_fid.as_ref()?.path.clone());
+    // The empty path is the root of the file system.
+    let top = old_path.as_deref().unwrap_or_default();
+    let records: Records<'_> = match record_of_fid {
         Some(file) => Box::new(std::iter::once(Ok(file))),
-        None => Box::new(site.deleted_below(top).filter(|file| !file.as_ref().is_ok_and(is_placeholder))),
+        None => Box::new(
+            site.deleted_below(top).filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete)),
+        ),
     };
 
     let exit = if options.list {
         list(&site, records, options)?
     } else {
-        let Some(target) = to.as_deref().or(source.as_deref()) else {
+        let Some(target) = new_path.as_deref().or(old_path.as_deref()) else {
             return Err(Exit::Usage.because("the file's path is unknown; give one with --to"));
         };
-        let items = newest_versions(records, top, target)
-            .filter(|item| item.as_ref().ok().is_none_or(|item| is_selected(&item.file, &site, options)));
-        recreate(&site, items, target, options)?
+        let items = newest_versions(records, top, target).filter(|item| match item {
+            Ok(item) => is_recent_enough(&item.file, &site, options),
+            Err(_) => true,
+        });
+        recreate_all(&site, items, target, options)?
     };
 
     if exit == Exit::NoMatch {
@@ -94,7 +99,7 @@ pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
     Ok(Exit::success_if(exit == Exit::Success && is_index_complete))
 }
 
-fn relative(site: &Site, path: &Path) -> Result<Vec<u8>> {
+fn relative_to_mount(site: &Site, path: &Path) -> Result<Vec<u8>> {
     arguments::relative_to(&site.config.mount, path)
         .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
 }
@@ -112,12 +117,12 @@ fn record_of(site: &Site, fid: Fid) -> Result<Deleted> {
     }
 }
 
-fn is_placeholder(file: &Deleted) -> bool {
+fn is_temporary_file_of_undelete(file: &Deleted) -> bool {
     file.path.as_deref().is_some_and(|path| is_hidden_name(paths::split(path).1))
 }
 
 /// Applies `--since`. It does not apply to `--fid`, nor to an interrupted undelete, which must be completed.
-fn is_selected(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
+fn is_recent_enough(file: &Deleted, site: &Site, options: &UndeleteOptions) -> bool {
     options.fid.is_some()
         || options.since.is_none_or(|since| site.now.since(file.time) <= since)
         || matches!(file.copy, CopyState::Undeleting(_))
@@ -132,7 +137,7 @@ fn list(
     let mut exit = Exit::NoMatch;
     for file in records {
         let file = file?;
-        if is_selected(&file, site, options) {
+        if is_recent_enough(&file, site, options) {
             listing.add(&Match::from(&file));
             exit = Exit::Success;
         }
@@ -146,14 +151,14 @@ fn newest_versions(
     records: Records<'_>,
     source: &[u8],
     target: &[u8],
-) -> impl Iterator<Item = ports::Result<Item>> {
+) -> impl Iterator<Item = ports::Result<PathToRecreate>> {
     let mut records = records.peekable();
     std::iter::from_fn(move || {
         let first = records.next()?;
         Some(first.map(|first| {
             let (file, older) = take_versions(first, &mut records);
             let target = moved_path(file.path.as_deref().unwrap_or_default(), source, target);
-            Item { file, target, older }
+            PathToRecreate { file, target, older }
         }))
     })
 }
@@ -188,13 +193,13 @@ fn moved_path(path: &[u8], source: &[u8], target: &[u8]) -> Vec<u8> {
 /// Recreates `items`, which must be sorted by path, with their missing directories, and reports each result.
 /// A file that fails does not stop the others. `top` is the path at or below which they come back. With
 /// `--to`, its parent must exist.
-fn recreate(
+fn recreate_all(
     site: &Site,
-    mut items: impl Iterator<Item = ports::Result<Item>>,
+    mut items: impl Iterator<Item = ports::Result<PathToRecreate>>,
     top: &[u8],
     options: &UndeleteOptions,
 ) -> Result<Exit> {
-    let parent = paths::split(top).0;
+    let (parent, _name) = paths::split(top);
     let parent_type = site.lustre.entry_at(parent)?.map(|entry| entry.attributes.file_type);
     if options.to.is_some() && parent_type != Some(FileType::Directory) {
         return Err(Exit::Usage.because(format!(
@@ -206,15 +211,15 @@ fn recreate(
     let archives = Destinations::open(&site.config.mount)?;
     let mut directories = Directories::new(site, top, options);
     let mut report = Report::new(site, options);
-    let recreator = Files { site, archives: &archives, options };
+    let recreator = FileRecreator { site, archives: &archives, options };
     loop {
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
         recreate_batch(&batch, &mut directories, &recreator, &mut report);
 
-        // A directory gets its times when no later path can be in it. After the last batch, that is true for
-        // all.
-        let position = batch.last().map(|item| item.target.as_slice());
-        for error in directories.finish_before(position) {
+        // Creating an entry changes the times of its directory, so these are set only when no later path can
+        // be in it. The final batch is empty, and finishes all directories.
+        let last_path = batch.last().map(|item| item.target.as_slice());
+        for error in directories.finish_before(last_path) {
             warn(&error.to_string());
             report.mark_incomplete();
         }
@@ -227,12 +232,12 @@ fn recreate(
 
 /// Recreates the directories of a batch in order, and its other files in parallel.
 fn recreate_batch(
-    batch: &[Item],
+    batch: &[PathToRecreate],
     directories: &mut Directories<'_>,
-    recreator: &Files<'_>,
+    recreator: &FileRecreator<'_>,
     report: &mut Report<'_>,
 ) {
-    let mut files: Vec<&Item> = Vec::new();
+    let mut files: Vec<&PathToRecreate> = Vec::new();
     for item in batch {
         // A file that had replaced a directory gets its name before that directory's entries can claim it.
         if files.iter().any(|file| is_at_or_below(&item.target, &file.target)) {
@@ -248,7 +253,7 @@ fn recreate_batch(
     recreate_files(recreator, files, report);
 }
 
-fn recreate_files(recreator: &Files<'_>, items: Vec<&Item>, report: &mut Report<'_>) {
+fn recreate_files(recreator: &FileRecreator<'_>, items: Vec<&PathToRecreate>, report: &mut Report<'_>) {
     // Several hard links can lead to the same deleted file, so they take turns.
     let (links, files): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.involves_hard_link());
     let mut outcomes = parallel_map(&files, |item| recreator.recreate(item));

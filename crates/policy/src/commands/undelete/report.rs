@@ -11,7 +11,7 @@ use coordinatool_policy_core::file::{Amount, FileType};
 use serde::Serialize;
 use serde_json::json;
 
-use super::Item;
+use super::PathToRecreate;
 use crate::commands::Exit;
 use crate::commands::output::{FilePath, amount, print_json, warn};
 use crate::commands::site::Site;
@@ -134,7 +134,7 @@ impl<'a> Report<'a> {
         Self { site, options, bar: Bar::start(), summary: Summary::default() }
     }
 
-    pub(super) fn add_item(&mut self, item: &Item, outcome: &Outcome) {
+    pub(super) fn add_item(&mut self, item: &PathToRecreate, outcome: &Outcome) {
         let outcome = match outcome {
             Outcome::Failed(cause) if !item.older.is_empty() => &Outcome::Failed(format!(
                 "{cause} (--list shows {})",

@@ -37,7 +37,7 @@ pub(crate) fn start(engine: &Arc<Engine>) -> io::Result<SocketFile> {
     let path = config.api_socket(engine.lustre.fsname());
     let socket =
         local_socket::bind_for_groups(&path, groups).map_err(cannot_listen("api_socket", path.display()))?;
-    let file = SocketFile(path);
+    let remove_on_drop = SocketFile(path);
     spawn_local(serve::serve(UnixListener::from_std(socket)?, router(engine), groups));
 
     // On the TLS port, the caller's certificate decides.
@@ -53,7 +53,7 @@ pub(crate) fn start(engine: &Arc<Engine>) -> io::Result<SocketFile> {
         let page = get(metrics::metrics).with_state(Arc::clone(engine));
         spawn_local(serve::metrics(TcpListener::from_std(socket)?, page));
     }
-    Ok(file)
+    Ok(remove_on_drop)
 }
 
 fn socket_groups(config: &Config) -> io::Result<Groups> {

@@ -104,7 +104,7 @@ impl Site {
     /// Compares the records of deleted files and hard links in a transaction with the truth.
     pub(super) fn check_records(&mut self, transaction: &Transaction) {
         for record in transaction.add_deleted.iter().chain(&transaction.update_deleted) {
-            if record.evidence != Evidence::Complete {
+            if record.evidence != Evidence::PathProven {
                 continue;
             }
 
@@ -178,7 +178,7 @@ impl Site {
             .any(|log| log.was_disturbed || log.started.is_none_or(|started| started > deletion.time));
         if needs_records
             && (self.scenario.scan_only || may_lack_records)
-            && record.evidence != Evidence::Complete
+            && record.evidence != Evidence::PathProven
         {
             return Some(KeepReason::MissingRecords);
         }

@@ -28,8 +28,10 @@ impl Site {
     pub fn observe_record(&self, watch: &mut Watch, record: &Deleted) {
         // The names of a file share its mode and data. An undelete of a hard link therefore brings back the
         // file as it was last, which can be long after it lost this name, and under another FID.
-        let leads_to_other_record =
-            matches!(record.copy, CopyState::OtherName(_) | CopyState::Undeleted(_) | CopyState::Migrated(_));
+        let leads_to_other_record = matches!(
+            record.copy,
+            CopyState::HardLinkOf(_) | CopyState::Undeleted(_) | CopyState::Migrated(_)
+        );
         if watch.step.is_undelete && watch.step.recreated.is_none() && !leads_to_other_record {
             let last_state = self.knowable_last_state(record);
             watch.step.recreated = Some(Recreated { record: record.clone(), last_state });
@@ -106,7 +108,7 @@ impl Site {
     }
 
     pub fn check_undelete(&mut self, watch: &Watch, selected: &Deleted, result: Undeleted) {
-        if matches!(selected.copy, CopyState::OtherName(_)) {
+        if matches!(selected.copy, CopyState::HardLinkOf(_)) {
             self.report.relinks += u64::from(!matches!(result, Undeleted::Refused(_)));
         }
         let Some(Recreated { record: file, last_state }) = &watch.step.recreated else { return };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use super::pressure::Pressure;
+use super::space_to_free::SpaceToFree;
 use crate::documents::RunEnd;
 use crate::layout::Ost;
 
@@ -17,8 +17,8 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct Settling {
-    pub pressure: Pressure,
+pub(super) struct FreedSpaceWait {
+    pub space_to_free: SpaceToFree,
     /// How the run ends if it had an effect, but an OST is still too full.
     end_if_full: RunEnd,
     started: Mono,
@@ -26,28 +26,28 @@ pub(super) struct Settling {
     pub next_measurement: Mono,
 }
 
-impl Settling {
-    pub(super) fn new(pressure: Pressure, end_if_full: RunEnd, now: Mono) -> Self {
-        Self { pressure, end_if_full, started: now, last_progress: now, next_measurement: now }
+impl FreedSpaceWait {
+    pub(super) fn new(space_to_free: SpaceToFree, end_if_full: RunEnd, now: Mono) -> Self {
+        Self { space_to_free, end_if_full, started: now, last_progress: now, next_measurement: now }
     }
 
     /// Takes a measurement. Returns `None` if the run must wait longer.
     pub(super) fn update(&mut self, osts: &[Ost], now: Mono) -> Option<RunEnd> {
-        let reported_before = self.pressure.reported_bytes();
-        self.pressure.update(osts);
+        let reported_before = self.space_to_free.reported_bytes();
+        self.space_to_free.update(osts);
         self.next_measurement = now + MEASURE_INTERVAL;
-        if self.pressure.reported_bytes() > reported_before {
+        if self.space_to_free.reported_bytes() > reported_before {
             self.last_progress = now;
         }
 
         let is_overdue = now.since(self.last_progress) >= QUIET_TIME || now.since(self.started) >= MAX_WAIT;
-        if !self.pressure.has_reported_freed_space() && !is_overdue {
+        if !self.space_to_free.has_reported_freed_space() && !is_overdue {
             return None;
         }
 
-        Some(if self.pressure.full_osts().is_empty() {
+        Some(if self.space_to_free.full_osts().is_empty() {
             RunEnd::BelowWatermark
-        } else if self.pressure.is_stuck() {
+        } else if self.space_to_free.is_stuck() {
             RunEnd::SpaceNotFreed
         } else {
             self.end_if_full
@@ -78,9 +78,9 @@ mod tests {
         (0..).zip(used).map(ost).collect()
     }
 
-    fn measure(used: &[u64]) -> Pressure {
+    fn measure(used: &[u64]) -> SpaceToFree {
         let watermark = Watermark { pool: None, per_ost: true, high_percent: 85.0, low_percent: 70.0 };
-        Pressure::measure(&watermark, &osts(used), &BTreeSet::new()).unwrap()
+        SpaceToFree::measure(&watermark, &osts(used), &BTreeSet::new()).unwrap()
     }
 
     fn file_on(ost: u32, size: u64) -> Details {
@@ -90,16 +90,16 @@ mod tests {
     }
 
     /// Releases 200 bytes from an OST that uses 900. `usage` returns its usage in each following second.
-    fn settle(usage: fn(u64) -> u64) -> (RunEnd, u64, Pressure) {
-        let mut pressure = measure(&[900]);
-        pressure.subtract_allocated(&file_on(0, 200));
-        assert!(pressure.is_relieved());
+    fn settle(usage: fn(u64) -> u64) -> (RunEnd, u64, SpaceToFree) {
+        let mut space_to_free = measure(&[900]);
+        space_to_free.count_allocation_as_freed(&file_on(0, 200));
+        assert!(space_to_free.needs_no_more_files());
 
-        let mut settling = Settling::new(pressure, RunEnd::AboveWatermark, Mono::default());
+        let mut wait = FreedSpaceWait::new(space_to_free, RunEnd::AboveWatermark, Mono::default());
         for second in 0..1000 {
             let now = Mono::default() + Duration::from_secs(second);
-            if let Some(end) = settling.update(&osts(&[usage(second)]), now) {
-                return (end, second, settling.pressure);
+            if let Some(end) = wait.update(&osts(&[usage(second)]), now) {
+                return (end, second, wait.space_to_free);
             }
         }
         panic!("the run never ends");
@@ -118,11 +118,11 @@ mod tests {
             ("snapshot", |second| 900 + second / 30, RunEnd::SpaceNotFreed, 60),
         ];
         for (case, usage, expected_end, expected_second) in cases {
-            let (end, second, pressure) = settle(usage);
+            let (end, second, space_to_free) = settle(usage);
             assert_eq!((end, second), (expected_end, expected_second), "{case}");
-            assert_eq!(pressure.full_osts().is_empty(), end == RunEnd::BelowWatermark, "{case}");
+            assert_eq!(space_to_free.full_osts().is_empty(), end == RunEnd::BelowWatermark, "{case}");
             assert_eq!(
-                pressure.unfreed_space(Timestamp(0)).is_empty(),
+                space_to_free.groups_that_freed_nothing(Timestamp(0)).is_empty(),
                 end != RunEnd::SpaceNotFreed,
                 "{case}"
             );
@@ -131,9 +131,9 @@ mod tests {
 
     #[test]
     fn a_compressed_file_counts_with_its_allocated_space() {
-        let mut pressure = measure(&[900]);
-        pressure.subtract_allocated(&Details { allocated_bytes: Some(199), ..file_on(0, 5000) });
-        assert!(!pressure.is_relieved());
+        let mut space_to_free = measure(&[900]);
+        space_to_free.count_allocation_as_freed(&Details { allocated_bytes: Some(199), ..file_on(0, 5000) });
+        assert!(!space_to_free.needs_no_more_files());
     }
 
     #[test]
@@ -147,17 +147,17 @@ mod tests {
             ("a day later", vec![(900, DAY)], false),
             ("the clock was set back", vec![(900, -1)], false),
         ] {
-            let mut unfreed = stuck.unfreed_space(Timestamp(0));
-            let mut pressure = Pressure::default();
+            let mut unfreed = stuck.groups_that_freed_nothing(Timestamp(0));
+            let mut space_to_free = SpaceToFree::default();
             for (used, time) in &measurements {
-                pressure = measure(&[*used, 900]);
-                pressure.skip_unfreed_groups(&mut unfreed, Timestamp(*time));
+                space_to_free = measure(&[*used, 900]);
+                space_to_free.skip_unfreed_groups(&mut unfreed, Timestamp(*time));
             }
 
             assert_eq!(!unfreed.is_empty(), is_skipped, "{case}");
-            let takes_files = pressure.needs_space_of(&file_on(0, 1).attributes);
+            let takes_files = space_to_free.needs_space_of(&file_on(0, 1).attributes);
             assert_eq!(takes_files, !is_skipped && case != "no longer full", "{case}");
-            assert!(pressure.needs_space_of(&file_on(1, 1).attributes), "{case}: the other OST");
+            assert!(space_to_free.needs_space_of(&file_on(1, 1).attributes), "{case}: the other OST");
         }
     }
 }

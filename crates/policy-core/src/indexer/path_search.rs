@@ -21,67 +21,79 @@ const GROUP_FILES: usize = 65_536;
 
 /// Files between the two passes. They stay in the queue, so a new indexer starts with the first pass again.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct PathSearch {
     batches: Vec<BatchId>,
     fids: Vec<Fid>,
     directories: Directories,
     names: FormerNames,
     /// When the last lookup had ended.
-    looked_up: Uptime,
-    /// The value that `IndexerState::located` reaches when this group is finished.
-    completes: Uptime,
+    lookups_ended: Uptime,
+    /// When this group is finished, all files that were deleted before this time have their final paths.
+    covers_deletions_until: Uptime,
 }
 
-impl Group {
+impl PathSearch {
     /// Returns whether every changelog has been read beyond the lookups of the first pass.
     fn is_ready_for_second_pass(&self, cursors: &Cursors) -> bool {
-        cursors.0.values().all(|cursor| cursor.confirmed > self.looked_up)
+        cursors.0.values().all(|cursor| cursor.verified_until > self.lookups_ended)
     }
 }
 
 /// The inputs of the second pass.
-struct Pass<'a> {
+struct SecondPass<'a> {
     resolver: Resolver<'a>,
     cursors: &'a Cursors,
     ports: Ports<'a>,
 }
 
-/// Why a file must go through both passes again.
-enum Retry {
-    /// The path depends on a record that the first pass did not have.
-    NewRecord,
+/// The result of the second pass for one file. Unless it is finished, the file takes both passes again.
+enum SearchResult {
+    Finished,
+    /// The path depends on a changelog record that the first pass did not have.
+    NeedsNewLookups,
     UnreadableDirectory,
 }
 
 impl Indexer {
-    pub(super) fn locate(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
-        if let Some(group) = self.locating.take_if(|group| group.is_ready_for_second_pass(cursors)) {
+    pub(super) fn advance_path_search(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
+        if let Some(group) = self.path_search.take_if(|group| group.is_ready_for_second_pass(cursors)) {
             self.finish_group(&group, cursors, ports)?;
         }
-        if self.locating.is_none() {
-            self.locating = self.start_group(ports)?;
+        if self.path_search.is_none() {
+            self.path_search = self.start_group(ports)?;
         }
         Ok(())
     }
 
-    fn start_group(&mut self, ports: Ports<'_>) -> Result<Option<Group>> {
-        let batches = ports.index.peek(Queue::Unlinked, GROUP_FILES)?;
+    fn start_group(&mut self, ports: Ports<'_>) -> Result<Option<PathSearch>> {
+        let batches = ports.index.peek(Queue::PathSearches, GROUP_FILES)?;
         let mut fids: Vec<Fid> =
             batches.iter().flat_map(|batch| &batch.changes).map(|change| change.fid()).collect();
         if fids.is_empty() {
-            self.state.located = self.state.settled;
+            self.state.paths_final_until = self.state.changes_applied_until;
             return Ok(None);
         }
 
-        // After a full group, the queue can have further deletions, so `located` must not advance.
-        let completes = if fids.len() < GROUP_FILES { self.state.settled } else { self.state.located };
+        // After a full group, the queue can have further deletions, so `paths_final_until` must not advance.
+        let covers_deletions_until = if fids.len() < GROUP_FILES {
+            self.state.changes_applied_until
+        } else {
+            self.state.paths_final_until
+        };
         fids.sort_unstable();
         fids.dedup();
 
         let mut names = FormerNames::default();
         let directories = self.look_up_directories(&fids, &mut names, ports)?;
         let batches = batches.iter().map(|batch| batch.id).collect();
-        Ok(Some(Group { batches, fids, directories, names, looked_up: self.uptime(ports), completes }))
+        Ok(Some(PathSearch {
+            batches,
+            fids,
+            directories,
+            names,
+            lookups_ended: self.uptime(ports),
+            covers_deletions_until,
+        }))
     }
 
     /// The first pass: looks up all directories above the unlinked names of `fids`, one level at a time. Also
@@ -101,19 +113,21 @@ impl Indexer {
         while !unresolved.is_empty() {
             // Follow each path as far as the known directories allow, and collect the first unknown one of
             // each.
+            // This is the first pass itself, so the resolver gets the same names twice.
             let resolver =
                 Resolver { names, first_pass_names: names, directories: &directories, index: ports.index };
             let mut needed = BTreeSet::new();
             for unlink in std::mem::take(&mut unresolved) {
-                if let Resolution::Needs(directory) = resolver.resolve(&unlink)? {
+                if let Resolution::NeedsLookup(directory) = resolver.resolve(&unlink)? {
                     needed.insert(directory);
                     unresolved.push(unlink);
                 }
             }
 
-            // A failed lookup is stored too, so that this loop does not repeat it.
+            // Look these directories up in Lustre. A failed lookup is stored too, so that this loop does not
+            // repeat it.
             let needed = Vec::from_iter(needed);
-            for (fid, result) in needed.iter().zip(ports.file_system.locate(&needed)) {
+            for (fid, result) in needed.iter().zip(ports.file_system.look_up_directories(&needed)) {
                 if let Err(error) = &result {
                     self.state.last_error = Some(error.to_string());
                 }
@@ -127,7 +141,8 @@ impl Indexer {
     /// The second pass for a group: gives its records their final paths, removes its batches from the queue,
     /// and commits. Files that need both passes again are queued anew. The changelogs must have been read
     /// beyond the lookups of the first pass.
-    fn finish_group(&mut self, group: &Group, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
+    fn finish_group(&mut self, group: &PathSearch, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
+        // Load the former names again. The readers have since added the renames that preceded the lookups.
         let mut names = FormerNames::default();
         let all_fids: Vec<Fid> = group.fids.iter().chain(group.directories.keys()).copied().collect();
         names.load(&all_fids, ports.index)?;
@@ -137,91 +152,107 @@ impl Indexer {
             directories: &group.directories,
             index: ports.index,
         };
-        let pass = Pass { resolver, cursors, ports };
+        let pass = SecondPass { resolver, cursors, ports };
 
         let mut transaction = Transaction { pop: group.batches.clone(), ..Transaction::default() };
-        let mut again = Vec::new();
-        // `completes` and `located` are points in the engine's uptime: all files that were deleted before
-        // `located` have their final paths. `completes` is the value that `located` gets below.
-        let mut completes = group.completes;
+        let mut to_repeat = Vec::new();
+        // Undelete waits until all files that were deleted before its start have their final paths.
+        let mut paths_final_until = group.covers_deletions_until;
         for (fid, record) in group.fids.iter().zip(ports.index.deleted(&group.fids)?) {
-            let Some(retry) = self.finish_file(*fid, record, &pass, &mut transaction)? else { continue };
-            again.push(Change::Touched(*fid));
-            match retry {
-                // This file has no final path yet, so `located` stays where it is.
-                Retry::NewRecord => completes = self.state.located,
-                // An unreadable directory must not keep every undelete waiting.
-                Retry::UnreadableDirectory => self.state.last_unreadable_directory = Some(self.uptime(ports)),
+            match self.finish_file(*fid, record, &pass, &mut transaction)? {
+                SearchResult::Finished => continue,
+                // This file has no final path yet, so the time does not advance.
+                SearchResult::NeedsNewLookups => paths_final_until = self.state.paths_final_until,
+                // The time does advance here, because an unreadable directory must not keep every undelete
+                // waiting.
+                SearchResult::UnreadableDirectory => {
+                    self.state.last_unreadable_directory = Some(self.uptime(ports))
+                }
             }
+            to_repeat.push(Change::ReadAgain(*fid));
         }
 
-        transaction.enqueue(Queue::Unlinked, &again);
-        self.state.located = completes;
+        transaction.enqueue(Queue::PathSearches, &to_repeat);
+        self.state.paths_final_until = paths_final_until;
         self.commit(ports, transaction)
     }
 
-    /// The second pass for one file: records its deleted hard links, and completes its own record. `record`
-    /// is `None` if the file still has other names.
-    ///
-    /// Returns `None` if the file is finished, or else why it must take both passes again.
+    /// The second pass for one file: gives each of its deleted hard links a record, and sets the path in its
+    /// own record. `record` is `None` if the file still has other names.
     fn finish_file(
         &self,
         fid: Fid,
         record: Option<Deleted>,
-        pass: &Pass<'_>,
+        pass: &SecondPass<'_>,
         transaction: &mut Transaction,
-    ) -> Result<Option<Retry>> {
+    ) -> Result<SearchResult> {
         // The last name of a deleted file belongs to its record. All other lost names can be hard links.
-        let names = pass.resolver.names.of(fid);
-        let (last, earlier) = match (&record, names.split_last()) {
+        let lost_names = pass.resolver.names.of(fid);
+        let (last_name, earlier_names) = match (&record, lost_names.split_last()) {
             (Some(_), Some((last, earlier))) => (Some(last), earlier),
-            _ => (None, names),
+            _ => (None, lost_names),
         };
 
-        // An unlink that the first pass did not have can be later than its lookups. For a hard link, that
-        // unlink has queued the file again.
-        let confirmed = pass.resolver.first_pass_names.of(fid);
-        if last.is_some() && last != confirmed.last() {
-            return Ok(Some(Retry::NewRecord));
+        // An unlink that the first pass did not have can be later than its lookups of the directories.
+        let first_pass_names = pass.resolver.first_pass_names.of(fid);
+        if last_name.is_some() && last_name != first_pass_names.last() {
+            return Ok(SearchResult::NeedsNewLookups);
         }
 
-        let mut other_names = Vec::new();
-        for unlink in earlier.iter().filter(|name| is_hard_link(name) && is_among(name, confirmed)) {
+        // A hard link with such a late unlink is left out, because that unlink has queued the file again.
+        let mut hard_links = Vec::new();
+        for unlink in
+            earlier_names.iter().filter(|name| is_hard_link(name) && is_among(name, first_pass_names))
+        {
             match pass.resolver.resolve(unlink)? {
-                Resolution::Found(path) => other_names.push((unlink, path)),
-                Resolution::Needs(_) => return Ok(Some(Retry::NewRecord)),
-                Resolution::Unreadable => return Ok(Some(Retry::UnreadableDirectory)),
+                Resolution::Found(path) => hard_links.push((unlink, path)),
+                Resolution::NeedsLookup(_) => return Ok(SearchResult::NeedsNewLookups),
+                Resolution::Unreadable => return Ok(SearchResult::UnreadableDirectory),
+                // Undelete has no path at which it could recreate this link.
                 Resolution::Unknown | Resolution::Internal => {}
             }
         }
-        self.record_other_names(fid, record.as_ref(), other_names, pass, transaction)?;
+        self.record_hard_links(fid, record.as_ref(), hard_links, pass, transaction)?;
 
-        // Without a record of the unlink, nothing proves that the file was deleted and not moved to another
-        // MDT.
-        let Some(mut record) = record.filter(|record| record.evidence == Evidence::Pending) else {
-            return Ok(None);
-        };
-        // This stays unless `complete_record` finds better evidence.
-        record.evidence = Evidence::Missing;
-        if let Some(unlink) = last.filter(|last| last.lost.cause.may_be_deletion()) {
+        match record {
+            Some(record) if record.evidence == Evidence::Pending => {
+                self.finish_record(record, last_name, pass, transaction)
+            }
+            _ => Ok(SearchResult::Finished),
+        }
+    }
+
+    /// Gives the record of a deleted file its final path and evidence.
+    fn finish_record(
+        &self,
+        mut record: Deleted,
+        last_name: Option<&FormerName>,
+        pass: &SecondPass<'_>,
+        transaction: &mut Transaction,
+    ) -> Result<SearchResult> {
+        // Without a changelog record of the unlink, nothing proves that the file was deleted and not moved to
+        // another MDT.
+        record.evidence = Evidence::Unproven;
+
+        if let Some(unlink) = last_name.filter(|name| name.lost.cause.may_be_deletion()) {
             match pass.resolver.resolve(unlink)? {
                 Resolution::Found(path) => {
-                    self.complete_record(&mut record, unlink, Some(path), pass.cursors)
+                    self.set_path_and_evidence(&mut record, unlink, Some(path), pass.cursors)
                 }
-                Resolution::Unknown => self.complete_record(&mut record, unlink, None, pass.cursors),
-                Resolution::Needs(_) => return Ok(Some(Retry::NewRecord)),
-                Resolution::Unreadable => return Ok(Some(Retry::UnreadableDirectory)),
-                Resolution::Internal => transaction.expire_deleted.push(fid),
+                Resolution::Unknown => self.set_path_and_evidence(&mut record, unlink, None, pass.cursors),
+                Resolution::NeedsLookup(_) => return Ok(SearchResult::NeedsNewLookups),
+                Resolution::Unreadable => return Ok(SearchResult::UnreadableDirectory),
+                Resolution::Internal => transaction.expire_deleted.push(record.fid),
             }
         }
         transaction.update_deleted.push(record);
-        Ok(None)
+        Ok(SearchResult::Finished)
     }
 
     /// Sets the time of the deletion from `unlink`, and the path if it was found. Also sets `evidence`: the
     /// deletion and the path each count as proven only if the changelogs on which they depend have no gap
     /// since the unlink, and the former names from that time are still stored.
-    fn complete_record(
+    fn set_path_and_evidence(
         &self,
         record: &mut Deleted,
         unlink: &FormerName,
@@ -232,20 +263,24 @@ impl Indexer {
         record.logged = Some(unlink.until);
         record.time = time.into();
 
-        // A crash of the MDT can undo a deletion, so the rest of its log must be complete too. Without the
-        // last-link flag, any MDT could have logged the removal of a further name.
         let deletion_depends_on = match unlink.lost.cause {
+            // This unlink lacks the last-link flag, so any MDT could have logged the removal of a further
+            // name.
             NameLoss::Unlinked => Changelogs::All,
+            // A crash of the MDT can undo a deletion, so the rest of its log must be complete.
             _ => Changelogs::Of(BTreeSet::from([unlink.mdt])),
         };
+
+        // Former names from before `names_kept_since` have been deleted from the index, which is as bad as a
+        // gap.
         let is_proven =
-            |logs: &Changelogs| time >= self.state.names_kept_since && logs.are_complete_since(time, cursors);
+            |logs: &Changelogs| time >= self.state.names_kept_since && logs.have_no_gap_since(time, cursors);
         record.evidence = if !is_proven(&deletion_depends_on) {
-            Evidence::Missing
+            Evidence::Unproven
         } else if path.as_ref().is_some_and(|path| is_proven(&path.depends_on)) {
-            Evidence::Complete
+            Evidence::PathProven
         } else {
-            Evidence::Deletion
+            Evidence::DeletionProven
         };
 
         if let Some(LastPath { parent, path, .. }) = path {
@@ -255,15 +290,15 @@ impl Indexer {
     }
 
     /// Gives each deleted hard link of `fid` its own record, so that undelete can recreate it.
-    fn record_other_names(
+    fn record_hard_links(
         &self,
         fid: Fid,
         record: Option<&Deleted>,
-        other_names: Vec<(&FormerName, LastPath)>,
-        pass: &Pass<'_>,
+        hard_links: Vec<(&FormerName, LastPath)>,
+        pass: &SecondPass<'_>,
         transaction: &mut Transaction,
     ) -> Result<()> {
-        if other_names.is_empty() {
+        if hard_links.is_empty() {
             return Ok(());
         }
 
@@ -276,15 +311,16 @@ impl Indexer {
             },
         };
 
-        for (unlink, path) in other_names {
-            let mut other = Deleted {
+        for (unlink, path) in hard_links {
+            // Records are stored by FID, so each name gets an artificial one.
+            let mut link_record = Deleted {
                 fid: other_name_key(fid, unlink.until),
                 uptime: self.uptime(pass.ports),
-                copy: CopyState::OtherName(fid),
+                copy: CopyState::HardLinkOf(fid),
                 ..file.clone()
             };
-            self.complete_record(&mut other, unlink, Some(path), pass.cursors);
-            transaction.add_deleted.push(other);
+            self.set_path_and_evidence(&mut link_record, unlink, Some(path), pass.cursors);
+            transaction.add_deleted.push(link_record);
         }
         Ok(())
     }

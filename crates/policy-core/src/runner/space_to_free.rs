@@ -19,81 +19,86 @@ const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 
 /// The groups of OSTs that are too full. A group is one OST, a pool or the whole file system.
 #[derive(Debug, Clone, Default)]
-pub struct Pressure {
+pub struct SpaceToFree {
     group_of: BTreeMap<OstIndex, usize>,
-    groups: Vec<Group>,
+    groups: Vec<OstGroup>,
 }
 
 /// All numbers are bytes.
 #[derive(Debug, Clone, Default)]
-struct Group {
+struct OstGroup {
     osts: BTreeSet<OstIndex>,
     capacity: u64,
     low_watermark: u64,
     /// What the run has yet to free. This is an estimate, because the OSTs report freed space late.
-    excess: u64,
+    bytes_to_free: u64,
     /// The space of the files that the run has taken.
-    expected: u64,
+    taken_bytes: u64,
     /// The first, the lowest and the latest usage that the OSTs have reported.
     first_used: u64,
     lowest_used: u64,
     used: u64,
     /// The sum of the differences between consecutive measurements, in both directions.
-    changed: u64,
+    total_change: u64,
     /// An earlier run has freed no space here, so this run takes no files.
     is_skipped: bool,
 }
 
-impl Group {
+impl OstGroup {
     fn is_below_watermark(&self) -> bool {
         self.used <= self.low_watermark
     }
 
     fn has_reported_freed_space(&self) -> bool {
         let freed = self.first_used.saturating_sub(self.lowest_used);
-        self.is_below_watermark() || freed >= self.expected - self.expected / TOLERANCE_DIVISOR
+        self.is_below_watermark() || freed >= self.taken_bytes - self.taken_bytes / TOLERANCE_DIVISOR
     }
 
     /// A usage that rises is no proof: users may write faster than the rule frees space, and then need the
     /// rule most.
     fn has_freed_nothing(&self) -> bool {
         !self.is_below_watermark()
-            && self.expected > self.capacity / PRECISION_DIVISOR
-            && self.changed < self.expected / TOLERANCE_DIVISOR
+            && self.taken_bytes > self.capacity / PRECISION_DIVISOR
+            && self.total_change < self.taken_bytes / TOLERANCE_DIVISOR
     }
 }
 
-impl Pressure {
+impl SpaceToFree {
     /// Finds the groups that are too full, and the bytes that each must free to reach the low watermark. A
     /// group becomes too full at the high watermark, and stays so down to the low one. `full_before` is the
     /// previous result of `full_osts`. Fails if the watermark covers no OST.
     pub fn measure(watermark: &Watermark, osts: &[Ost], full_before: &BTreeSet<OstIndex>) -> Result<Self> {
-        let mut pressure = Self::default();
-        for members in groups(watermark, osts)? {
+        let mut space_to_free = Self::default();
+        for members in group_osts(watermark, osts)? {
+            let usage = Usage::of(&members);
+            let low_watermark_bytes = watermark.low_percent * usage.bytes_per_percent;
+            let high_watermark_bytes = watermark.high_percent * usage.bytes_per_percent;
+            // The cast turns a negative difference into zero.
+            let bytes_to_free = (usage.used - low_watermark_bytes) as u64;
+
             // A group that was full stays so until it reaches the low watermark, even if that takes several
             // runs.
-            let Usage { used, one_percent } = Usage::of(&members);
-            let excess = (used - watermark.low_percent * one_percent) as u64;
             let was_full = members.iter().any(|ost| full_before.contains(&ost.index));
-            let is_full = excess > 0 && (was_full || used >= watermark.high_percent * one_percent);
+            let is_full = bytes_to_free > 0 && (was_full || usage.used >= high_watermark_bytes);
             if !is_full {
                 continue;
             }
 
-            let used = used as u64;
-            pressure.group_of.extend(members.iter().map(|ost| (ost.index, pressure.groups.len())));
-            pressure.groups.push(Group {
+            let group_index = space_to_free.groups.len();
+            space_to_free.group_of.extend(members.iter().map(|ost| (ost.index, group_index)));
+            let used = usage.used as u64;
+            space_to_free.groups.push(OstGroup {
                 osts: members.iter().map(|ost| ost.index).collect(),
-                capacity: (100.0 * one_percent) as u64,
-                low_watermark: used.saturating_sub(excess),
-                excess,
+                capacity: (100.0 * usage.bytes_per_percent) as u64,
+                low_watermark: used.saturating_sub(bytes_to_free),
+                bytes_to_free,
                 first_used: used,
                 lowest_used: used,
                 used,
-                ..Group::default()
+                ..OstGroup::default()
             });
         }
-        Ok(pressure)
+        Ok(space_to_free)
     }
 
     /// Returns the OSTs that were above the low watermark in the last measurement.
@@ -103,33 +108,34 @@ impl Pressure {
     }
 
     /// Returns whether the run needs no further file, according to the estimate.
-    pub fn is_relieved(&self) -> bool {
-        self.groups.iter().all(|group| group.excess == 0)
+    pub fn needs_no_more_files(&self) -> bool {
+        self.groups.iter().all(|group| group.bytes_to_free == 0)
     }
 
     /// Returns whether a file has data on an OST that is still too full.
     pub fn needs_space_of(&self, file: &Attributes) -> bool {
-        shares(file, file.size)
-            .any(|(ost, _)| self.group_of.get(&ost).is_some_and(|group| self.groups[*group].excess > 0))
+        shares(file, file.size).any(|(ost, _)| {
+            self.group_of.get(&ost).is_some_and(|group| self.groups[*group].bytes_to_free > 0)
+        })
     }
 
     /// Counts the size of an indexed file as freed.
-    pub(super) fn subtract(&mut self, file: &Attributes) {
-        self.subtract_bytes(file, file.size);
+    pub(super) fn count_size_as_freed(&mut self, file: &Attributes) {
+        self.count_as_freed(file, file.size);
     }
 
     /// Counts the space of an inspected file as freed. A sparse or compressed file has less than its size.
-    pub(super) fn subtract_allocated(&mut self, file: &Details) {
+    pub(super) fn count_allocation_as_freed(&mut self, file: &Details) {
         let size = file.attributes.size;
-        self.subtract_bytes(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
+        self.count_as_freed(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
     }
 
-    fn subtract_bytes(&mut self, file: &Attributes, bytes: u64) {
+    fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
         for (ost, share) in shares(file, bytes) {
             if let Some(group) = self.group_of.get(&ost) {
                 let group = &mut self.groups[*group];
-                group.excess = group.excess.saturating_sub(share);
-                group.expected = group.expected.saturating_add(share);
+                group.bytes_to_free = group.bytes_to_free.saturating_sub(share);
+                group.taken_bytes = group.taken_bytes.saturating_add(share);
             }
         }
     }
@@ -144,16 +150,16 @@ impl Pressure {
         }
 
         for (group, used) in self.groups.iter_mut().zip(usages) {
-            group.changed = group.changed.saturating_add(used.abs_diff(group.used));
+            group.total_change = group.total_change.saturating_add(used.abs_diff(group.used));
             group.used = used;
             group.lowest_used = group.lowest_used.min(used);
-            group.excess = group.excess.min(used.saturating_sub(group.low_watermark));
+            group.bytes_to_free = group.bytes_to_free.min(used.saturating_sub(group.low_watermark));
         }
     }
 
     /// Returns whether the measurements show about as much freed space as the run expects.
     pub(super) fn has_reported_freed_space(&self) -> bool {
-        self.groups.iter().all(Group::has_reported_freed_space)
+        self.groups.iter().all(OstGroup::has_reported_freed_space)
     }
 
     /// Returns a number that grows as long as the OSTs report further freed space.
@@ -162,12 +168,12 @@ impl Pressure {
     }
 
     /// Returns the groups in which the run had no effect.
-    pub(super) fn unfreed_space(&self, now: Timestamp) -> Vec<UnfreedSpace> {
+    pub(super) fn groups_that_freed_nothing(&self, now: Timestamp) -> Vec<UnfreedSpace> {
         let unfreed = self.groups.iter().filter(|group| group.has_freed_nothing());
-        let describe = |group: &Group| UnfreedSpace {
+        let describe = |group: &OstGroup| UnfreedSpace {
             osts: group.osts.clone(),
             since: now,
-            expected_bytes: group.expected,
+            expected_bytes: group.taken_bytes,
             peak_used_bytes: group.used,
         };
         unfreed.map(describe).collect()
@@ -188,7 +194,7 @@ impl Pressure {
             }
 
             group.is_skipped = true;
-            group.excess = 0;
+            group.bytes_to_free = 0;
             true
         });
     }
@@ -202,14 +208,15 @@ impl Pressure {
 
 /// Returns the usage of the fullest group.
 pub fn used_percent(watermark: &Watermark, osts: &[Ost]) -> Result<f64> {
-    let usages = groups(watermark, osts)?.into_iter().map(|group| Usage::of(&group));
+    let usages = group_osts(watermark, osts)?.into_iter().map(|group| Usage::of(&group));
     Ok(usages
         .filter(|usage| usage.used > 0.0)
-        .map(|usage| usage.used / usage.one_percent)
+        .map(|usage| usage.used / usage.bytes_per_percent)
         .fold(0.0, f64::max))
 }
 
-fn groups<'a>(watermark: &Watermark, osts: &'a [Ost]) -> Result<Vec<Vec<&'a Ost>>> {
+/// Returns the sets of OSTs whose usage the watermark tests: each OST by itself, or all together.
+fn group_osts<'a>(watermark: &Watermark, osts: &'a [Ost]) -> Result<Vec<Vec<&'a Ost>>> {
     let in_pool = |ost: &&Ost| watermark.pool.as_ref().is_none_or(|pool| ost.pools.contains(pool));
     let members: Vec<_> = osts.iter().filter(in_pool).collect();
     if members.is_empty() {
@@ -224,14 +231,14 @@ fn groups<'a>(watermark: &Watermark, osts: &'a [Ost]) -> Result<Vec<Vec<&'a Ost>
 /// In bytes. Like `lfs df`, this leaves out the blocks that are reserved for root.
 struct Usage {
     used: f64,
-    one_percent: f64,
+    bytes_per_percent: f64,
 }
 
 impl Usage {
     fn of(group: &[&Ost]) -> Self {
         let used: f64 = group.iter().map(|ost| ost.used_bytes as f64).sum();
         let available: f64 = group.iter().map(|ost| ost.available_bytes as f64).sum();
-        Self { used, one_percent: (used + available) / 100.0 }
+        Self { used, bytes_per_percent: (used + available) / 100.0 }
     }
 }
 
@@ -260,8 +267,8 @@ mod tests {
         let watermark =
             Watermark { pool: pool.map(str::to_owned), per_ost, high_percent: 85.0, low_percent: 80.0 };
         let full_before = full_before.iter().copied().map(OstIndex).collect();
-        let pressure = Pressure::measure(&watermark, &osts, &full_before)?;
-        Ok(pressure.groups.iter().map(|group| group.excess).collect())
+        let space_to_free = SpaceToFree::measure(&watermark, &osts, &full_before)?;
+        Ok(space_to_free.groups.iter().map(|group| group.bytes_to_free).collect())
     }
 
     #[test]
