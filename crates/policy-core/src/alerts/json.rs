@@ -1,32 +1,18 @@
 //! An alert in the status: the common alert, and the fields that the engine had before it in the same JSON
 //! object.
 
-use std::ops::Deref;
-
 use coordinatool_base::alert::{AlertId, Severity as Level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertKind, PolicyAlert, SuggestedAction};
 
-/// Dereferences to the released fields.
+/// A condition that needs an administrator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "AlertJson", into = "AlertJson")]
 pub struct StatusAlert {
     /// Its `started_ms` is 0 if the engine is too old to report a start time.
     pub common: PolicyAlert,
-    released: Alert,
-}
-
-/// The fields that every version of the engine reports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Alert {
-    pub kind: AlertKind,
-    pub severity: Severity,
-    /// The rule, MDT or worker. Empty if the alert concerns the whole engine.
-    pub subject: String,
-    /// The condition and its fix.
-    pub message: String,
 }
 
 /// The values of the JSON field `severity` and of the metrics' label.
@@ -67,30 +53,20 @@ impl From<Severity> for Level {
 
 impl From<PolicyAlert> for StatusAlert {
     fn from(common: PolicyAlert) -> Self {
-        let released = Alert {
-            kind: common.kind,
-            severity: common.severity.into(),
-            subject: common.subject.clone(),
-            message: common.text.clone(),
-        };
-        Self { common, released }
+        Self { common }
     }
 }
 
-impl Deref for StatusAlert {
-    type Target = Alert;
-
-    fn deref(&self) -> &Alert {
-        &self.released
-    }
-}
-
-/// A condition that needs an administrator. An older engine sends only `kind`, `severity`, `subject` and
-/// `message`.
+/// An older engine sends only `kind`, `severity`, `subject` and `message`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct AlertJson {
-    #[serde(flatten)]
-    released: Alert,
+    kind: AlertKind,
+    /// The older form of `level`.
+    severity: Severity,
+    /// The rule, MDT or worker. Empty if the alert concerns the whole engine.
+    subject: String,
+    /// The older name of `text`.
+    message: String,
     #[schemars(with = "AlertId")]
     id: Option<AlertId>,
     #[schemars(with = "Level")]
@@ -98,16 +74,19 @@ struct AlertJson {
     /// When the engine first saw the condition, in milliseconds since the Unix epoch.
     #[schemars(with = "i64")]
     started_ms: Option<i64>,
-    /// The same text as `message`.
+    /// The condition and its fix, for people.
     #[schemars(with = "String")]
     text: Option<String>,
     suggested_action: Option<SuggestedAction>,
 }
 
 impl From<StatusAlert> for AlertJson {
-    fn from(StatusAlert { common, released }: StatusAlert) -> Self {
+    fn from(StatusAlert { common }: StatusAlert) -> Self {
         Self {
-            released,
+            kind: common.kind,
+            severity: common.severity.into(),
+            subject: common.subject,
+            message: common.text.clone(),
             id: Some(common.id),
             level: Some(common.severity),
             started_ms: Some(common.started_ms),
@@ -119,16 +98,15 @@ impl From<StatusAlert> for AlertJson {
 
 impl From<AlertJson> for StatusAlert {
     fn from(json: AlertJson) -> Self {
-        let released = json.released;
         let common = PolicyAlert {
-            id: json.id.unwrap_or_else(|| released.kind.id(&released.subject)),
-            kind: released.kind,
-            severity: json.level.unwrap_or(released.severity.into()),
-            subject: released.subject.clone(),
+            id: json.id.unwrap_or_else(|| json.kind.id(&json.subject)),
+            kind: json.kind,
+            severity: json.level.unwrap_or(json.severity.into()),
+            subject: json.subject,
             started_ms: json.started_ms.unwrap_or(0),
-            text: json.text.unwrap_or_else(|| released.message.clone()),
+            text: json.text.unwrap_or(json.message),
             suggested_action: json.suggested_action,
         };
-        Self { common, released }
+        Self { common }
     }
 }

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::action::SuggestedAction;
-pub use self::json::{Alert, Severity, StatusAlert};
+pub use self::json::{Severity, StatusAlert};
 use crate::documents::{Blocked, Mode, RunEnd};
 use crate::probe::{ChangelogFault, MissingRecords};
 use crate::protections::EmptyProtection;
@@ -100,7 +100,7 @@ impl StartTimes {
             self.0.retain(|id, _| status.alerts.iter().any(|alert| alert.common.id == *id));
         }
 
-        for StatusAlert { common: alert, .. } in &mut status.alerts {
+        for StatusAlert { common: alert } in &mut status.alerts {
             alert.started_ms = *self.0.entry(alert.id.clone()).or_insert(alert.started_ms);
         }
     }

@@ -41,8 +41,8 @@ fn assert_alert(status: &Status, expected: &str) {
     assert_eq!(serde_json::from_str::<Status>(&serde_json::to_string(&status).unwrap()).unwrap(), status);
     let Some((kind, text)) = expected.split_once(": ") else { return assert_eq!(status.alerts, []) };
     let [alert] = &status.alerts[..] else { panic!("{expected}: {:?}", status.alerts) };
-    assert_eq!(alert.kind.to_string(), kind);
-    assert!(alert.message.contains(text), "{expected}: {alert:?}");
+    assert_eq!(alert.common.kind.to_string(), kind);
+    assert!(alert.common.text.contains(text), "{expected}: {alert:?}");
     assert!(include_str!("../../../../docs/policy/alerts.md").contains(&format!("| `{kind}` |")));
 }
 

@@ -50,7 +50,7 @@ fn render(status: &Status, columns: usize) -> String {
 /// Returns the lines between the headline and the rules, with the alerts first.
 fn labeled_lines(status: &Status) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
-    for StatusAlert { common: alert, .. } in &status.alerts {
+    for StatusAlert { common: alert } in &status.alerts {
         lines.push((Severity::from(alert.severity).label(), alert.text.clone()));
     }
 

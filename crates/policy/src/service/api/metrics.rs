@@ -40,7 +40,7 @@ fn add_engine(page: &mut Page, status: &Status) {
     let is_active = u8::from(status.index.is_some());
     gauge(page, "lustre_policy_active", "1 if this engine is active and can read its index.", is_active);
     page.family("lustre_policy_alert", Gauge, "1 for each current alert.");
-    for StatusAlert { common: alert, .. } in &status.alerts {
+    for StatusAlert { common: alert } in &status.alerts {
         let severity = match Severity::from(alert.severity) {
             Severity::Warning => "warning",
             Severity::Error => "error",
