@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lustreapi_sys::abi::{HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
+use serde::Serialize;
 
 use crate::condition::{FileView, Truth};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
@@ -29,7 +30,8 @@ pub enum Verdict {
     Eligible,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
 pub enum Reason {
     #[error("it is not a regular file")]
     NotAFile,

@@ -116,8 +116,7 @@ impl<'bed> Engine<'bed> {
 
     /// Replaces the policy file, and waits until the engine has accepted or rejected it.
     pub fn reload(&mut self, policy: &str) {
-        let reloads =
-            |log: String| log.matches("INFO reloaded").count() + log.matches("ERROR cannot reload").count();
+        let reloads = |log: String| log.matches(" reload=\"").count();
         let before = reloads(self.process().log());
         self.write_policy(policy);
         self.process().signal(Signal::HUP);
@@ -174,6 +173,13 @@ impl<'bed> Engine<'bed> {
 
     pub fn has_alert(&self, kind: &str) -> bool {
         self.status()["alerts"].as_array().into_iter().flatten().any(|alert| alert["kind"] == kind)
+    }
+
+    /// `subject` is the rule, MDT or worker. It is empty for an alert about the whole engine.
+    pub fn alert(&self, kind: &str, subject: &str) -> Option<Value> {
+        let status = self.status();
+        let mut alerts = status["alerts"].as_array().into_iter().flatten();
+        alerts.find(|alert| alert["kind"] == kind && alert["subject"] == subject).cloned()
     }
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use harness::{Daemon, FileSet, Request, Settings, Testbed};
 
-use super::{archive, native, run, status, wait_status};
+use super::{archive, has_alert, native, run, wait_alert, wait_unavailable};
 
 #[test]
 fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
@@ -23,11 +23,11 @@ fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
     fs::rename(&one, &away).unwrap();
     fs::create_dir(&one).unwrap();
     let reader = bed.lustre().read(&files.path(0));
-    wait_status(&bed, "is unavailable");
-    wait_status(&bed, "1 RESTORE request for archive 1 waiting");
+    wait_unavailable(&bed, "a", &one);
+    wait_alert(&bed, "no_mover", "RESTORE 1");
     files.part(1..2).archive(&Request::archive(2));
     files.part(1..2).wait_archived();
-    assert!(reader.is_blocked() && !status(&bed).contains("DATA LOST"));
+    assert!(reader.is_blocked() && !has_alert(&bed, "copy_missing"));
     // This fails unless the mount point is still empty.
     fs::rename(&away, &one).unwrap();
     reader.finish().unwrap();
@@ -48,7 +48,7 @@ fn an_empty_root_of_a_used_id_is_adopted_only_on_request_even_after_a_restart() 
     let settings = native(&bed, "b").archives(&[1]).own_archive(&bed);
     let second = settings.start(&bed);
     files.part(1..2).archive(&Request::default());
-    wait_status(&bed, "is unavailable");
+    wait_unavailable(&bed, "b", second.archive());
     assert!(run(&bed, &settings, &["--dry-run"]).is_err());
     assert_eq!(fs::read_dir(second.archive()).unwrap().count(), 0);
     run(&bed, &settings, &["--adopt"]).unwrap();

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use harness::{Ask, Daemon, FileSet, RELEASED, Request, Settings, Testbed, copy_path, flip_bit};
 use lustreapi_sys::abi::HS_LOST;
 
-use super::{archive, native, status, wait_metric, wait_status};
+use super::{archive, has_alert, native, wait_alert, wait_metric};
 
 #[test]
 fn two_movers_archive_restore_and_remove_each_file_once() {
@@ -70,8 +70,9 @@ fn flipped_truncated_and_deleted_copies_raise_the_lost_data_alert() {
     File::options().write(true).open(copy(1)).unwrap().set_len(1).unwrap();
     fs::remove_file(copy(2)).unwrap();
     files.restore(&Request::default());
-    wait_status(&bed, "DATA LOST: the archive has no copy of 3 released files");
-    wait_metric(&bed, r#"checksum_failures_total{mover="a"} 2"#);
+    wait_metric(&bed, "missing_copies 3");
+    wait_alert(&bed, "copy_missing", "");
+    wait_metric(&bed, r#"mover_checksum_failures_total{mover="a"} 2"#);
     assert!(files.states().iter().all(|state| state & RELEASED != 0));
 }
 
@@ -93,8 +94,8 @@ fn a_restore_repairs_a_damaged_copy_from_the_second_destination() {
     flip_bit(&copy);
     assert_eq!(bed.lustre().read(&files.path(0)).finish().unwrap(), fs::read(copy).unwrap());
     files.check_contents();
-    wait_metric(&bed, r#"repaired_copies_total{mover="a"} 1"#);
-    assert!(!status(&bed).contains("DATA LOST"));
+    wait_metric(&bed, r#"mover_repaired_copies_total{mover="a"} 1"#);
+    assert!(!has_alert(&bed, "copy_missing"));
 }
 
 #[test]
@@ -107,7 +108,7 @@ fn a_remove_spares_a_file_that_was_released_after_its_dispatch() {
     daemon.wait_known(0);
     mover.freeze();
     files.remove(&Request::default());
-    wait_metric(&bed, r#"inflight{mover="a",action="REMOVE"} 1"#);
+    wait_metric(&bed, r#"mover_inflight{mover="a",action="REMOVE"} 1"#);
     files.release();
     mover.signal(harness::Signal::CONT);
     assert_eq!(i32::from(files.wait_ended()[1].errno()), libc::EBUSY);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use harness::{Daemon, FileSet, Request, Settings, Testbed, copies, copy_path};
 
-use super::{archive, native, run, wait_status};
+use super::{archive, native, run, wait_alert, wait_unavailable};
 
 /// Only root can use `trusted` xattrs.
 fn is_root() -> bool {
@@ -48,7 +48,7 @@ fn a_restore_uses_the_trash_and_rejects_other_bytes() {
 
     replace_copy(&copy_path(mover.archive(), &fids[1]), "first");
     files.part(1..2).restore(&Request::default());
-    wait_status(&bed, "DATA LOST");
+    wait_alert(&bed, "copy_missing", "");
     assert_ne!(files.states()[1] & harness::RELEASED, 0);
 }
 
@@ -98,7 +98,7 @@ fn a_new_file_system_needs_an_administrator_to_take_over_an_archive_and_keeps_it
 
     fs::remove_file(root.join(".coordinatool/file-system-id")).unwrap();
     let _mover = settings.start(&bed);
-    wait_status(&bed, "belong to no file of this file system");
+    wait_unavailable(&bed, "a", &root);
 
     run(&bed, &settings, &["--adopt"]).unwrap();
     archive(&files);

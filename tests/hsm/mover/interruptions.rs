@@ -5,7 +5,7 @@ use std::fs;
 use harness::ledger::Status;
 use harness::{Daemon, FileSet, Mover, Request, Settings, Signal, Testbed, copies};
 
-use super::{archive, native};
+use super::{archive, has_alert, native, wait_alert};
 
 /// A slow mover needs 17 minutes for this.
 const FILE_BYTES: usize = 1 << 20;
@@ -86,14 +86,10 @@ fn a_frozen_mover_raises_an_alert_and_loses_its_restore() {
     slow.freeze();
     fast.start_again();
     assert!(reader.finish().unwrap() == vec![7; FILE_BYTES]);
-    let has_alert = || {
-        let status = bed.client(&["status"], "").stdout;
-        String::from_utf8_lossy(&status).contains("mover slow is connected but does not respond")
-    };
-    bed.wait("the status has the alert", has_alert);
+    wait_alert(&bed, "mover_unresponsive", "slow");
 
     slow.signal(Signal::CONT);
-    bed.wait("the alert has cleared", || !has_alert());
+    bed.wait("the alert has cleared", || !has_alert(&bed, "mover_unresponsive"));
     files.check_each_done_once("RESTORE");
 }
 
@@ -106,7 +102,7 @@ fn a_mover_without_a_lease_stops_and_reports_nothing_to_the_mdt() {
     files.archive(&Request::default());
     wait_progress(&bed, &files);
     daemon.freeze();
-    bed.wait("the mover gives up", || slow.log().contains("returning the ARCHIVE"));
+    bed.wait("the mover gives up", || slow.log().contains("returned=ARCHIVE"));
     slow.kill();
     daemon.signal(Signal::CONT);
     let _fast = native(&bed, "fast").start(&bed);

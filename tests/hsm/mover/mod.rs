@@ -9,8 +9,10 @@ mod outages;
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
-use harness::{FileSet, MoverSettings, Request, Testbed};
+use harness::ha::http::ask;
+use harness::{FileSet, MoverSettings, Request, Testbed, Value};
 
 fn native(bed: &Testbed, id: &str) -> MoverSettings {
     MoverSettings::new(bed, id, 1).native()
@@ -22,26 +24,40 @@ fn archive(files: &FileSet<'_>) {
     files.wait_archived();
 }
 
-fn status(bed: &Testbed) -> String {
-    // Long alerts are wrapped.
-    String::from_utf8_lossy(&bed.client(&["status"], "").stdout)
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ")
+/// Returns the daemon's alerts.
+fn alerts(bed: &Testbed) -> Vec<Value> {
+    let status = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
+    status["alerts"].as_array().unwrap().clone()
 }
 
-fn wait_status(bed: &Testbed, text: &str) {
-    bed.wait(&format!("the status shows `{text}`"), || status(bed).contains(text));
+fn has_alert(bed: &Testbed, kind: &str) -> bool {
+    alerts(bed).iter().any(|alert| alert["kind"] == kind)
 }
 
-/// Waits for a line of the metrics, given without the prefix `lustre_hsm_mover_`.
+/// `subject` is empty for an alert about the whole daemon.
+fn wait_alert(bed: &Testbed, kind: &str, subject: &str) -> Value {
+    bed.wait_for(&format!("the daemon raises {kind} for `{subject}`"), || {
+        alerts(bed).into_iter().find(|alert| alert["kind"] == kind && alert["subject"] == subject)
+    })
+}
+
+/// Waits until a mover reports a problem of its destination at `root`, and returns the alert's text.
+fn wait_unavailable(bed: &Testbed, mover: &str, root: &Path) -> String {
+    wait_alert(bed, "archive_unavailable", &format!("{mover} {}", root.display()))["text"].to_string()
+}
+
+fn wait_no_critical_alert(bed: &Testbed) {
+    bed.wait("the critical alerts clear", || alerts(bed).iter().all(|alert| alert["level"] != "critical"));
+}
+
+/// Waits for a line of the metrics, given without the prefix `lustre_hsm_`.
 fn wait_metric(bed: &Testbed, line: &str) {
     bed.wait(&format!("the metrics contain {line}"), || {
         let mut stream = UnixStream::connect(bed.api_socket()).unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
         let mut page = String::new();
         stream.read_to_string(&mut page).unwrap();
-        page.contains(&format!("lustre_hsm_mover_{line}\n"))
+        page.contains(&format!("lustre_hsm_{line}\n"))
     });
 }
 

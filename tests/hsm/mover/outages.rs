@@ -1,5 +1,5 @@
-//! Destinations that hang or have temporary errors. Special files stand in for a server that is down: opening a
-//! FIFO blocks, and opening a socket fails with ENXIO.
+//! Destinations that hang or have temporary errors. Special files stand in for a server that is down: opening
+//! a FIFO blocks, and opening a socket fails with ENXIO.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use harness::{Daemon, FileSet, Settings, Testbed, copy_path};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use super::{archive, native, status, wait_status};
+use super::{archive, has_alert, native, wait_no_critical_alert, wait_unavailable};
 
 /// A file that is replaced with a special one.
 struct Fault {
@@ -55,14 +55,15 @@ fn a_restore_that_is_stuck_in_a_hung_destination_uses_the_other_one() {
     let stuck_restore = Fault::inject(layout_path(&hung, &files), FileType::Fifo);
     let stuck_probes = Fault::inject(hung.join(".coordinatool/file-system"), FileType::Fifo);
     let reader = bed.lustre().read(&files.path(0));
-    wait_status(&bed, "hung hangs");
+    let text = wait_unavailable(&bed, "a", &hung);
+    assert!(text.contains("hung hangs"), "{text}");
     reader.finish().unwrap();
     files.check_contents();
 
     stuck_probes.heal();
     stuck_restore.heal();
-    bed.wait("the alert clears", || !status(&bed).contains("CRITICAL"));
-    bed.wait("the abandoned worker ends", || mover.log().contains("returning the RESTORE"));
+    wait_no_critical_alert(&bed);
+    bed.wait("the abandoned worker ends", || mover.log().contains("returned=RESTORE"));
     files.check_each_done_once("RESTORE");
     assert!(bed.lustre().strays().is_empty());
 }
@@ -78,12 +79,13 @@ fn a_reader_waits_during_temporary_errors_and_the_status_shows_them() {
 
     let fault = Fault::inject(layout_path(mover.archive(), &files), FileType::Socket);
     let reader = bed.lustre().read(&files.path(0));
-    wait_status(&bed, "is delayed by repeated errors");
-    assert!(reader.is_blocked() && !status(&bed).contains("DATA LOST"));
+    let text = wait_unavailable(&bed, "a", mover.archive());
+    assert!(text.contains("is delayed by repeated errors"), "{text}");
+    assert!(reader.is_blocked() && !has_alert(&bed, "copy_missing"));
 
     fault.heal();
     reader.finish().unwrap();
     files.check_contents();
     files.check_each_done_once("RESTORE");
-    bed.wait("the alert clears", || !status(&bed).contains("CRITICAL"));
+    wait_no_critical_alert(&bed);
 }

@@ -9,6 +9,33 @@ use harness::{FailoverGroup, FileSet, MoverSettings, Redis, Settings, Testbed, V
 
 use super::{ARCHIVE, RELEASE, start_hsm};
 
+/// Commands for an enabled and paused rule, each with its status code, a part of its message, and the
+/// resulting mode.
+const COMMANDS: [(&str, u16, &str, &str); 10] = [
+    ("rules/release/run", 409, "the rule is paused", "paused"),
+    ("rules/relaese/resume", 404, "did you mean `release`", "paused"),
+    ("rules/release/start", 404, "unknown action", "paused"),
+    ("resume", 200, "except those paused by name: release", "paused"),
+    ("pause", 200, "All rules are paused", "paused"),
+    ("rules/release/resume", 200, "still paused", "paused"),
+    ("rules/release/run", 409, "all rules are paused", "paused"),
+    ("resume", 200, "resumed", "active"),
+    ("rules/release/disable", 200, "dry-run", "dry_run"),
+    ("rules/release/enable", 422, "definition", "dry_run"),
+];
+
+#[test]
+fn the_replies_to_commands_explain_their_effect() {
+    let bed = Testbed::start("policy-api-replies");
+    let engine = Engine::start(&bed, RELEASE);
+    engine.enable("release");
+    engine.act("rules/release/pause");
+    for (path, _, text, _) in COMMANDS {
+        let answer = engine.post(path, &json!({}));
+        assert!(answer.body.contains(text), "{path}: {answer:?}");
+    }
+}
+
 #[test]
 fn commands_are_checked_and_survive_a_restart() {
     let bed = Testbed::start("policy-api");
@@ -19,20 +46,9 @@ fn commands_are_checked_and_survive_a_restart() {
     assert!(!engine.socket().exists());
     engine.spawn();
     engine.wait_scanned();
-    for (path, code, text, mode) in [
-        ("rules/release/run", 409, "the rule is paused", "paused"),
-        ("rules/relaese/resume", 404, "did you mean `release`", "paused"),
-        ("rules/release/start", 404, "unknown action", "paused"),
-        ("resume", 200, "except those paused by name: release", "paused"),
-        ("pause", 200, "All rules are paused", "paused"),
-        ("rules/release/resume", 200, "still paused", "paused"),
-        ("rules/release/run", 409, "all rules are paused", "paused"),
-        ("resume", 200, "resumed", "active"),
-        ("rules/release/disable", 200, "dry-run", "dry_run"),
-        ("rules/release/enable", 422, "definition", "dry_run"),
-    ] {
+    for (path, code, _, mode) in COMMANDS {
         let answer = engine.post(path, &json!({}));
-        assert!(answer.code == code && answer.body.contains(text), "{path}: {answer:?}");
+        assert_eq!(answer.code, code, "{path}: {answer:?}");
         assert_eq!(engine.rule("release")["mode"], mode, "{path}");
     }
     assert_eq!(engine.post("resume", &json!({"rule": "release"})).code, 422);
@@ -71,7 +87,11 @@ fn the_overall_status_and_the_doctor_include_the_engine() {
         let own = findings.filter(|finding| finding["check"].as_str().unwrap().starts_with("policy_"));
         own.map(|finding| finding["status"].clone()).collect()
     };
-    bed.wait("the file is counted", || status(&engine).contains("123 B in 1 file without a current copy"));
+    bed.wait("the file is counted", || {
+        let headline = engine.status()["headline"].take();
+        headline["unarchived"]["bytes"] == 123 && headline["complete"] == true
+    });
+    assert!(status(&engine).contains("123 B in 1 file without a current copy"));
     assert!(engine.ctool(&["status", &socket]).status.success());
     assert_eq!(doctor(&engine), ["ok", "ok"]);
 
@@ -92,14 +112,15 @@ fn a_rejected_reload_keeps_the_rules_and_raises_an_alert() {
     let mut engine = Engine::start(&bed, ARCHIVE);
     for (line, text) in [("exclde: size > 1", "policy.yaml:1:"), ("scan_threads: 3", "needs a restart")] {
         engine.reload(&format!("{line}\n{RELEASE}"));
-        assert!(engine.status()["alerts"].to_string().contains(text));
+        let alert = engine.alert("reload_failed", "").unwrap();
+        assert!(alert["text"].to_string().contains(text), "{alert}");
         assert!(engine.rule("release").is_null());
     }
     assert_eq!(engine.run("archive")["end"], "completed");
-    bed.wait("the alert is logged", || engine.process().log().contains("alert reload_failed raised"));
+    bed.wait("the alert is logged", || engine.process().log().contains("raised=reload_failed"));
     engine.reload(RELEASE);
     assert!(engine.rule("archive").is_null() && !engine.has_alert("reload_failed"));
-    bed.wait("its end is logged", || engine.process().log().contains("alert reload_failed cleared"));
+    bed.wait("its end is logged", || engine.process().log().contains("cleared=reload_failed"));
 }
 
 #[test]

@@ -7,7 +7,10 @@ use harness::ha::http::ask;
 use harness::policy::Engine;
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, TestbedSettings};
 
-use super::{ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked};
+use super::{
+    ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked, wait_blocked_by_error,
+    wait_hsm_alert,
+};
 
 #[test]
 fn slow_archives_leave_request_slots_for_restores() {
@@ -34,7 +37,7 @@ fn a_rule_waits_for_the_daemon_a_mover_and_a_paused_archive() {
     let by_user = FileSet::create(&bed, 0..10);
     let by_rule = FileSet::create(&bed, 10..12);
     let engine = Engine::start(&bed, ARCHIVE);
-    wait_blocked(&bed, &engine, "archive", "cannot connect to the HSM daemon");
+    wait_blocked_by_error(&bed, &engine, "archive");
     let _daemon = Daemon::start(&bed, &Settings::new().line("max_archive 1"));
     wait_blocked(&bed, &engine, "archive", "not_dispatching");
     engine.act("pause");
@@ -43,9 +46,7 @@ fn a_rule_waits_for_the_daemon_a_mover_and_a_paused_archive() {
     let mover = MoverSettings::new(&bed, "mover", 1);
     let mut full = mover.clone().argument("--fail").argument(libc::ENOSPC.to_string()).start(&bed);
     by_user.archive(&Request::archive(1));
-    bed.wait("the archive is paused", || {
-        String::from_utf8_lossy(&bed.client(&["status"], "").stdout).contains("paused")
-    });
+    wait_hsm_alert(&bed, "archive_paused");
     engine.act("resume");
     wait_blocked(&bed, &engine, "archive", "archive_paused");
     assert!(by_rule.entries().is_empty());
@@ -53,6 +54,15 @@ fn a_rule_waits_for_the_daemon_a_mover_and_a_paused_archive() {
     let _mover = mover.start(&bed);
     bed.client(&["hsm", "resume", "1"], "");
     by_rule.wait_archived();
+}
+
+#[test]
+fn a_rule_that_cannot_reach_the_daemon_names_the_cause() {
+    let bed = Testbed::start("policy-no-daemon");
+    FileSet::create(&bed, 0..1);
+    let engine = Engine::start(&bed, ARCHIVE);
+    let error = wait_blocked_by_error(&bed, &engine, "archive");
+    assert!(error.contains("cannot connect to the HSM daemon"), "{error}");
 }
 
 #[test]
@@ -65,9 +75,7 @@ fn files_are_neither_released_nor_submitted_while_the_archive_is_unmounted() {
     fs::rename(mover.archive(), &away).unwrap();
     fs::create_dir(mover.archive()).unwrap();
     old.part(0..1).restore(&Request::default());
-    bed.wait("the mover notices", || {
-        String::from_utf8_lossy(&bed.client(&["status"], "").stdout).contains("unavailable")
-    });
+    wait_hsm_alert(&bed, "archive_unavailable");
     let new = FileSet::create(&bed, 2..3);
     let mut engine = Engine::start(&bed, RELEASE);
     engine.enable("release");

@@ -3,16 +3,21 @@
 use harness::policy::{Engine, register_changelog_users};
 use harness::{FileSet, Postgres, Testbed, json};
 
-use super::{ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked};
+use super::{ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked_by_error};
 
-fn start_standby<'bed>(bed: &'bed Testbed, policy: &str, active: &mut Engine<'_>) -> Engine<'bed> {
+fn start_standby<'bed>(bed: &'bed Testbed, policy: &str) -> Engine<'bed> {
     let mut standby = Engine::new(bed, "standby", policy);
     standby.spawn();
-    let holder = format!("process {}", active.process().id());
-    bed.wait("the standby names the active engine", || {
-        standby.status()["engine"]["standby"].to_string().contains(&holder)
-    });
+    bed.wait("the engine is a standby", || standby.status()["engine"]["standby"].is_string());
     standby
+}
+
+#[test]
+fn a_standby_names_the_active_engine() {
+    let bed = Testbed::start("policy-standby-name");
+    let mut first = Engine::start(&bed, ARCHIVE);
+    let reason = start_standby(&bed, ARCHIVE).status()["engine"]["standby"].to_string();
+    assert!(reason.contains(&format!("process {}", first.process().id())), "{reason}");
 }
 
 #[test]
@@ -22,7 +27,7 @@ fn a_second_engine_acts_only_after_the_first_has_stopped() {
     let mut first = Engine::start(&bed, ARCHIVE);
     first.act("pause");
     let files = FileSet::create(&bed, 0..4);
-    let second = start_standby(&bed, ARCHIVE, &mut first);
+    let second = start_standby(&bed, ARCHIVE);
     assert_eq!(second.post("rules/archive/run", &json!({})).json()["kind"], "standby");
     assert!(second.get("/metrics").body.contains("\nlustre_policy_active 0\n"));
     assert!(files.entries().is_empty() && !second.state_dir().exists());
@@ -33,8 +38,8 @@ fn a_second_engine_acts_only_after_the_first_has_stopped() {
 #[test]
 fn an_engine_that_has_lost_its_lock_becomes_a_standby() {
     let bed = Testbed::start("policy-evicted");
-    let mut first = Engine::start(&bed, ARCHIVE);
-    let second = start_standby(&bed, ARCHIVE, &mut first);
+    let first = Engine::start(&bed, ARCHIVE);
+    let second = start_standby(&bed, ARCHIVE);
     // Like the eviction of a Lustre client, this frees the lock without its holder's knowledge.
     std::fs::remove_file(bed.mount(0).join(".coordinatool-policy/engine.lock")).unwrap();
     second.wait_scanned();
@@ -54,7 +59,7 @@ fn a_standby_on_postgresql_continues_with_the_approvals_and_without_a_scan() {
     first.wait_scanned();
     assert_eq!(first.run("release")["end"], "dry_run");
     first.enable("release");
-    let second = start_standby(&bed, &policy, &mut first);
+    let second = start_standby(&bed, &policy);
     let scan = first.status()["index"]["completed_scan"].take();
     first.process().kill();
     second.wait_scanned();
@@ -71,9 +76,9 @@ fn a_run_does_not_continue_while_the_database_is_down() {
     let files = FileSet::create(&bed, 0..4);
     let engine =
         Engine::start(&bed, &format!("postgres_url_file: {}\n{ARCHIVE}", postgres.url_file().display()));
-    wait_blocked(&bed, &engine, "archive", "cannot connect to the HSM daemon");
+    wait_blocked_by_error(&bed, &engine, "archive");
     postgres.stop();
-    bed.wait("the rule fails", || engine.status()["alerts"].to_string().contains("rule archive failed"));
+    bed.wait("the rule fails", || engine.alert("worker_failed", "rule archive").is_some());
     let (daemon, _mover) = start_hsm(&bed);
     daemon.wait_mover("mover");
     assert_ne!(engine.post("pause", &json!({})).code, 200);

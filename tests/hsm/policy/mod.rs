@@ -10,6 +10,7 @@ mod recovery;
 mod tiers;
 mod watermarks;
 
+use harness::ha::http::ask;
 use harness::policy::Engine;
 use harness::{Daemon, FileSet, Mover, MoverSettings, RELEASED, Request, Settings, Testbed};
 
@@ -39,9 +40,22 @@ fn released(files: &FileSet<'_>) -> Vec<bool> {
     files.states().iter().map(|state| state & RELEASED != 0).collect()
 }
 
-/// Waits until a rule is blocked for a reason that contains `text`.
-fn wait_blocked(bed: &Testbed, engine: &Engine<'_>, rule: &str, text: &str) {
-    bed.wait(&format!("{rule} is blocked: {text}"), || {
-        engine.rule(rule)["blocked"].to_string().contains(text)
+/// Waits until a rule is blocked. `reason` is the value in the status, such as `not_dispatching`.
+fn wait_blocked(bed: &Testbed, engine: &Engine<'_>, rule: &str, reason: &str) {
+    bed.wait(&format!("{rule} is blocked: {reason}"), || engine.rule(rule)["blocked"] == reason);
+}
+
+/// Waits until a rule is blocked by a failed call, and returns the error.
+fn wait_blocked_by_error(bed: &Testbed, engine: &Engine<'_>, rule: &str) -> String {
+    bed.wait_for(&format!("{rule} is blocked by an error"), || {
+        engine.rule(rule)["blocked"]["error"].as_str().map(str::to_owned)
+    })
+}
+
+/// Waits until the HSM daemon has an alert of this kind.
+fn wait_hsm_alert(bed: &Testbed, kind: &str) {
+    bed.wait(&format!("the daemon raises {kind}"), || {
+        let status = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
+        status["alerts"].as_array().unwrap().iter().any(|alert| alert["kind"] == kind)
     });
 }

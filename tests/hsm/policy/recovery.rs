@@ -3,7 +3,7 @@
 use std::fs;
 
 use harness::policy::{Engine, register_changelog_users};
-use harness::{Daemon, FileSet, Gate, MoverSettings, Settings, Testbed, copy_path};
+use harness::{Daemon, FileSet, Gate, MoverSettings, Settings, Testbed, Value, copy_path};
 use rustix::process::Signal;
 
 use super::{ARCHIVE, archived_files, remove_after, start_hsm, wait_blocked};
@@ -103,8 +103,9 @@ fn a_lost_changelog_user_stops_removals_until_a_scan_has_closed_the_gap() {
     let policy = format!("changelog_user: {{0: {user}, 1: cl1}}\n{}", remove_after("1s"));
     engine.reload(&policy);
     bed.wait("the file may have moved to another MDT", || {
-        let explanation = engine.ctool(&["policy", "explain", &fid]).stdout;
-        String::from_utf8_lossy(&explanation).contains("another MDT")
+        let output = engine.ctool(&["policy", "explain", "--json", &fid]).stdout;
+        let explanation: Value = serde_json::from_slice(&output).unwrap_or_default();
+        explanation["rules"][0]["reason"] == "possibly_migrated"
     });
     assert!(copy.exists());
 
@@ -120,8 +121,7 @@ fn an_mdt_without_a_changelog_user_raises_an_alert_until_a_reload_adds_one() {
     let mut engine =
         Engine::new(&bed, "policy", &format!("changelog_user: {{0: cl1}}\n{}", remove_after("1s")));
     engine.spawn();
-    let has_alert =
-        |engine: &Engine<'_>| engine.status()["alerts"].to_string().contains("no entry for MDT 1");
+    let has_alert = |engine: &Engine<'_>| engine.alert("worker_failed", "changelog MDT0001").is_some();
     bed.wait("an alert is raised", || has_alert(&engine));
     wait_blocked(&bed, &engine, "expire", "index_incomplete");
     engine.reload(&remove_after("1s"));
@@ -161,6 +161,7 @@ fn the_index_of_another_file_system_with_the_same_name_is_not_used() {
     let mut second =
         Engine::new(&bed, "policy", &format!("state_dir: {}\n{ARCHIVE}", first.state_dir().display()));
     second.spawn();
-    bed.wait("an alert is raised", || second.status()["alerts"].to_string().contains("the index belongs to"));
+    let alert = bed.wait_for("an alert is raised", || second.alert("worker_failed", "engine"));
+    assert!(alert["text"].to_string().contains("the index belongs to"), "{alert}");
     assert_eq!(second.post("scan", &harness::json!({})).code, 503);
 }

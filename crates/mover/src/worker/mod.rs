@@ -233,7 +233,7 @@ impl<'a> Worker<'a> {
 
         match failure::decide(action, error, self.failure_context()) {
             FailureReport::Return => {
-                tracing::info!("returning the {action} of {fid} to the coordinator");
+                tracing::info!(returned = %action, "returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
             }
             FailureReport::Withhold { status } => {

@@ -94,11 +94,12 @@ pub(super) async fn log_alerts(engine: Arc<Engine>) {
         // An alert that is missing only because the index is unreadable has not ended.
         if status.has_all_alerts() {
             for alert in raised.extract_if(.., |alert| !has_alert(&status, &alert.id)) {
-                tracing::info!("alert {} cleared; it was: {}", alert.kind, one_line(&alert.text));
+                let kind = alert.kind;
+                tracing::info!(cleared = %kind, "alert {kind} cleared; it was: {}", one_line(&alert.text));
             }
         }
 
-        for StatusAlert { common: alert, .. } in status.alerts {
+        for StatusAlert { common: alert } in status.alerts {
             if !raised.iter().any(|earlier| earlier.id == alert.id) {
                 log_raised(&alert);
                 raised.push(alert);
@@ -110,8 +111,8 @@ pub(super) async fn log_alerts(engine: Arc<Engine>) {
 fn log_raised(alert: &PolicyAlert) {
     let line = format!("alert {} raised: {}", alert.kind, one_line(&alert.text));
     match alert.severity {
-        Severity::Critical => tracing::error!("{line}"),
-        Severity::Warning => tracing::warn!("{line}"),
+        Severity::Critical => tracing::error!(raised = %alert.kind, "{line}"),
+        Severity::Warning => tracing::warn!(raised = %alert.kind, "{line}"),
     }
 }
 

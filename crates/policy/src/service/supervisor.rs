@@ -121,8 +121,13 @@ impl Supervisor {
             self.workers.stop_others(&Job::all(&self.engine.config(), &active.term));
         }
         match error {
-            None => tracing::info!("reloaded {}", self.engine.policy_path.display()),
-            Some(error) => tracing::error!("cannot reload the policy; keeping the previous one: {error}"),
+            None => tracing::info!(reload = "complete", "reloaded {}", self.engine.policy_path.display()),
+            Some(error) => {
+                tracing::error!(
+                    reload = "failed",
+                    "cannot reload the policy; keeping the previous one: {error}"
+                );
+            }
         }
     }
 }

@@ -20,7 +20,11 @@ fn missing_copies_and_orphans_are_listed() {
     fs::remove_file(site.path("d/late")).unwrap();
     fs::remove_file(site.copy_path(1, &site.fid("d/dirty"))).unwrap();
     site.write(&[("d/dirty", "modified")]);
-    assert!(site.run("copy audit", 0).contains("4 copies: 0 missing, 0 orphans"));
+    let summary = site.json("copy audit", 0)["summary"].take();
+    assert!(
+        summary["copies"] == 4 && summary["missing"] == 0 && summary["orphans"]["files"] == 0,
+        "{summary}"
+    );
 
     fs::remove_file(site.copy_path(1, &site.fid("d/missing"))).unwrap();
     let good = site.fid("d/good");
@@ -38,5 +42,6 @@ fn missing_copies_and_orphans_are_listed() {
 
     fs::rename(bed.directory().join("destination1"), bed.directory().join("unmounted")).unwrap();
     let report = site.run("copy audit", 1);
-    assert!(report.contains("unavailable") && !report.contains("missing"));
+    assert!(report.contains("unavailable"));
+    assert!(site.json_lines("copy audit", 1).iter().all(|line| line["finding"] != "missing"));
 }

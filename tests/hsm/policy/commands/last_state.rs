@@ -31,7 +31,8 @@ fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
 }
 
 impl Site<'_> {
-    /// The embedded Lustre merges changes that it has not seen yet. Any query of its changelog makes it see them.
+    /// The embedded Lustre merges changes that it has not seen yet. Any query of its changelog makes it see
+    /// them.
     fn log_changes(&self) {
         let lctl = self.bed.mount(0).join(".lustre/bin/lctl");
         let output =
@@ -70,12 +71,12 @@ fn an_engine_that_was_stopped_records_the_true_last_paths() {
     site.rename("vault", "later");
     site.engine.spawn();
 
-    let listed = site.run("undelete --list vault", 0);
-    let names: Vec<_> = listed.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+    let listed = site.json_lines("undelete --list vault", 0);
+    let names: Vec<_> = listed.iter().map(|file| file["path"].as_str().unwrap()).collect();
     assert_eq!(names, ["vault/inner/a", "vault/renamed", "vault/unseen"]);
     site.rename("later", "vault");
-    let report = site.run("undelete --no-wait vault", 1);
-    assert!(report.contains("vault/unseen is open only to its owner"));
+    let unseen = site.undelete_result("--no-wait vault", "vault/unseen");
+    assert!(unseen["shortcomings"].as_array().unwrap().contains(&"private".into()), "{unseen}");
     site.run("undelete --no-wait again", 0);
     for (name, content) in
         [("vault/inner/a", "a"), ("vault/renamed", "b"), ("vault/unseen", "unseen"), ("again", "again")]
@@ -110,8 +111,9 @@ fn a_tree_comes_back_with_its_acls_xattrs_and_hard_links() {
     site.log_changes();
     site.rename("t/saved.new", "t/saved");
     fs::remove_dir_all(site.path("t")).unwrap();
-    let report = site.run("undelete t", 1);
-    assert!(report.contains("Undeleted 5 files") && report.contains("including 1 older version\n"));
+    let summary = site.json("undelete t", 1)["summary"].take();
+    assert!(summary["undeleted"]["files"] == 5 && summary["older_versions"] == 1, "{summary}");
+    assert!(summary["other_attributes"] == 0 && summary["failed"] == 0, "{summary}");
 
     assert_eq!(site.read("t/saved"), "first");
     assert_eq!(site.read("t/twin"), "shared");

@@ -80,9 +80,9 @@ impl<'a> Site<'a> {
     }
 
     fn wait_until_deleted(&self, name: &str) {
-        let ending = format!("/{name}\n");
+        let ending = format!("/{name}\0");
         self.bed.wait("the deletion is recorded", || {
-            let found = self.output(&format!("find --deleted {name}"));
+            let found = self.output(&format!("find -0 --deleted {name}"));
             found.status.success() && String::from_utf8_lossy(&found.stdout).contains(&ending)
         });
     }
@@ -112,11 +112,24 @@ impl<'a> Site<'a> {
         text
     }
 
+    /// Returns the objects that a command prints with `--json`.
+    #[track_caller]
+    fn json_lines(&self, line: &str, code: i32) -> Vec<Value> {
+        let text = self.run(&format!("{line} --json"), code);
+        text.lines().filter(|line| line.starts_with('{')).map(|line| line.parse().unwrap()).collect()
+    }
+
     /// Returns the last object that a command prints with `--json`.
     #[track_caller]
     fn json(&self, line: &str, code: i32) -> Value {
-        let text = self.run(&format!("{line} --json"), code);
-        text.lines().rfind(|line| line.starts_with('{')).unwrap().parse().unwrap()
+        self.json_lines(line, code).pop().unwrap()
+    }
+
+    /// Runs an undelete that is not a full success, and returns its result for the file `path`.
+    #[track_caller]
+    fn undelete_result(&self, arguments: &str, path: &str) -> Value {
+        let results = self.json_lines(&format!("undelete {arguments}"), 1);
+        results.into_iter().find(|result| result["path"] == path).unwrap()
     }
 }
 

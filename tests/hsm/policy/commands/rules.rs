@@ -35,14 +35,14 @@ fn a_rule_is_previewed_explained_enabled_and_run() {
     {
         assert!(explanation.contains(expected), "{expected}");
     }
-    assert!(site.run("policy explain d/x.tmp", 0).contains("`exclude`"));
+    assert_eq!(site.json("policy explain d/x.tmp", 0)["rules"][0]["reason"], "excluded");
     let gone = site.json("policy explain d/gone", 0);
     let grace = gone["rules"][4]["due"].as_i64().unwrap() - gone["deleted"].as_i64().unwrap();
     assert_eq!((grace + 1800) / 3600, 240);
     site.run("policy explain d/typo", 3);
 
     let is_released = || bed.lustre().hsm_states(&[site.path("d/big")])[0].flags & harness::RELEASED != 0;
-    assert!(site.run("policy run big --wait", 0).contains("dry run"));
+    assert_eq!(site.json("policy run big --wait", 0)["run"]["end"], "dry_run");
     site.run("policy pause big", 0);
     site.run("policy enable big", 0);
     assert!(site.run("policy run big --wait", 1).contains("paused"));

@@ -58,8 +58,8 @@ fn the_newest_version_comes_back_and_is_not_overwritten() {
         fids.push(site.fid("a/b/file"));
         fs::remove_dir_all(site.path("a")).unwrap();
     }
-    assert_eq!(site.run("undelete --list a/b/file", 0).lines().count(), 2);
-    assert!(site.run("undelete --no-wait --since 1h a/b/file", 0).contains("2 directories"));
+    assert_eq!(site.json_lines("undelete --list a/b/file", 0).len(), 2);
+    assert_eq!(site.json("undelete --no-wait --since 1h a/b/file", 0)["summary"]["directories"], 2);
     assert!(site.run("undelete --no-wait a/b/file", 1).contains("the name exists"));
     bed.wait("the deletion is too old", || {
         site.output("undelete --no-wait -l --since 1s a").status.code() == Some(3)
@@ -81,7 +81,7 @@ fn a_file_that_had_replaced_a_directory_comes_back() {
     site.write(&[("t/x", "new")]);
     site.archive();
     fs::remove_dir_all(site.path("t")).unwrap();
-    assert!(site.run("undelete t", 1).contains("cannot undelete t/x/old"));
+    assert_eq!(site.undelete_result("t", "t/x/old")["result"], "failed");
     assert_eq!(site.read("t/x"), "new");
 }
 
@@ -96,7 +96,7 @@ fn a_change_just_before_the_deletion_is_reported() {
     bed.wait("the file is dirty", || bed.lustre().hsm_states(&[site.path("file")])[0].flags & HS_DIRTY != 0);
     fs::remove_file(site.path("file")).unwrap();
     site.engine.process().signal(Signal::CONT);
-    assert!(site.run("undelete --json file", 1).contains(r#""result":"older_version"}"#));
+    assert_eq!(site.undelete_result("file", "file")["result"], "older_version");
     assert_eq!(site.read("file"), "old");
 }
 
@@ -197,7 +197,7 @@ fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
     for name in names {
         fs::remove_file(site.path(name)).unwrap();
     }
-    assert!(site.run("undelete outdated", 1).contains("may differ from its last version"));
+    assert_eq!(site.undelete_result("outdated", "outdated")["result"], "older_version");
     site.run("undelete --no-wait damaged", 0);
     site.run("undelete --no-wait intact", 0);
     assert_eq!(site.read("outdated"), "first");
@@ -206,7 +206,7 @@ fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
 
     site.run("undelete --no-wait misrecorded", 0);
     assert_eq!(site.read("misrecorded"), "whole");
-    assert!(site.run("undelete --no-wait rebound", 1).contains("may differ from its last version"));
+    assert_eq!(site.undelete_result("--no-wait rebound", "rebound")["result"], "older_version");
     assert_eq!(site.read("rebound"), "other");
 }
 

@@ -45,6 +45,8 @@ struct Decision<'a> {
     action: &'static str,
     /// `None` if the rule does not apply to the file in its present state.
     due: Option<Timestamp>,
+    /// Why the rule does not apply, if that is certain.
+    reason: Option<Reason>,
     text: String,
     /// Further conditions for the action, such as a watermark.
     notes: Vec<String>,
@@ -182,8 +184,12 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
         Verdict::Ineligible(reason @ Reason::Excluded) => (None, format!("no: {reason}: {}", policy.exclude)),
         Verdict::Ineligible(reason) => (None, format!("no: {reason}")),
     };
+    let reason = match verdict {
+        Verdict::Ineligible(reason) => Some(reason),
+        Verdict::Eligible | Verdict::NotBefore(_) | Verdict::Unknown => None,
+    };
     let notes = due.map(|due| notes(site, rule, subject, due)).transpose()?.unwrap_or_default();
-    Ok(Decision { rule: &rule.name, action: rule.action.name(), due, text, notes })
+    Ok(Decision { rule: &rule.name, action: rule.action.name(), due, reason, text, notes })
 }
 
 /// Lists the reasons for which the action can follow later than `due`.
