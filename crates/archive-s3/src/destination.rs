@@ -281,7 +281,10 @@ impl Destination for S3 {
         self.find(fid, None, Purpose::Inspect)
     }
 
+    /// Returns the copy that `reference` names, whose key is known without a listing. If there is none, this
+    /// lists the copies of the file, and prefers one with the referenced content to the current one.
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        // An object that was prefetched for an earlier request can be outdated.
         self.prefetched.lock().retain(|(key, _)| key.fid != fid);
         if let Some(Version { generation, checksum, size, .. }) = reference
             && let Some(copy) = self.unless_down(|| {

@@ -70,6 +70,8 @@ pub(crate) struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
+    /// Asks the server to start an upload for `key`. The object will get `headers` when the upload is
+    /// completed.
     pub(crate) fn begin(
         client: &'a Client,
         key: Key,

@@ -65,6 +65,8 @@ impl Indexer {
         Ok(())
     }
 
+    /// Takes the next files from the queue, without removing them, and runs the first pass for them. Returns
+    /// `None` if the queue is empty. All deletions that the index has are then final.
     fn start_group(&mut self, ports: Ports<'_>) -> Result<Option<PathSearch>> {
         let batches = ports.index.peek(Queue::PathSearches, GROUP_FILES)?;
         let mut fids: Vec<Fid> =

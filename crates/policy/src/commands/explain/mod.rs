@@ -160,6 +160,7 @@ impl Subject {
     }
 }
 
+/// Returns when a rule will act on a file if nothing but the time changes, or why it will not.
 fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision<'a>> {
     let policy = &site.config.policy;
     let now = site.now;
