@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,7 @@ pub fn put(transaction: &mut Transaction, key: &str, document: &impl Serialize) 
     Ok(())
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct MdtIndex(pub u32);
 
 /// The progress of the reader of one changelog.
@@ -45,17 +46,22 @@ pub struct Cursor {
     /// The last record whose changes are in the index's queue.
     pub position: Option<Position>,
     /// All records from before this time have been read.
-    pub drained: Uptime,
-    /// A value of `drained` after which the reader found the log intact. A purge can look like the end of the
-    /// log.
-    pub confirmed: Uptime,
+    #[serde(rename = "drained")]
+    pub read_to_end_at: Uptime,
+    /// A value of `read_to_end_at` after which the reader found the log intact. A purge can look like the end
+    /// of the log.
+    #[serde(rename = "confirmed")]
+    pub verified_until: Uptime,
     /// A time just after the latest record that has been read.
-    pub read_until: RecordTime,
+    #[serde(rename = "read_until")]
+    pub after_latest_record: RecordTime,
     /// No record from this time up to `position` is missing. `None` if no record has followed the last gap.
-    pub complete_since: Option<RecordTime>,
+    #[serde(rename = "complete_since")]
+    pub gapless_since: Option<RecordTime>,
     /// Counts the events after which records may be missing. The first record is one, because the user may
     /// have been registered only just before it.
-    pub gaps: u64,
+    #[serde(rename = "gaps")]
+    pub gap_count: u64,
     /// The cause of the last gap other than a first record.
     pub last_gap: Option<Gap>,
     /// The MDT does not accept the user, or has recorded nothing since its log was purged.
@@ -64,10 +70,10 @@ pub struct Cursor {
     pub is_engine_clock_ahead: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Gap {
     pub time: Timestamp,
-    /// The value of [`Cursor::gaps`] that includes this gap.
+    /// Numbers the gaps of one changelog, from 1.
     pub number: u64,
     pub cause: String,
 }
@@ -77,8 +83,12 @@ impl Cursor {
         format!("changelog/{}", mdt.0)
     }
 
-    pub fn is_complete_since(&self, time: RecordTime) -> bool {
-        self.complete_since.is_some_and(|since| since <= time)
+    pub fn has_been_read(&self) -> bool {
+        !self.user.is_empty()
+    }
+
+    pub fn has_no_gap_since(&self, time: RecordTime) -> bool {
+        self.gapless_since.is_some_and(|since| since <= time)
     }
 }
 
@@ -92,8 +102,8 @@ impl Cursors {
     }
 
     /// Returns whether a scan started after the last gap of every changelog.
-    pub fn are_covered_by(&self, scan: &Scan) -> bool {
-        self.0.iter().all(|(mdt, cursor)| scan.gaps.get(mdt) == Some(&cursor.gaps))
+    pub fn have_no_gap_since_start_of(&self, scan: &Scan) -> bool {
+        self.0.iter().all(|(mdt, cursor)| scan.gaps.get(mdt) == Some(&cursor.gap_count))
     }
 }
 
@@ -106,9 +116,11 @@ pub struct IndexerState {
     /// When this document was last stored.
     pub updated: Timestamp,
     /// All changelog records from before this time have been applied to the index.
-    pub settled: Uptime,
+    #[serde(rename = "settled")]
+    pub changes_applied_until: Uptime,
     /// All files that were deleted before this time have their final paths.
-    pub located: Uptime,
+    #[serde(rename = "located")]
+    pub paths_final_until: Uptime,
     /// The former names that were lost before this time have been deleted from the index.
     pub names_kept_since: RecordTime,
     /// The next value of `names_kept_since`, and the uptime at which a reader had reached that time.
@@ -128,7 +140,7 @@ impl IndexerState {
 
     /// Returns whether every change since the start of a completed scan is in a changelog or in the index.
     pub fn is_complete(&self, cursors: &Cursors) -> bool {
-        self.completed_scan.as_ref().is_some_and(|scan| cursors.are_covered_by(scan))
+        self.completed_scan.as_ref().is_some_and(|scan| cursors.have_no_gap_since_start_of(scan))
             && !cursors.0.values().any(|cursor| cursor.user_lost)
     }
 
@@ -141,20 +153,21 @@ impl IndexerState {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Scan {
     pub number: ScanNumber,
     pub started: Timestamp,
     pub ended: Option<Timestamp>,
     pub ended_uptime: Uptime,
-    /// [`Cursor::gaps`] at the start.
+    /// For each MDT, the number of gaps that its changelog had had when the scan started.
     pub gaps: BTreeMap<MdtIndex, u64>,
-    /// [`Controls::scan_requests`] at the start.
+    /// The number of the last request for a scan when this scan started.
     pub requests: u64,
     pub entries: u64,
     /// Present once all directories are listed. Rows up to this FID that the scan missed have been checked.
-    pub swept: Option<Fid>,
+    #[serde(rename = "swept")]
+    pub checked_up_to: Option<Fid>,
 }
 
 /// The commands of administrators.
@@ -172,7 +185,7 @@ pub struct Controls {
     pub scan_requests: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     Active,
@@ -196,12 +209,12 @@ impl Controls {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleState {
-    /// The definition for which the deferrals were made.
+    /// Identifies the version of the rule to which this state applies. Pass it to `enable`.
     pub definition: String,
-    /// [`Controls::run_requests`] at the start of the current or last run.
+    /// The number of the last request for a run when the current or last run started.
     pub run_requests: u64,
     pub next_run: Timestamp,
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
@@ -227,7 +240,7 @@ impl RuleState {
 
 /// OSTs whose usage did not change when a run took files from them, for example because a snapshot keeps the
 /// data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnfreedSpace {
     /// One OST, or all whose sum the watermark tests.
     pub osts: BTreeSet<OstIndex>,
@@ -239,7 +252,7 @@ pub struct UnfreedSpace {
 }
 
 /// Why a rule cannot proceed at present.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Blocked {
     #[error("the index may be incomplete until a scan has finished")]
@@ -260,12 +273,13 @@ pub enum Blocked {
     Error(String),
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RunReport {
     pub started: Timestamp,
     pub ended: Option<Timestamp>,
     #[serde(flatten, with = "crate::run_end_fields")]
+    #[schemars(with = "crate::run_end_fields::Fields")]
     pub end: Option<RunEnd>,
     /// The files that the run took from the index, within its caps and watermarks.
     pub selected: Amount,
@@ -277,7 +291,7 @@ pub struct RunReport {
     pub last_error: Option<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum RunEnd {
     #[error("completed")]
@@ -286,8 +300,12 @@ pub enum RunEnd {
     DryRun,
     #[error("below the watermark")]
     BelowWatermark,
+    /// In JSON, this is `completed` with an `end_detail`.
+    #[schemars(skip)]
     #[error("still above the low watermark; the next run continues")]
     AboveWatermark,
+    /// In JSON, this is `out_of_candidates` with an `end_detail`.
+    #[schemars(skip)]
     #[error("stopped because the OSTs free no space")]
     SpaceNotFreed,
     #[error("too few eligible files to reach the low watermark")]

@@ -121,8 +121,13 @@ impl Supervisor {
             self.workers.stop_others(&Job::all(&self.engine.config(), &active.term));
         }
         match error {
-            None => tracing::info!("reloaded {}", self.engine.policy_path.display()),
-            Some(error) => tracing::error!("cannot reload the policy; keeping the previous one: {error}"),
+            None => tracing::info!(reload = "complete", "reloaded {}", self.engine.policy_path.display()),
+            Some(error) => {
+                tracing::error!(
+                    reload = "failed",
+                    "cannot reload the policy; keeping the previous one: {error}"
+                );
+            }
         }
     }
 }
@@ -136,7 +141,7 @@ impl Active {
             return Err(error);
         }
         self.index_failed_since = None;
-        self.term.claim.confirm_claim()?;
+        self.term.claim.confirm_still_active()?;
         self.term.add_mdts(engine.lustre.mdts()?);
         Ok(())
     }
