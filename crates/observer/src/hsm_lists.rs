@@ -117,6 +117,7 @@ fn open_files(
         for name in list.required_files() {
             let path = format!("mdt/{mdt}/{name}");
             let Some(file) = parameters.open(&path) else {
+                // `open` records every error except that the file does not exist.
                 return Err(match parameters.problems().pop() {
                     Some(problem) => ListError::Inaccessible { problem },
                     None => ListError::Missing { path },

@@ -113,7 +113,7 @@ async fn run_reader(
     deadline: Duration,
     lock: OwnedMutexGuard<()>,
 ) {
-    let last = match forward(&mut child, &sender, deadline).await {
+    let final_chunk = match forward(&mut child, &sender, deadline).await {
         Ok(()) => Chunk::End,
         Err(error) => {
             tracing::warn!("cannot serve the HSM list {}: {error}", list.name());
@@ -124,10 +124,11 @@ async fn run_reader(
     };
 
     // If the client does not accept the last chunk, its body fails.
-    let _ = sender.send_timeout(last, deadline).await;
+    let _ = sender.send_timeout(final_chunk, deadline).await;
     drop(sender);
 
-    // A process that is blocked in the kernel outlives the kill.
+    // A process that is blocked in the kernel outlives the kill. Keep the lock until it has exited, so that
+    // further requests for the list cannot pile up such processes.
     let _ = child.wait().await;
     drop(lock);
 }

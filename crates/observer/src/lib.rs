@@ -5,7 +5,7 @@
 //! each [`sources::Source`] it starts a child process ([`reader`]) that reads the source once and exits. The
 //! server returns the latest reading together with its age. If a child hangs, only the metrics of its source
 //! are lost, and no second child is started for that source. Each of the storage [`plugins`] is an additional
-//! source.
+//! source, and so are the faults in the kernel's [`logs`] and the optional [`probe`] of a client.
 //!
 //! The HSM lists of the MDTs are too long to store, so they are read on demand and streamed ([`hsm_stream`]).
 //!
@@ -23,6 +23,7 @@ pub mod metrics;
 pub mod options;
 pub mod parameters;
 pub mod plugins;
+pub mod probe;
 pub mod ranking;
 pub mod reader;
 pub mod server;

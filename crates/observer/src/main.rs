@@ -10,7 +10,7 @@ use coordinatool_base::error::{Context, Result};
 use coordinatool_observer::hsm_stream::HsmStreams;
 use coordinatool_observer::options::{Command, Options};
 use coordinatool_observer::reader::{self, ERROR_PREFIX, Readings};
-use coordinatool_observer::{plugins, server};
+use coordinatool_observer::{plugins, probe, server};
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -26,6 +26,7 @@ fn main() -> ExitCode {
             reader::print_hsm(fsname, *list, &options.root, options.run_dir.as_deref())
         }
         Some(Command::Plugin { name }) => try_plugin(name, &options),
+        Some(Command::RunProbes) => probe::run(&options),
         None => run(&options),
     };
     match result {
@@ -65,7 +66,7 @@ async fn serve(options: &Options, tls: Option<Endpoint>) -> Result {
     let mut stop = signal(SignalKind::terminate())?;
     let readings = Readings::default();
     let hsm = HsmStreams::new(options);
-    let logs = server::LogService::start(options);
+    let logs = server::LogService::start(options, &readings);
 
     let mut addresses = Vec::new();
     for wanted in &options.listen {

@@ -31,8 +31,12 @@ pub struct Options {
     /// Who may read this server's Lustre, LNet and storage messages and the logs of its coordinatool services
     #[arg(long, value_name = "ACCESS", default_value = "certificate")]
     pub logs: LogAccess,
-    /// Kill a reader process or storage plugin that runs for longer than this. An HSM list may take longer,
-    /// but must not stall for this long
+    /// On a Lustre client, test each MDT and OST every 10 s with a small synchronous write below DIR
+    /// (repeatable, once per file system). DIR is an absolute path on Lustre that only root can write to
+    #[arg(long, value_name = "DIR")]
+    pub probe: Vec<PathBuf>,
+    /// Kill a reader process or storage plugin that runs for longer than this, and count such a probe as
+    /// failed. An HSM list may take longer, but must not stall for this long
     #[arg(long, value_name = "SECONDS", default_value_t = 30, global = true)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub deadline: u64,
@@ -88,4 +92,7 @@ pub enum Command {
         /// File name in the plugin directory, or a path that contains a slash
         name: String,
     },
+    /// Run the probes of --probe, and print a report every few seconds
+    #[command(hide = true)]
+    RunProbes,
 }

@@ -37,14 +37,18 @@ impl Parameters {
         for root in &self.roots {
             let path = root.join(directory);
             match fs::read_dir(&path) {
-                // Skip names that are not valid UTF-8: they cannot be target names.
-                Ok(entries) => {
-                    names.extend(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()));
-                }
+                Ok(entries) => names.extend(entries.filter_map(|entry| self.name_of(entry, &path))),
                 Err(error) => self.note_read_error(&path, &error),
             }
         }
         names
+    }
+
+    /// Records an error, because a listing that ends early would make mounted targets look unmounted. Skips
+    /// a name that is not valid UTF-8, which cannot be that of a target.
+    fn name_of(&self, entry: io::Result<fs::DirEntry>, directory: &Path) -> Option<String> {
+        let entry = entry.inspect_err(|error| self.note_read_error(directory, error)).ok()?;
+        entry.file_name().into_string().ok()
     }
 
     /// Opens a parameter for streaming. Returns `None` if it does not exist or cannot be opened.
@@ -101,7 +105,8 @@ impl Parameters {
         }
     }
 
-    fn note_read_error(&self, path: &Path, error: &io::Error) {
+    /// Records an error, unless it only means that the file is absent.
+    pub(crate) fn note_read_error(&self, path: &Path, error: &io::Error) {
         let cause = match Errno::from_io_error(error) {
             // An example is `acct_project` of a ZFS target without project accounting (`osd_it_acct_init`,
             // lustre/osd-zfs/osd_quota.c).

@@ -26,6 +26,7 @@ use crate::hsm_lists::{self, HsmList};
 use crate::options::Options;
 use crate::plugins::{self, PluginError};
 use crate::sources::Source;
+use crate::{logs, probe};
 
 /// The start of the error message with which the program, and so each reader process, exits.
 pub const ERROR_PREFIX: &str = "coordinatool-observer: ";
@@ -38,7 +39,7 @@ const STALE_AFTER_PERIODS: u32 = 3;
 
 /// The reason why a reading has failed completely.
 #[derive(Debug, thiserror::Error)]
-enum ReadError {
+pub(crate) enum ReadError {
     #[error("cannot start a reader process: {0}")]
     Start(#[source] io::Error),
     #[error(transparent)]
@@ -134,13 +135,17 @@ impl SourceState {
     }
 }
 
-/// The producer of a reading: a built-in source or a plugin.
+/// The producer of a reading.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// A built-in source.
     Source(Source),
     /// A storage plugin, by file name.
     Plugin(String),
+    /// The faults in the kernel log.
+    Kernel,
+    /// The probe process of a client.
+    Probe,
 }
 
 impl Origin {
@@ -149,6 +154,8 @@ impl Origin {
         match self {
             Self::Source(source) => source.name().to_owned(),
             Self::Plugin(name) => plugins::source(name),
+            Self::Kernel => "kernel".to_owned(),
+            Self::Probe => probe::SOURCE.to_owned(),
         }
     }
 
@@ -157,6 +164,8 @@ impl Origin {
         match self {
             Self::Source(source) => source.period(),
             Self::Plugin(_) => plugins::PERIOD,
+            Self::Kernel => logs::FAULT_REPORT_PERIOD,
+            Self::Probe => probe::PERIOD,
         }
     }
 }
@@ -170,12 +179,12 @@ impl Readings {
     pub fn all(&self) -> BTreeMap<Source, SourceState> {
         let built_in = self.with_plugins().into_iter().filter_map(|(origin, state)| match origin {
             Origin::Source(source) => Some((source, state)),
-            Origin::Plugin(_) => None,
+            Origin::Plugin(_) | Origin::Kernel | Origin::Probe => None,
         });
         built_in.collect()
     }
 
-    /// Returns the current state of the built-in sources and the plugins.
+    /// Returns the current state of every origin.
     pub fn with_plugins(&self) -> BTreeMap<Origin, SourceState> {
         self.0.lock().clone()
     }
@@ -184,12 +193,32 @@ impl Readings {
         change(self.0.lock().entry(origin.clone()).or_default());
     }
 
+    /// Records that a reading has started.
+    pub(crate) fn begin(&self, origin: &Origin) {
+        self.change(origin, |state| state.reading = Some(Instant::now()));
+    }
+
+    /// Stores a reading that took no time, because its producer keeps running between readings.
+    pub(crate) fn store(&self, origin: &Origin, result: Result<ReaderOutput, ReadError>) {
+        let result = result.map(|(facts, metrics)| CompletedReading {
+            facts: facts.into(),
+            metrics: metrics.into(),
+            since: Instant::now(),
+            uptime: uptime(),
+            took: Duration::ZERO,
+        });
+        self.change(origin, |state| state.complete_reading(origin, result));
+    }
+
     /// Starts the tasks that poll all sources and plugins until the process exits.
     pub fn start_polling(&self, options: &Options) {
         for source in Source::value_variants() {
             self.start_polling_source(Origin::Source(*source), options);
         }
         tokio::spawn(find_plugins(self.clone(), options.clone()));
+        if !options.probe.is_empty() {
+            tokio::spawn(probe::follow_forever(self.clone(), options.clone()));
+        }
     }
 
     /// Starts a polling task for `origin` unless one is already running.
@@ -229,12 +258,14 @@ async fn poll_source(readings: Readings, origin: Origin, options: Options) {
         let result = match &origin {
             Origin::Source(source) => read(*source, &mut baseline, &options, since).await,
             Origin::Plugin(name) if options.plugins.join(name).symlink_metadata().is_err() => break,
-            Origin::Plugin(name) => query(name, &options).await,
+            Origin::Plugin(name) => query_plugin(name, &options).await,
+            // These are not polled. They store their own readings.
+            Origin::Kernel | Origin::Probe => break,
         };
 
         let result = result.map(|(facts, metrics)| CompletedReading {
             facts: facts.into(),
-            metrics,
+            metrics: metrics.into(),
             since,
             uptime,
             took: since.elapsed(),
@@ -252,13 +283,13 @@ pub(crate) fn uptime() -> Duration {
 }
 
 /// The JSON line and the Prometheus text of one reading.
-type ReaderOutput = (Box<RawValue>, Arc<str>);
+pub(crate) type ReaderOutput = (Box<RawValue>, String);
 
-async fn query(plugin: &str, options: &Options) -> Result<ReaderOutput, ReadError> {
+async fn query_plugin(plugin: &str, options: &Options) -> Result<ReaderOutput, ReadError> {
     let result = plugins::query(&options.plugins.join(plugin), Duration::from_secs(options.deadline)).await;
     let reading =
         result.inspect_err(|error| tracing::warn!(plugin, "{}", error.to_string().escape_debug()))?;
-    Ok((serde_json::value::to_raw_value(&reading.facts)?, reading.metrics.text().into()))
+    Ok((serde_json::value::to_raw_value(&reading.facts)?, reading.metrics.text()))
 }
 
 /// Reads a source in a child process. `since` is when the reading began.
@@ -359,7 +390,8 @@ pub fn print_hsm(fsname: &str, list: HsmList, root: &Path, run_dir: Option<&Path
     Ok(hsm_lists::print(root, fsname, list)?)
 }
 
-fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>> {
+/// Ties this process to its parent, and takes the lock of `source` if there is a directory for locks.
+pub(crate) fn become_reader(source: &str, run_dir: Option<&Path>) -> Result<Option<File>> {
     // Do not outlive the parent process.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     run_dir.map(|directory| lock(source, directory)).transpose()

@@ -58,15 +58,18 @@ struct Content {
 #[derive(Debug, Clone)]
 pub struct LogService {
     access: LogAccess,
-    /// `None` if no client can get access. The journal is then not read.
+    /// `None` with `--logs off`.
     logs: Option<Logs>,
 }
 
 impl LogService {
-    pub fn start(options: &Options) -> Self {
-        let highest_role = options.certificate.as_ref().map(|_| Role::Admin);
-        let logs =
-            if may_read_logs(options.logs, highest_role) { Some(Logs::start(&options.root)) } else { None };
+    /// Starts reading the journal even if no client may read its lines, because it also feeds the `kernel`
+    /// source in `readings`.
+    pub fn start(options: &Options, readings: &Readings) -> Self {
+        let logs = if options.logs == LogAccess::Off { None } else { Some(Logs::start(&options.root)) };
+        if let Some(logs) = &logs {
+            tokio::spawn(logs.clone().report_faults_forever(readings.clone()));
+        }
         Self { access: options.logs, logs }
     }
 

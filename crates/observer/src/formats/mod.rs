@@ -10,4 +10,5 @@ pub mod network;
 pub mod quota;
 pub mod recovery;
 pub mod stats;
+pub mod txgs;
 pub mod zpool;

@@ -58,6 +58,33 @@ impl Interface {
     }
 }
 
+/// A route of this host to another LNet network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Route {
+    pub net: String,
+    /// The NID of the router.
+    pub gateway: String,
+    /// `up` or `down`.
+    pub state: String,
+}
+
+/// Parses the output of `lnetctl route show -v` (`lustre_lnet_show_route`,
+/// lnet/utils/lnetconfig/liblnetconfig.c).
+pub fn routes(text: &str) -> Vec<Route> {
+    let mut routes: Vec<Route> = Vec::new();
+    for line in text.lines() {
+        let Some((name, value)) = line.trim_start_matches([' ', '-']).split_once(':') else { continue };
+        let value = value.trim().to_owned();
+        match (name, routes.last_mut()) {
+            ("net", _) if !value.is_empty() => routes.push(Route { net: value, ..Route::default() }),
+            ("gateway", Some(route)) => route.gateway = value,
+            ("state", Some(route)) => route.state = value,
+            _ => {}
+        }
+    }
+    routes
+}
+
 /// Returns the numeric fields in the output of `lnetctl stats show` or `lnetctl global show`, by name.
 pub fn numbers(text: &str) -> BTreeMap<&str, u64> {
     text.lines().filter_map(number).collect()
@@ -86,6 +113,15 @@ mod tests {
         assert_eq!((found[0].error_count, found[1].error_count, found[1].drop_count), (Some(7), None, None));
         assert_eq!((&*found[0].nid, found[0].send_count, found[0].health), ("0@lo", Some(78394), Some(1000)));
         assert_eq!((&*found[1].nid, &*found[1].status, found[1].health), ("192.168.77.1@tcp", "down", None));
+    }
+
+    #[test]
+    fn parses_routes() {
+        let text = "route:\n    - net: o2ib7\n      gateway: 10.1.9.1@o2ib\n      hop: -1\n      \
+            state: down\n-     net: tcp1\n      gateway: fe80::1@tcp\n      state: up\n";
+        let found = routes(text).into_iter().map(|route| [route.net, route.gateway, route.state].join(" "));
+        assert_eq!(found.collect::<Vec<_>>(), ["o2ib7 10.1.9.1@o2ib down", "tcp1 fe80::1@tcp up"]);
+        assert_eq!(routes(""), []);
     }
 
     #[test]

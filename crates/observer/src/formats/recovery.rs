@@ -49,6 +49,17 @@ pub struct Recovery {
     /// Clients that were connected before recovery started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total_clients: Option<u64>,
+    /// The indexes of the MDTs whose update logs this MDT still needs, such as `0002`. They can include its
+    /// own (`lod_show_update_logs_retrievers`, lustre/lod/lod_dev.c).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub awaited_mdts: Vec<String>,
+    /// Seconds for which the MDT has waited for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_waited: Option<u64>,
+}
+
+fn is_mdt_index(word: &str) -> bool {
+    word.len() == 4 && word.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 impl Recovery {
@@ -68,6 +79,11 @@ impl Recovery {
                 "connected_clients" => found.connected_clients = number,
                 "completed_clients" => found.completed_clients = number,
                 "evicted_clients" => found.evicted_clients = number,
+                "time_waited" => found.time_waited = number,
+                "non-ready MDTs" => {
+                    let indexes = value.split(' ').filter(|word| is_mdt_index(word));
+                    found.awaited_mdts = indexes.map(str::to_owned).collect();
+                }
                 _ => {}
             }
             if name.ends_with("_clients") {
@@ -75,6 +91,16 @@ impl Recovery {
             }
         }
         found
+    }
+
+    /// Until the first client has connected, Lustre reports the boot as the start of the wait for other MDTs.
+    /// This removes those times.
+    pub fn without_times_since_boot(self, uptime_seconds: u64) -> Self {
+        const TOLERANCE_SECONDS: u64 = 5;
+        if self.time_waited.is_some_and(|waited| waited.abs_diff(uptime_seconds) <= TOLERANCE_SECONDS) {
+            return Self { started_at: None, time_waited: None, ..self };
+        }
+        self
     }
 
     /// Adds the recovery metrics of `target` to `metrics`.
@@ -110,6 +136,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_wait_for_other_mdts_counts_from_the_first_client() {
+        let text = "status: WAITING\nnon-ready MDTs:  0000 000a\nrecovery_start: 17\ntime_waited: 7200\n";
+        assert_eq!(Recovery::parse(text).awaited_mdts, ["0000", "000a"]);
+        for (uptime, waited) in [(9000, Some(7200)), (7201, None)] {
+            assert_eq!(Recovery::parse(text).without_times_since_boot(uptime).time_waited, waited);
+        }
+        assert!(Recovery::parse("non-ready MDTs: unknown (not enough RAM)").awaited_mdts.is_empty());
+    }
+
+    #[test]
     fn states() {
         let text = "status: RECOVERING\nrecovery_start: 1620920843\ntime_remaining: 119\n\
             connected_clients: 3/7\n\
@@ -123,6 +159,7 @@ mod tests {
             total_clients: Some(7),
             duration: None,
             started_at: Some(1_620_920_843),
+            ..Recovery::default()
         };
         assert_eq!(Recovery::parse(text), expected);
         assert_eq!(expected.code(), 4);

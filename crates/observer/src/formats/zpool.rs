@@ -39,7 +39,7 @@ struct TreeNode {
 
 impl<'a> Parser<'a> {
     /// Applies one line of the output. A `pool:` line starts a pool, and each row of its device tree adds a
-    /// vdev. Ignores lines before the first pool, and lines outside the tree other than `state:` and
+    /// vdev. Ignores lines before the first pool, and lines outside the tree other than `state:`, `status:` and
     /// `errors:`.
     fn parse_line(&mut self, line: &'a str, block_device: impl Fn(&str) -> Option<String>) {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -54,6 +54,10 @@ impl<'a> Parser<'a> {
         match &words[..] {
             // A suspended pool is reported only in this line; the device tree still shows ONLINE.
             ["state:", state] => pool.set_state(health(state), *state),
+            // The text of `ZPOOL_STATUS_IO_FAILURE_MMP` (`status_callback`, cmd/zpool/zpool_main.c).
+            ["status:", .., "multihost", "writes", "failed", "or", "were", "delayed;"] => {
+                pool.describe("suspended_by", Some("multihost"));
+            }
             // Data that ZFS could not repair leaves every state at ONLINE.
             ["errors:", count, "data", "errors,", ..] => {
                 pool.count("data_errors", number(count));
@@ -67,6 +71,8 @@ impl<'a> Parser<'a> {
             }
             [] => self.is_in_tree = false,
             _ if !self.is_in_tree => {}
+
+            // The rows of the tree: a heading such as `logs`, the pool itself, and its vdevs.
             [heading] => self.class = Some(heading),
             [_pool, _state, counters @ ..] if indentation <= root.indentation => {
                 count_errors(pool, counters);
@@ -226,6 +232,14 @@ errors: 2 data errors, use '-v' for a list
         let found = components(&status, |_| None);
         let pool = found.iter().find(|component| component.id == "zfs:ost1").unwrap();
         assert_eq!((pool.state, pool.statistics["data_errors"].as_u64()), (Some(Health::Degraded), Some(2)));
+    }
+
+    #[test]
+    fn a_suspension_by_multihost_is_recognized() {
+        let status = "  pool: p\n state: SUSPENDED\nstatus: The pool is suspended because multihost writes \
+            failed or were delayed;\n\tanother system could import the pool undetected.\n";
+        assert_eq!(components(status, |_| None)[0].attributes["suspended_by"], "multihost");
+        assert!(components(STATUS, |_| None).iter().all(|one| !one.attributes.contains_key("suspended_by")));
     }
 
     #[test]

@@ -10,18 +10,20 @@ pub const MAX_TEXT_BYTES: usize = 1024;
 /// The fields of [`Entry`] that journalctl does not always print.
 pub(super) const FIELDS: &str = "MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,UNIT,_PID,_SYSTEMD_UNIT";
 
-/// The kernel messages to serve, by source and by the start of their text. Other messages, such as those of
-/// the firewall and of auditing, stay on the server. Lustre's prefixes come from `cfs_vprint_to_console`
-/// (tracefile.c).
+/// `LOG_INFO` of syslog(3).
+const DEFAULT_PRIORITY: u8 = 6;
+
+/// The sources of kernel messages, by the start of their text. These messages are served at every priority.
+/// Lustre's prefixes come from `cfs_vprint_to_console` (tracefile.c).
 #[rustfmt::skip]
 const KERNEL_PREFIXES: [(&str, &[&str]); 4] = [
     ("lustre", &["Lustre"]),
     ("lnet", &["LNet", "mlx4_", "mlx5_", "hfi1", "infiniband ", "bnxt_re", "cxi_"]),
     ("storage", &[
         "LDISKFS", "JBD2", "Aborting journal", "Quota error", "ZFS", "SPL", "zio ", "WARNING: Pool",
-        "WARNING: MMP", "sd ", "scsi ", "ses ", "nvme", "ata", "md:", "md/", "device-mapper:",
-        "Buffer I/O error", "blk_update_request:", "print_req_error:", "mpt3sas", "mpi3mr", "megaraid_sas",
-        "smartpqi", "qla2xxx", "lpfc", "rport-",
+        "WARNING: MMP", "VERIFY", "PANIC", "sd ", "scsi ", "ses ", "nvme", "ata", "md:", "md/",
+        "device-mapper:", "Buffer I/O error", "blk_update_request:", "print_req_error:", "mpt3sas", "mpi3mr",
+        "megaraid_sas", "smartpqi", "qla2xxx", "lpfc", "rport-",
     ]),
     ("kernel", &[
         "Linux version ", "Kernel panic", "BUG:", "kernel BUG", "watchdog:", "INFO: task ", "Out of memory",
@@ -58,6 +60,8 @@ pub struct Line {
 pub struct Entry {
     #[serde(rename = "__CURSOR")]
     pub cursor: String,
+    #[serde(rename = "_BOOT_ID")]
+    pub(super) boot_id: Option<String>,
     #[serde(rename = "__REALTIME_TIMESTAMP")]
     time_us: String,
     #[serde(rename = "MESSAGE")]
@@ -96,7 +100,7 @@ impl Entry {
         let (source, severity, text) = match stream {
             Stream::Kernel => {
                 let text = self.whole_kernel_message(message);
-                (kernel_source(&text)?, self.severity(), text)
+                (kernel_source(&text, self.severity())?, self.severity(), text)
             }
             Stream::Daemons => {
                 let (severity, text) = split_level(message).unwrap_or((self.severity(), message));
@@ -106,11 +110,15 @@ impl Entry {
         Some(Line { time_us, source: source.to_owned(), severity, text: cut(text) })
     }
 
-    /// The priorities are those of syslog(3).
+    /// Returns the priority of syslog(3), from 0 (`emerg`) to 7 (`debug`).
+    pub(super) fn priority(&self) -> u8 {
+        self.priority.as_ref().and_then(|priority| priority.parse().ok()).unwrap_or(DEFAULT_PRIORITY)
+    }
+
     fn severity(&self) -> Severity {
-        match self.priority.as_deref() {
-            Some("0" | "1" | "2" | "3") => Severity::Error,
-            Some("4") => Severity::Warning,
+        match self.priority() {
+            0..=3 => Severity::Error,
+            4 => Severity::Warning,
             _ => Severity::Info,
         }
     }
@@ -130,14 +138,22 @@ impl Entry {
     }
 }
 
-fn kernel_source(text: &str) -> Option<&'static str> {
+/// Returns `None` for a message that stays on the server: an informational one of no known source, or a
+/// record of the firewall or of auditing.
+fn kernel_source(text: &str, severity: Severity) -> Option<&'static str> {
     let known = KERNEL_PREFIXES.iter().find(|(_, all)| all.iter().any(|prefix| text.starts_with(prefix)));
     match known {
         Some((source, _)) => Some(source),
         // Recent kernels start block layer errors with their kind: `critical medium error, dev sdb`.
         None if text.contains(" error, dev ") => Some("storage"),
-        None => None,
+        None if severity == Severity::Info || is_security_record(text) => None,
+        None => Some("kernel"),
     }
+}
+
+/// The firewall logs packets as warnings by default, after a prefix that the administrator chooses.
+fn is_security_record(text: &str) -> bool {
+    text.starts_with("audit") || (text.contains("IN=") && text.contains(" OUT="))
 }
 
 /// The daemons log to standard error, where every line has the same priority. The level is the first word.
@@ -183,6 +199,20 @@ mod tests {
         ] {
             let source = line(Stream::Kernel, json!({"MESSAGE": text})).map(|line| line.source);
             assert_eq!(source.as_deref(), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn other_kernel_messages_are_served_by_their_priority() {
+        for (priority, text, is_served) in [
+            ("4", "NETDEV WATCHDOG: eth2 (ice): transmit queue 3 timed out", true),
+            ("0", "a message of a future kernel", true),
+            ("5", "a message of a future kernel", false),
+            ("4", "FINAL_REJECT: IN=eth0 OUT= SRC=10.0.0.1", false),
+            ("3", "audit: backlog limit exceeded", false),
+        ] {
+            let found = line(Stream::Kernel, json!({"MESSAGE": text, "PRIORITY": priority}));
+            assert_eq!(found.is_some(), is_served, "{priority} {text}");
         }
     }
 

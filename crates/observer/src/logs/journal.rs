@@ -9,6 +9,7 @@ use coordinatool_system::program::{self, Keep, Output, RunError, Running, Sink};
 
 use super::Logs;
 use super::entry::{Entry, FIELDS, Stream};
+use super::faults::Fault;
 
 /// The number of earlier entries that are read at startup.
 const BACKLOG_ENTRIES: usize = 5000;
@@ -54,7 +55,7 @@ pub(crate) async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
         Stream::Kernel => "the kernel log",
         Stream::Daemons => "the daemons' logs",
     };
-    let mut reader = Reader { stream, root, logs, cursor: None, partial: Vec::new() };
+    let mut reader = Reader { stream, root, logs, cursor: None, boot_id: None, partial: Vec::new() };
     loop {
         let cause = reader.follow().await.err().unwrap_or(JournalctlError::Exited);
         reader.logs.set_problem(stream, Some(format!("cannot read {subject}: journalctl: {cause}")));
@@ -68,6 +69,8 @@ struct Reader {
     logs: Logs,
     /// The journal's cursor of the last entry.
     cursor: Option<String>,
+    /// The boot during which the last entry was logged.
+    boot_id: Option<String>,
     /// The start of an entry whose end has not arrived yet.
     partial: Vec<u8>,
 }
@@ -108,9 +111,22 @@ impl Reader {
     }
 
     fn accept(&mut self, entry: Entry) {
+        // The backlog can begin before a reboot, which has ended the faults of that time.
+        if self.stream == Stream::Kernel && entry.boot_id != self.boot_id {
+            self.boot_id.clone_from(&entry.boot_id);
+            self.logs.forget_faults();
+        }
+
         if let Some(line) = entry.line(self.stream) {
+            // Faults are recognized before the rate limit can drop their lines.
+            if self.stream == Stream::Kernel
+                && let Some(fault) = Fault::of(&line.text, entry.priority())
+            {
+                self.logs.add_fault(fault, line.time_us);
+            }
             self.logs.add(self.stream, line);
         }
+
         if self.cursor.replace(entry.cursor).is_none() {
             self.logs.set_problem(self.stream, None);
         }

@@ -5,6 +5,7 @@
 
 mod buffer;
 pub mod entry;
+mod faults;
 mod journal;
 mod limiter;
 
@@ -13,15 +14,21 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
+use serde_json::json;
+use serde_json::value::to_raw_value;
 use tokio::sync::watch;
 
 use self::buffer::Buffer;
 pub use self::buffer::Cursor;
 use self::entry::{Line, Stream};
+use self::faults::{Fault, Faults};
+use crate::reader::{Origin, ReadError, Readings};
 
 pub const PATH: &str = "/api/v1/logs";
 /// How long a request with a cursor waits for new lines. The web UI gives up after 8 s.
 const MAX_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const FAULT_REPORT_PERIOD: Duration = Duration::from_secs(2);
+const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// A handle to the collected lines.
 #[derive(Debug, Clone)]
@@ -30,6 +37,7 @@ pub struct Logs(watch::Sender<Collected>);
 #[derive(Debug)]
 struct Collected {
     buffer: Buffer,
+    faults: Faults,
     problems: BTreeMap<Stream, String>,
 }
 
@@ -45,7 +53,8 @@ struct Response<'a> {
 impl Logs {
     /// Starts following the journal under the directory `root`.
     pub fn start(root: &Path) -> Self {
-        let collected = Collected { buffer: Buffer::new(now_us()), problems: BTreeMap::new() };
+        let collected =
+            Collected { buffer: Buffer::new(now_us()), faults: Faults::default(), problems: BTreeMap::new() };
         let logs = Self(watch::Sender::new(collected));
         for stream in [Stream::Kernel, Stream::Daemons] {
             tokio::spawn(journal::follow_forever(stream, root.to_owned(), logs.clone()));
@@ -71,6 +80,40 @@ impl Logs {
             problems: collected.problems.values().collect(),
         };
         serde_json::to_string(&response).unwrap_or_default()
+    }
+
+    /// Keeps the `kernel` source current.
+    pub(crate) async fn report_faults_forever(self, readings: Readings) {
+        loop {
+            let facts = to_raw_value(&self.fault_report()).map_err(ReadError::from);
+            readings.store(&Origin::Kernel, facts.map(|facts| (facts, String::new())));
+            tokio::time::sleep(FAULT_REPORT_PERIOD).await;
+        }
+    }
+
+    /// A host without a journal is not a failure of the source, so the reason is not among its `problems`.
+    fn fault_report(&self) -> serde_json::Value {
+        let collected = self.0.borrow();
+        json!({
+            "faults": collected.faults.current(now_us() / MICROS_PER_SECOND),
+            "unavailable": collected.problems.get(&Stream::Kernel),
+        })
+    }
+
+    fn add_fault(&self, fault: Fault, time_us: u64) {
+        self.change_faults(|faults| faults.add(fault, time_us / MICROS_PER_SECOND));
+    }
+
+    fn forget_faults(&self) {
+        self.change_faults(|faults| *faults = Faults::default());
+    }
+
+    /// Does not wake the clients that wait for lines.
+    fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
+        self.0.send_if_modified(|collected| {
+            change(&mut collected.faults);
+            false
+        });
     }
 
     fn add(&self, stream: Stream, line: Line) {

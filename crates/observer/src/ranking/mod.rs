@@ -20,7 +20,7 @@ use counts::{Counts, Rates};
 use serde_json::{Value, json};
 use top::Sums;
 
-use crate::formats::job_id::UserField;
+use crate::formats::job_id::{HostField, UserField};
 use crate::formats::job_stats::Entry;
 use crate::sources::MAX_BUSIEST_PER_TARGET;
 
@@ -32,6 +32,7 @@ const MAX_BASELINE_BYTES: usize = 48 << 20;
 const MAX_ENTRIES_PER_TARGET: usize = 400_000;
 const MAX_ACTIVE_IDS: usize = 200_000;
 const MAX_ACTIVE_USERS: usize = 50_000;
+const MAX_ACTIVE_WHOLE_JOBS: usize = 10_000;
 const MAX_CANDIDATES: usize = 2000;
 
 /// An entry can be read this long after the reading of its target has started.
@@ -44,6 +45,7 @@ pub struct Ranker {
     next: Baseline,
     free_baseline_bytes: usize,
     user_field: Option<UserField>,
+    host_field: Option<HostField>,
     /// The sums over the targets of the current file system. `None` until one of them has rates.
     file_system: Option<FileSystemSums>,
 }
@@ -59,6 +61,8 @@ struct FileSystemSums {
 struct TargetSums {
     total: Rates,
     users: Sums<MAX_ACTIVE_USERS>,
+    /// By job id without the host name. Empty unless the ids contain one.
+    whole_jobs: Sums<MAX_ACTIVE_WHOLE_JOBS>,
 }
 
 impl TargetSums {
@@ -66,12 +70,19 @@ impl TargetSums {
     fn to_json(&self, busiest: &[(Entry, Rates)], seconds: f32) -> Value {
         let active = busiest.iter().filter(|(_, rates)| rates.operations() > 0.0).take(MAX_RATES_PER_TARGET);
         let users = self.users.top(MAX_RATES_PER_TARGET);
-        json!({
+        let mut rates = json!({
             "seconds": seconds,
             "total": self.total.summary(),
             "top": active.map(|(entry, rates)| row(&entry.id, rates)).collect::<Value>(),
             "users": users.map(|(id, rates)| row(id, rates)).collect::<Value>(),
-        })
+        });
+
+        let whole_jobs: Vec<_> =
+            self.whole_jobs.top(MAX_RATES_PER_TARGET).map(|(id, rates)| row(id, rates)).collect();
+        if !whole_jobs.is_empty() {
+            rates["whole_jobs"] = whole_jobs.into();
+        }
+        rates
     }
 }
 
@@ -93,8 +104,14 @@ impl Ranker {
             next: Baseline::default(),
             free_baseline_bytes: MAX_BASELINE_BYTES,
             user_field,
+            host_field: None,
             file_system: None,
         }
+    }
+
+    /// Also adds up each job over its nodes, if the ids contain a host name.
+    pub fn with_host_field(self, host_field: Option<HostField>) -> Self {
+        Self { host_field, ..self }
     }
 
     /// Ranks the entries of a target. `now` is the time on the monotonic clock.
@@ -157,6 +174,9 @@ impl Ranker {
         let file_system = self.file_system.get_or_insert_default();
         target.total.add(rates);
         file_system.ids.add(id, rates);
+        if let Some(field) = self.host_field {
+            target.whole_jobs.add(&field.without_host(id), rates);
+        }
         if let Some(user) = self.user_field.and_then(|field| field.user(id)) {
             target.users.add(user, rates);
             file_system.users.add(user, rates);

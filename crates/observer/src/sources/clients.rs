@@ -44,13 +44,15 @@ fn read_target(
     let exports = format!("{directory}/exports");
     let nids = parameters.names(&exports);
 
+    // Every client connects to each MDT, but drops its connection to an OST that it does not use.
     let mut connected = None;
     if *component == "mdt" {
-        let count = nids.iter().map(|nid| clients(parameters, &format!("{exports}/{nid}"))).sum();
+        let count = nids.iter().map(|nid| count_mounts(parameters, &format!("{exports}/{nid}"))).sum();
         metrics.add(&CONNECTED, &[("component", component), ("target", name)], count);
         connected = Some(count);
     }
 
+    // The ranker accepts entries that can fail, as those of `job_stats` do. These cannot.
     let entries =
         nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(parameters, &exports, nid)?)));
     let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
@@ -62,7 +64,7 @@ fn read_target(
     for client in &ranked.busiest {
         let text = read_stats(parameters, &exports, &client.id).unwrap_or_default();
         for operation in stats::operations(&text) {
-            add(operation, component, &client.id, name, metrics);
+            add_metrics(operation, component, &client.id, name, metrics);
         }
     }
 
@@ -76,12 +78,12 @@ fn read_stats(parameters: &Parameters, exports: &str, nid: &str) -> Option<Strin
 
 /// Counts the client mounts of one NID. UUIDs that end in `_UUID` belong to other servers and are not
 /// counted.
-fn clients(parameters: &Parameters, export: &str) -> u64 {
+fn count_mounts(parameters: &Parameters, export: &str) -> u64 {
     let text = parameters.text(&format!("{export}/uuid")).unwrap_or_default();
     text.lines().filter(|uuid| !uuid.is_empty() && !uuid.ends_with("_UUID")).count() as u64
 }
 
-fn add(operation: Operation<'_>, component: &str, nid: &str, target: &str, metrics: &mut Metrics) {
+fn add_metrics(operation: Operation<'_>, component: &str, nid: &str, target: &str, metrics: &mut Metrics) {
     let labels = [
         ("component", component),
         ("name", operation.name),

@@ -69,7 +69,13 @@ fn parse(text: &str) -> Result<Value, roxmltree::Error> {
     let document = Document::parse(text)?;
     let hosts: Vec<Host> = elements(&document, "nodes", "node").map(host).collect();
     let resources: Vec<Resource> = elements(&document, "resources", "resource").map(resource).collect();
-    Ok(json!({ "hosts": hosts, "resources": resources }))
+    let mut options = elements(&document, "summary", "cluster_options");
+    Ok(json!({
+        "hosts": hosts,
+        "resources": resources,
+        "maintenance": options.any(|options| flag(options, "maintenance-mode")),
+        "failed_actions": elements(&document, "failures", "failure").count(),
+    }))
 }
 
 /// Returns the elements called `name` at any depth inside the elements called `section`.
@@ -116,6 +122,14 @@ fn resource(node: Node<'_, '_>) -> Resource {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parses_planned_work_and_failed_actions() {
+        let text = r#"<crm_mon><summary><cluster_options maintenance-mode="true"/></summary>
+            <failures><failure op_key="a_start_0"/></failures></crm_mon>"#;
+        let found = parse(text).unwrap();
+        assert_eq!(json!([found["maintenance"], found["failed_actions"]]), json!([true, 1]));
+    }
 
     #[test]
     fn parses_cluster_status() {

@@ -1,6 +1,6 @@
 //! The `host` source: the server's Lustre version, health, memory use and RPC service statistics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -79,13 +79,15 @@ static LOCK_SERVICES: [(&str, Family, Family); 2] = [
 /// Adds the host metrics and returns the JSON of this source.
 pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     add_memory_metrics(parameters, metrics);
-    add_service_metrics(parameters, metrics);
+    let queue_waits = read_services(parameters, metrics);
+    add_lock_service_metrics(parameters, metrics);
     let health = health(parameters, metrics);
     let version = parameters.text("version").map(|text| version(&text).to_owned());
 
     json!({
         "version": version,
         "health": health,
+        "queue_waits": queue_waits,
         "load": proc_file(root, "loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
         "cpu_ticks": cpu_ticks(&proc_file(root, "stat")),
         "memory_used": memory_used(&proc_file(root, "meminfo")),
@@ -101,15 +103,28 @@ fn add_memory_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     }
 }
 
-fn add_service_metrics(parameters: &Parameters, metrics: &mut Metrics) {
+/// Adds the metrics of the RPC services. Returns each service's requests, and the microseconds for which they
+/// have waited for a thread (`ptlrpc_server_handle_request`, lustre/ptlrpc/service.c).
+fn read_services(parameters: &Parameters, metrics: &mut Metrics) -> BTreeMap<&'static str, [u64; 2]> {
+    let mut queue_waits = BTreeMap::new();
     for (path, family) in &SERVICES {
         let text = parameters.text(path).unwrap_or_default();
         for operation in stats::operations(&text) {
             let labels = [("operation", operation.name), ("units", operation.unit)];
             metrics.add(family, &labels, operation.samples);
+
+            if operation.name == "req_waittime"
+                && let Some(microseconds) = operation.sum
+                && let Some(service) = path.rsplit('/').nth(1)
+            {
+                queue_waits.insert(service, [operation.samples, microseconds]);
+            }
         }
     }
+    queue_waits
+}
 
+fn add_lock_service_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     for (path, family, start) in &LOCK_SERVICES {
         let text = parameters.text(path).unwrap_or_default();
         if let Some(time) = stats::start_time(&text) {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::operations::Transfers;
 use super::ranked;
-use crate::formats::job_id::{DEFAULT_FORMAT, UserField};
+use crate::formats::job_id::DEFAULT_FORMAT;
 use crate::formats::job_stats::{self, Entry};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -31,7 +31,7 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 
 /// Adds the job metrics and returns the JSON of this source.
 pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &mut Metrics) -> Value {
-    ranked::read(parameters, baseline, user_field(parameters), |target, ranker, now| {
+    ranked::read(parameters, baseline, Some(&job_id_format(parameters)), |target, ranker, now| {
         let name = &target.name;
         let file = parameters.open(&format!("{}/job_stats", target.directory))?;
         let entries = job_stats::entries(BufReader::with_capacity(READ_BUFFER_BYTES, file));
@@ -53,10 +53,10 @@ pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &m
 }
 
 /// The clients build the job ids, but `lctl set_param -P` sets their format on the servers too.
-fn user_field(parameters: &Parameters) -> Option<UserField> {
+fn job_id_format(parameters: &Parameters) -> String {
     let is_fixed = parameters.text("jobid_var").is_some_and(|text| text.trim() == "procname_uid");
     let format = parameters.text("jobid_name").filter(|format| !is_fixed && format.contains('%'));
-    UserField::of(format.as_deref().map_or(DEFAULT_FORMAT, str::trim))
+    format.as_deref().map_or(DEFAULT_FORMAT, str::trim).to_owned()
 }
 
 fn add(job: &Entry, component: &str, target: &str, metrics: &mut Metrics) {

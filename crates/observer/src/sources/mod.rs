@@ -3,7 +3,8 @@
 mod allocation;
 mod clients;
 mod cluster;
-mod command;
+pub(crate) mod command;
+pub(crate) mod connections;
 mod disks;
 mod host;
 mod jobs;
@@ -11,7 +12,7 @@ mod network;
 mod operations;
 mod quotas;
 mod ranked;
-mod storage;
+pub(crate) mod storage;
 mod targets;
 mod usage;
 

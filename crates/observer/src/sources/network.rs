@@ -1,11 +1,13 @@
-//! The `network` source: LNet interfaces and statistics, from `lnetctl`.
+//! The `network` source: LNet interfaces, routes and statistics from `lnetctl`, and lost connections to
+//! targets.
 
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::command::{is_installed, output_of};
-use crate::formats::network::{Interface, interfaces, numbers};
+use super::connections;
+use crate::formats::network::{Interface, Route, interfaces, numbers, routes};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
@@ -24,12 +26,13 @@ static BYTES: [(&str, Family); 3] = [
     ("drop_length", Family::counter("lustre_drop_bytes_total", "Bytes dropped by LNet")),
 ];
 
-/// Adds the LNet metrics and returns the interfaces. On a host that has neither `lnetctl` nor the LNet
-/// module, the list is empty and no error is recorded.
+/// Adds the LNet metrics and returns the JSON of this source. On a host that has neither `lnetctl` nor the
+/// LNet module, there are no interfaces and no error is recorded.
 pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
+    let disconnected = connections::unusable(parameters);
     let has_lnet = is_installed("lnetctl") || root.join("sys/module/lnet").exists();
     let networks = if has_lnet { lnetctl(parameters, &["net", "show", "-v", "4"]) } else { None };
-    let Some(networks) = networks else { return json!({ "interfaces": [] }) };
+    let Some(networks) = networks else { return json!({ "interfaces": [], "disconnected": disconnected }) };
 
     let interfaces = interfaces(&networks);
     if interfaces.is_empty() {
@@ -41,7 +44,17 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     }
 
     add_global_metrics(parameters, metrics);
-    json!({ "interfaces": interfaces })
+    json!({ "interfaces": interfaces, "routes": read_routes(parameters), "disconnected": disconnected })
+}
+
+fn read_routes(parameters: &Parameters) -> Vec<Route> {
+    match output_of("lnetctl", &["route", "show", "-v"]) {
+        Ok(text) => return routes(&text),
+        // With netlink, an empty list can be an error (`lnet_route_show_dump`, lnet/lnet/api-ni.c).
+        Err(error) if error.message.contains("No routes found") => {}
+        Err(error) => parameters.note_problem(error.to_string()),
+    }
+    Vec::new()
 }
 
 /// Returns the output of `lnetctl`, or records its failure as a problem.

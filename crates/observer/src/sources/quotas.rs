@@ -20,6 +20,9 @@ struct Table {
     targets: Vec<String>,
     /// KiB and files, by id.
     usage: BTreeMap<u64, [u64; 2]>,
+    /// Whether the OSTs enforce the space limits, and the MDTs the file limits. `None` if none reports it.
+    is_space_enforced: Option<bool>,
+    are_files_enforced: Option<bool>,
     space_limits: Option<Limits>,
     file_limits: Option<Limits>,
 }
@@ -51,6 +54,19 @@ impl Quotas {
         }
     }
 
+    /// Adds a target's `quota_slave/info`, which lists the enforced types by their first letters, as in
+    /// `quota enabled:  ugp` (`qsd_state_seq_show`, lustre/quota/qsd_lib.c).
+    pub(crate) fn add_enforcement(&mut self, target: &str, kind: &'static str, info: &str) {
+        let Some(letters) = info.lines().find_map(|line| line.strip_prefix("quota enabled:")) else { return };
+        let Some(table) = self.table(target, kind) else { return };
+        let is_enforced = match super::component(target) {
+            Some("ost") => &mut table.is_space_enforced,
+            Some("mdt") => &mut table.are_files_enforced,
+            _ => return,
+        };
+        *is_enforced.get_or_insert(false) |= letters.chars().any(|letter| kind.starts_with(letter));
+    }
+
     /// Adds a `glb-*` file from a `directory` of the quota master. The limits of OST pools are ignored.
     pub(crate) fn add_limits(&mut self, master: &str, directory: &str, kind: &'static str, text: &str) {
         let Some(table) = self.table(master, kind) else { return };
@@ -78,10 +94,30 @@ impl Quotas {
                 "targets": table.targets,
                 "usage": usage,
                 "truncated": truncated,
+                "is_space_enforced": table.is_space_enforced,
+                "are_files_enforced": table.are_files_enforced,
                 "space_limits": table.space_limits,
                 "file_limits": table.file_limits,
             })
         });
         Value::from_iter([("quotas", tables.collect::<Value>())])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn enforcement_is_read_for_each_type() {
+        for (letters, kind, expected) in
+            [("ug", "group", true), ("ug", "project", false), ("none", "user", false)]
+        {
+            let mut quotas = Quotas::default();
+            quotas.add_enforcement("a-OST0000", kind, &format!("type:  dt\nquota enabled:  {letters}\n"));
+            let table = &quotas.into_json()["quotas"][0];
+            assert_eq!(table["is_space_enforced"], expected, "{letters} {kind}");
+            assert_eq!(table["are_files_enforced"], Value::Null);
+        }
     }
 }

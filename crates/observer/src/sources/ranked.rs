@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::formats::job_id::UserField;
+use crate::formats::job_id::{HostField, UserField};
 use crate::parameters::Parameters;
 use crate::ranking::{Baseline, Ranker};
 use crate::reader::uptime;
@@ -23,7 +23,7 @@ pub(crate) struct Target {
 pub(crate) fn read(
     parameters: &Parameters,
     baseline: &mut Baseline,
-    user_field: Option<UserField>,
+    job_id_format: Option<&str>,
     mut read_target: impl FnMut(&Target, &mut Ranker, Duration) -> Option<Value>,
 ) -> Value {
     let mut by_file_system = BTreeMap::<String, Vec<Target>>::new();
@@ -34,7 +34,9 @@ pub(crate) fn read(
             targets.push(Target { directory: format!("{kind}/{name}"), name, component });
         }
     }
-    let mut ranker = Ranker::new(std::mem::take(baseline), user_field);
+
+    let mut ranker = Ranker::new(std::mem::take(baseline), job_id_format.and_then(UserField::of))
+        .with_host_field(job_id_format.and_then(HostField::of));
     let mut targets = Vec::new();
     let mut file_systems = Map::new();
     for (name, members) in by_file_system {

@@ -14,6 +14,7 @@ use crate::formats::recovery::Recovery;
 use crate::formats::stats;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
+use crate::reader::uptime;
 
 /// A list of numeric parameters, each with the metric that exports it.
 type Numbers<const N: usize> = [(&'static str, Family); N];
@@ -143,7 +144,13 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
 
     let pools = allocation::pools(parameters);
-    json!({ "targets": targets, "mgs_of": file_systems, "restrictions": restrictions, "pools": pools })
+    json!({
+        "targets": targets,
+        "has_mgs": parameters.names("mgs").contains("MGS"),
+        "mgs_of": file_systems,
+        "restrictions": restrictions,
+        "pools": pools,
+    })
 }
 
 /// Each mounted target has a directory below `osd-ldiskfs` or `osd-zfs`.
@@ -154,7 +161,7 @@ fn mounted_targets(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
         let Some(backend) = directory.strip_prefix("osd-") else { continue };
         for name in parameters.names(&directory) {
             if let Some(component) = component(&name) {
-                targets.push(target(parameters, name, component, backend, &mounts, metrics));
+                targets.push(read_target(parameters, name, component, backend, &mounts, metrics));
             }
         }
     }
@@ -170,7 +177,7 @@ fn add_lock_metrics(parameters: &Parameters, metrics: &mut Metrics) {
         let Some(component) = component(target) else { continue };
 
         let labels = [("component", component), ("target", target)];
-        numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
+        export_numbers(parameters, &format!("ldlm/namespaces/{namespace}"), &LOCKS, &labels, metrics);
     }
 }
 
@@ -184,14 +191,14 @@ fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<allocation:
 
         let labels = [("component", component), ("target", &*name)];
         let [active, max_create_count] =
-            numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
+            export_numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
         restrictions.extend(allocation::restriction(parameters, &name, active, max_create_count));
     }
     restrictions
 }
 
 /// Exports the `wanted` parameters of `directory` as metrics, and returns their values in the same order.
-fn numbers<const N: usize>(
+fn export_numbers<const N: usize>(
     parameters: &Parameters,
     directory: &str,
     wanted: &'static Numbers<N>,
@@ -207,7 +214,7 @@ fn numbers<const N: usize>(
 
 /// Reads one mounted target, adds its metrics, and returns its JSON representation. `component` is `ost`,
 /// `mdt` or `mgt`, and `backend` is `ldiskfs` or `zfs`.
-fn target(
+fn read_target(
     parameters: &Parameters,
     name: String,
     component: &'static str,
@@ -216,8 +223,11 @@ fn target(
     metrics: &mut Metrics,
 ) -> Target {
     let labels = [("component", component), ("target", &*name)];
+
+    // The parameter directory of the target's backing device (OSD).
     let disk = format!("osd-{backend}/{name}");
-    let [available, free, size, free_inodes, inodes] = numbers(parameters, &disk, &SPACE, &labels, metrics);
+    let [available, free, size, free_inodes, inodes] =
+        export_numbers(parameters, &disk, &SPACE, &labels, metrics);
     let bulk_io = operations::add_bulk_io_metrics(parameters, &disk, &labels, metrics);
 
     // The parameter directory of the service that clients connect to.
@@ -232,13 +242,13 @@ fn target(
     }
     // Older Lustre versions do not count evictions (`eviction_count_show`,
     // lustre/obdclass/lprocfs_status_server.c).
-    let [evictions] = numbers(parameters, &service, &EVICTIONS, &labels, metrics);
+    let [evictions] = export_numbers(parameters, &service, &EVICTIONS, &labels, metrics);
 
     let stats_file = if component == "mdt" { "md_stats" } else { "stats" };
     let stats = parameters.text(&format!("{service}/{stats_file}"));
     match component {
         "ost" => {
-            numbers(parameters, &service, &GRANTS, &labels, metrics);
+            export_numbers(parameters, &service, &GRANTS, &labels, metrics);
             let disk_stats = parameters.text(&format!("{disk}/stats")).unwrap_or_default();
             operations::add_cache_metrics(&disk_stats, &name, metrics);
             operations::add_ost_metrics(stats.as_deref().unwrap_or_default(), &name, metrics);
@@ -247,7 +257,7 @@ fn target(
         _ => {}
     }
 
-    let recovery = parameters.text(&format!("{service}/recovery_status")).map(|text| Recovery::parse(&text));
+    let recovery = read_recovery(parameters, &service);
     if let Some(recovery) = &recovery {
         recovery.measure(component, &name, metrics);
     }
@@ -275,6 +285,11 @@ fn target(
         recovery,
         name,
     }
+}
+
+fn read_recovery(parameters: &Parameters, service: &str) -> Option<Recovery> {
+    let text = parameters.text(&format!("{service}/recovery_status"))?;
+    Some(Recovery::parse(&text).without_times_since_boot(uptime().as_secs()))
 }
 
 /// Returns `None` if a byte count is unreadable, because a sum of 0 would look like an idle target.

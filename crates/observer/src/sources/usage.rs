@@ -35,23 +35,31 @@ pub(crate) fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
     // Each target accounts for the usage on its own backing device.
     for backend in parameters.names("").iter().filter(|directory| directory.starts_with("osd-")) {
         for target in parameters.names(backend) {
-            usage(parameters, backend, &target, &mut quotas, metrics);
+            read_usage(parameters, backend, &target, &mut quotas, metrics);
         }
     }
 
     // Only the quota master has the limits.
     for master in parameters.names("qmt") {
         for pool in parameters.names(&format!("qmt/{master}")) {
-            limits(parameters, &master, &pool, &mut quotas, metrics);
+            read_limits(parameters, &master, &pool, &mut quotas, metrics);
         }
     }
     quotas.into_json()
 }
 
 /// Adds the usage on one target. `backend` is the directory of its backing device, such as `osd-zfs`.
-fn usage(parameters: &Parameters, backend: &str, target: &str, quotas: &mut Quotas, metrics: &mut Metrics) {
+fn read_usage(
+    parameters: &Parameters,
+    backend: &str,
+    target: &str,
+    quotas: &mut Quotas,
+    metrics: &mut Metrics,
+) {
     let Some(component) = component(target) else { return };
+    let info = parameters.text(&format!("{backend}/{target}/quota_slave/info")).unwrap_or_default();
     for (_, kind) in KINDS {
+        quotas.add_enforcement(target, kind, &info);
         let text =
             parameters.text(&format!("{backend}/{target}/quota_slave/acct_{kind}")).unwrap_or_default();
         quotas.add_usage(target, kind, &text);
@@ -67,7 +75,7 @@ fn usage(parameters: &Parameters, backend: &str, target: &str, quotas: &mut Quot
 
 /// Adds the quota limits of one pool. `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or
 /// for example `dt-flash` for an OST pool.
-fn limits(
+fn read_limits(
     parameters: &Parameters,
     master: &str,
     directory: &str,
@@ -75,6 +83,7 @@ fn limits(
     metrics: &mut Metrics,
 ) {
     let Some((manager @ ("dt" | "md"), pool)) = directory.split_once('-') else { return };
+    // The labels follow lustrefs-exporter: `manager` is the resource, and the global pool has no name.
     let pool = if pool == "0x0" { "" } else { pool };
 
     for (file, kind) in KINDS {

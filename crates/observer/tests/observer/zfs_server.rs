@@ -18,6 +18,8 @@ fn unpack_recording(root: &Path) {
         // A call with other arguments than the recorded ones fails.
         write_program(&programs.join(program), "#!/bin/sh\ncat \"$0 $*\"\n");
     }
+    // The recording lacks this call. Without routes, it prints nothing.
+    fs::write(programs.join("lnetctl route show -v"), "").unwrap();
 
     for section in include_str!("../data/zfs-2.15.txt").split("==> ").skip(1) {
         let (name, content) = section.split_once(" <==\n").unwrap();

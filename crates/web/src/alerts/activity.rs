@@ -29,5 +29,5 @@ fn storm_alert(site: &Site, mdt: &str, storm: &Storm) -> Alert {
         .with_advice(ADVICE)
         .with_since(storm.onset)
         .with_file_systems(split_name(mdt).map(|(_, file_system)| file_system));
-    Alert { page: ActorKind::Job.actor(job).page(), ..alert }
+    Alert { page: ActorKind::Job.actor(storm.id_on_node.as_ref().unwrap_or(job)).page(), ..alert }
 }

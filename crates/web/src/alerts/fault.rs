@@ -11,6 +11,8 @@ pub(crate) enum Fault {
     /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
     HostState,
     ObserverSilent,
+    /// The kernel has logged an internal error, or another fault of the whole host.
+    KernelFault,
     /// A disk, path, array or pool is degraded or has failed.
     Storage,
     Network,
@@ -19,18 +21,31 @@ pub(crate) enum Fault {
     ServerUnhealthy,
     JobStorm,
     TargetDown,
+    MgsDown,
     NoFailoverHost,
     Recovery,
+    /// A client or an MDT has lost its connection to a target.
+    TargetUnreachable,
+    FileSystemSlow,
     TargetStalled,
     TargetSlow,
+    /// Requests wait for a service thread.
+    ServerOverloaded,
+    HungThreads,
     /// A read of the observer does not return.
     ReadBlocked,
     TargetUnknown,
     PolicyEngineDown,
     ChangelogBacklog,
     TargetFull,
+    /// An OST is much fuller than its peers.
+    TargetImbalance,
+    QuotaExceeded,
     /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
     TargetAvoided,
+    /// A client's probe of a target fails or exceeds its time limit.
+    ProbeFailed,
+    ProbeSlow,
     Evictions,
     HsmDaemonDown,
     /// A mover cannot reach one of its archives.
@@ -86,7 +101,7 @@ impl Fault {
 
         match self {
             // No other alert explains these.
-            DoubleMount | ServerDown | JobStorm | PolicyEngineDown | HsmDaemonDown | PolicyOther | Other => {
+            DoubleMount | ServerDown | JobStorm | QuotaExceeded | PolicyEngineDown | HsmDaemonDown | PolicyOther | Other => {
                 &[]
             }
 
@@ -94,10 +109,11 @@ impl Fault {
             HostState => &[(ServerDown, Server), (HostState, Server)],
             NoFailoverHost => &[(ServerDown, Server), (HostState, Server), (TargetDown, Server)],
             ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
+            KernelFault => &[(KernelFault, Server)],
             Storage => &[(Storage, Target)],
             Network => &[(Network, Server)],
             TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
-            ServerUnhealthy => &[(TargetFailed, Server)],
+            ServerUnhealthy => &[(KernelFault, Server), (TargetFailed, Server)],
 
             // The availability and the speed of targets.
             TargetDown => &[
@@ -108,17 +124,46 @@ impl Fault {
                 (TargetDown, Target),
                 (TargetDown, Server),
             ],
-            Recovery => &[(ServerDown, Target), (Recovery, FileSystem)],
+            MgsDown => &[(ServerDown, Server), (TargetDown, Server), (MgsDown, Server)],
+            Recovery => &[(ServerDown, Target), (TargetDown, Target), (Recovery, FileSystem)],
+            TargetUnreachable => &[
+                (ServerDown, Target),
+                (ObserverSilent, Target),
+                (Network, Target),
+                (Network, Server),
+                (KernelFault, Target),
+                (Storage, Target),
+                (Network, FileSystem),
+                (TargetUnreachable, Server),
+            ],
+            FileSystemSlow => &[(Storage, Target), (JobStorm, Target)],
             TargetStalled | TargetSlow => &[
                 (Storage, Target),
                 (TargetFailed, Target),
+                (KernelFault, Target),
                 (Network, Server),
                 (ServerUnhealthy, Server),
+                (TargetUnreachable, Target),
                 (JobStorm, Target),
+                (FileSystemSlow, Target),
                 (TargetStalled, Server),
                 (TargetSlow, Server),
             ],
-            ReadBlocked => &[(ServerUnhealthy, Server), (TargetStalled, Server), (ReadBlocked, Server)],
+            ServerOverloaded | HungThreads => &[
+                (KernelFault, Server),
+                (Storage, Server),
+                (TargetStalled, Server),
+                (JobStorm, Server),
+                (TargetSlow, Server),
+                (TargetUnreachable, FileSystem),
+                (ServerOverloaded, Server),
+            ],
+            ReadBlocked => &[
+                (KernelFault, Server),
+                (ServerUnhealthy, Server),
+                (TargetStalled, Server),
+                (ReadBlocked, Server),
+            ],
             TargetUnknown => &[
                 (ServerDown, Target),
                 (ObserverSilent, Target),
@@ -129,6 +174,7 @@ impl Fault {
             // Space, the allocation of objects, and clients.
             ChangelogBacklog => &[(PolicyEngineDown, FileSystem)],
             TargetFull => &[(ChangelogBacklog, Target), (TargetFull, FileSystem)],
+            TargetImbalance => &[(TargetImbalance, FileSystem)],
             TargetAvoided => &[
                 (ServerDown, Target),
                 (Storage, Target),
@@ -139,7 +185,35 @@ impl Fault {
                 (TargetFull, Target),
                 (TargetAvoided, Target),
             ],
-            Evictions => &[(ServerDown, Target), (Network, Server), (Evictions, FileSystem)],
+            Evictions => &[
+                (ServerDown, Target),
+                (Network, Server),
+                (TargetUnreachable, Target),
+                (Evictions, FileSystem),
+            ],
+
+            // A probe needs everything between the client and the target's disks.
+            ProbeFailed | ProbeSlow => &[
+                (ServerDown, Target),
+                (ObserverSilent, Target),
+                (TargetUnreachable, Target),
+                (TargetFailed, Target),
+                (Storage, Target),
+                (KernelFault, Target),
+                (TargetStalled, Target),
+                (TargetSlow, Target),
+                (JobStorm, Target),
+                (ServerOverloaded, Target),
+                (HungThreads, Target),
+                (TargetUnknown, Target),
+                (TargetFull, Target),
+                (TargetAvoided, Target),
+                (ServerUnhealthy, Server),
+                (Network, Server),
+                (Network, FileSystem),
+                (ProbeFailed, Server),
+                (ProbeSlow, Server),
+            ],
 
             // HSM, which needs its movers and the MDTs.
             ArchiveUnavailable | ArchivePaused => &[(ArchiveUnavailable, FileSystem)],
@@ -186,12 +260,13 @@ impl Fault {
         match self {
             DoubleMount => Impact::DataAtRisk,
             TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
-            | HsmDaemonDown | NoMover => Impact::Unavailable,
+            | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
             ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions
+            | KernelFault | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded | ProbeSlow
             | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
-            | RuleBlocked | PolicyOther | Other => Impact::Indirect,
+            | TargetImbalance | RuleBlocked | PolicyOther | Other => Impact::Indirect,
         }
     }
 }

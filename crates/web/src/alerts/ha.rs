@@ -73,7 +73,13 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
     let kind = fault(reported.kind);
     let severity = reported.common.severity;
 
-    let rule_without_kind = format!("{cluster} {}", first_words(&reported.text));
+    // A newer manager can send a kind that is unknown here, but its alerts have ids.
+    let has_own_id = !reported.id.as_str().starts_with(AlertKind::Unknown.as_str());
+    if reported.kind == AlertKind::Unknown && has_own_id {
+        return about.alert(kind, severity, &format!("{cluster} {}", reported.id.as_str()), &reported.text);
+    }
+
+    let rule_without_kind = format!("{cluster} {}", key_of_kindless_alert(&reported.text));
     let without_kind = about.alert(kind, severity, &rule_without_kind, &reported.text);
     if reported.kind == AlertKind::Unknown {
         return without_kind;
@@ -83,9 +89,9 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
     Alert { former_key: Some(without_kind.key), ..about.alert(kind, severity, &rule, &reported.text) }
 }
 
-/// Returns the first words of a text, without details, numbers and units of time. They are the stored key of
-/// an alert from a manager that is too old to send kinds, so this function is part of the stored format.
-fn first_words(text: &str) -> String {
+/// The oldest managers send neither a kind nor an id. Their texts no longer change, and `alerts.json` has
+/// their alerts under the first words, without details, numbers and units of time.
+fn key_of_kindless_alert(text: &str) -> String {
     let without_details = text.split('(').next().unwrap_or_default();
     let words = without_details.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3);
     words.take(8).collect::<Vec<_>>().join(" ")
@@ -170,6 +176,7 @@ fn with_button(
 fn pacemaker_alerts(site: &Site, cluster: &Pacemaker) -> Vec<Alert> {
     let mut found = Vec::new();
     for host in &cluster.hosts {
+        // Pacemaker calls a node unclean while it does not know whether the node is still running.
         if host.unclean {
             let text = "node is unresponsive, and Pacemaker has not fenced it yet";
             found.push(pacemaker_alert(&host.name, Fault::HostState, Critical, text));
@@ -182,6 +189,7 @@ fn pacemaker_alerts(site: &Site, cluster: &Pacemaker) -> Vec<Alert> {
             ));
         }
     }
+
     for resource in cluster.resources.iter().filter(|resource| resource.failed) {
         found.push(pacemaker_alert(
             &resource.id,

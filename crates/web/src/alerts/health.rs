@@ -1,10 +1,10 @@
 //! The alerts for the findings of [`crate::site::health`], and for changelog backlogs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{self, Critical, Warning};
 use super::fault::Fault;
-use super::{Alert, AlertSubject};
+use super::{Alert, AlertSubject, abbreviated_list};
 
 use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
@@ -27,6 +27,8 @@ const IDLE_CONSUMER_SECONDS: u64 = 600;
 
 pub(crate) fn find(site: &Site) -> Vec<Alert> {
     let mut found: Vec<_> = impaired_targets(site).collect();
+    found.extend(slow_file_systems(site));
+    found.extend(overloaded_services(site));
     found.extend(reported_states(site));
     for mdt in site.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
         found.extend(changelog_backlogs(mdt));
@@ -45,6 +47,59 @@ fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
             Impairment::Slow(measure, comparison) => slow(target, health, measure, comparison),
         };
         Some(alert.with_since(since))
+    })
+}
+
+/// Returns an alert where at least half of a file system's OSTs or MDTs are slow, on more than one server.
+fn slow_file_systems(site: &Site) -> Vec<Alert> {
+    let mut slow_targets = BTreeMap::<(&str, &str), Vec<(&Target, u64)>>::new();
+    for (name, health) in &site.health.targets {
+        if let Some((since, Impairment::Slow(..))) = health.impairment()
+            && let Some(target) = site.targets.get(name)
+        {
+            slow_targets.entry((&target.file_system, target.kind.name())).or_default().push((target, since));
+        }
+    }
+
+    let mut found = Vec::new();
+    for ((file_system, kind), slow) in slow_targets {
+        let targets = site.targets.values().filter(|target| target.file_system == file_system);
+        let total = targets.filter(|target| target.kind.name() == kind).count();
+        let servers: BTreeSet<_> = slow.iter().map(|(target, _)| target.server.clone()).collect();
+        if 2 * slow.len() < total || servers.len() < 2 {
+            continue;
+        }
+
+        let servers = abbreviated_list(servers.into_iter());
+        let text = format!("file system is slow: {} of {total} {kind}s are slow, on {servers}", slow.len());
+        let advice = "Check what these targets have in common, such as a storage array or its network. Also \
+                      check the top jobs for one that does random I/O.";
+        let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
+            .alert(Fault::FileSystemSlow, Warning, &format!("slow {kind}s"), text)
+            .with_since(slow.iter().map(|(_, since)| *since).min().unwrap_or(0))
+            .with_advice(advice)
+            .with_file_systems([file_system])
+            .with_targets(slow.iter().map(|(target, _)| target.name()));
+        found.push(alert);
+    }
+    found
+}
+
+fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
+    site.health.queues.iter().filter_map(|((name, service), check)| {
+        let (period, wait) = check.overload()?;
+        let server = site.servers.get(name)?;
+        let text = format!("server is overloaded: requests wait {} for a thread of {service}", latency(wait));
+        let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate limit \
+                      can also be the cause. On that server, run:";
+        let alert = AlertSubject::server(name)
+            .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
+            .with_since(period.from)
+            .with_advice(advice)
+            .with_command(format!("lctl get_param '*.*.{service}.threads_*' '*.*.{service}.nrs_policies'"))
+            .with_targets(server.targets.keys().map(String::as_str))
+            .with_file_systems(server.file_systems());
+        Some(alert)
     })
 }
 
@@ -81,6 +136,7 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
         Stall::Disk => {
             ("requests are waiting, but its disk completes none", "the disk, its controller and its cables")
         }
+        Stall::Commit => ("its ZFS pool does not finish writing to the disks", "the disks of the pool"),
         Stall::Writes => {
             ("writes are waiting, but none completes", "for a hung disk, hung threads or a network fault")
         }
@@ -98,7 +154,7 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
 /// target's load explains its latency.
 fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
     let mut text = format!("target is slow: it takes {} per {}", latency(comparison.latency), measure.noun());
-    if let Some(peers) = comparison.peers {
+    if let Some(peers) = comparison.faster_peers() {
         text += &format!("; its peers take {}", latency(peers));
     } else if let Some(usual) = comparison.usual {
         text += &format!("; it usually takes {}", latency(usual));
@@ -107,6 +163,9 @@ fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Co
     // The load tells an overloaded target from a faulty one, but only if its peers are busy too.
     let load_factor = if comparison.peers.is_some() { load_relative_to_peers(target, health) } else { None };
     let next_step = match load_factor {
+        _ if comparison.has_load_fallen => {
+            "Its load has fallen at the same time, so check for a failing disk or a RAID rebuild."
+        }
         Some(factor) if factor >= OVERLOAD_FACTOR => {
             "It receives far more requests than its peers, so check the top jobs on its page."
         }
@@ -119,7 +178,7 @@ fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Co
     );
 
     let command =
-        if target.facts.backend.as_deref() == Some("zfs") { "zpool iostat -vl 5" } else { "iostat -xN 5" };
+        if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
 }
 
@@ -155,7 +214,13 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
     let (kind, severity) =
         if state.is_critical() { (Fault::TargetFailed, Critical) } else { (Fault::TargetAvoided, Warning) };
 
+    // Each advice continues with ", run on SERVER:".
     let advice = match state {
+        // ZFS suspends a pool after disk errors. Lustre reports it as read-only because of a setting
+        // (`osd_objset_statfs`, lustre/osd-zfs/osd_handler.c).
+        ReportedState::DiskReadOnly | ReportedState::Unhealthy if target.is_on_zfs() => {
+            "Check the property readonly of the dataset and of its pool. To look for other errors"
+        }
         ReportedState::DiskReadOnly => {
             "The usual cause is a disk error, which requires a file system check. To find the error"
         }

@@ -3,16 +3,22 @@
 
 mod activity;
 mod alert;
+mod capacity;
 mod daemon;
 mod fault;
 mod ha;
 mod health;
+mod kernel;
 mod outage;
 mod policy;
+mod recovery;
 pub(crate) mod rules;
 mod server;
 mod storage;
+mod symptoms;
 mod target;
+#[cfg(test)]
+mod scenarios;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,7 +4,7 @@
 use coordinatool_ha_model::status::{AlertKind, HostState};
 
 use super::Severity::{Critical, Warning};
-use super::{Alert, AlertSubject, Fault, Step, abbreviated_list, ha};
+use super::{Alert, AlertSubject, Fault, Step, abbreviated_list, ha, recovery};
 use crate::site::outage::{Fencing, Outage, OutageEvidence, Placement};
 use crate::site::report::Recovery;
 use crate::site::target::Target;
@@ -31,7 +31,7 @@ fn server_down(site: &Site, outage: &Outage<'_>) -> Alert {
         .with_since(outage.since.unwrap_or(0))
         .with_targets(affected.map(|(name, _)| *name))
         .with_file_systems(file_systems);
-    advise(Alert { steps: steps(outage), ..alert }, outage)
+    with_next_step(Alert { steps: steps(outage), ..alert }, outage)
 }
 
 fn server_history(outage: &Outage<'_>, now: u64) -> String {
@@ -87,16 +87,8 @@ fn longest_recovery(recovering: &[(&Target, &Recovery)]) -> Option<String> {
         "Failover succeeded: {} is in recovery on {}{}.{total} Clients wait until recovery ends.",
         target.name(),
         target.server,
-        recovery_progress(recovery)
+        recovery::progress(target, recovery)
     ))
-}
-
-/// Returns a clause such as `, 14 of 24 clients, about 20 s left`.
-pub(crate) fn recovery_progress(recovery: &Recovery) -> String {
-    let clients = recovery.connected_clients.or(recovery.completed_clients).zip(recovery.total_clients);
-    let clients = clients.map(|(connected, total)| format!(", {connected} of {total} clients"));
-    let left = recovery.time_remaining.map(|left| format!(", about {} left", span(left)));
-    clients.into_iter().chain(left).collect()
 }
 
 fn steps(outage: &Outage<'_>) -> Vec<Step> {
@@ -124,7 +116,7 @@ fn steps(outage: &Outage<'_>) -> Vec<Step> {
 }
 
 /// Adds the next step: first to get the targets back, and then the server.
-fn advise(alert: Alert, outage: &Outage<'_>) -> Alert {
+fn with_next_step(alert: Alert, outage: &Outage<'_>) -> Alert {
     const WAITING: &str = "Clients wait for these targets. Do not mount them by hand.";
     const REDUNDANCY: &str = "Find the cause in the server's log, then power it on to restore redundancy";
 
@@ -150,9 +142,11 @@ fn advise(alert: Alert, outage: &Outage<'_>) -> Alert {
         return alert.with_advice(format!("{WAITING} {warning}")).with_action(Some(remedy));
     }
 
+    // All targets run elsewhere, so only the server is left to bring back.
     let power_on = Some(ha::power_on(at, status, outage.server));
     match outage.fencing {
         Fencing::NotNeeded => alert.with_advice("To start the server again, run:").with_action(power_on),
+        // The server is not known to be off, so there is nothing to power on yet.
         Fencing::Pending | Fencing::Failed => alert.with_advice("Check the server's console and network."),
         Fencing::Done(_) | Fencing::Unknown => {
             alert.with_advice(format!("{REDUNDANCY}:")).with_action(power_on)
@@ -160,13 +154,21 @@ fn advise(alert: Alert, outage: &Outage<'_>) -> Alert {
     }
 }
 
+/// Returns the targets that are, or may be, on a server whose observer does not respond.
+fn targets_without_data<'a>(site: &'a Site, name: &str, server: &Server) -> Vec<&'a str> {
+    // If the observer has not responded since the web UI started, its server may have any target that no
+    // other server has reported.
+    let has_never_reported = server.targets_read_at == 0;
+    let targets = site.targets.values().filter(|target| {
+        if has_never_reported { target.server.is_empty() } else { target.server == name }
+    });
+    targets.map(|target| target.name()).collect()
+}
+
 /// Returns the one alert that stands for all targets of a server whose observer does not respond. It is
 /// critical only if the server had targets and no cluster manager can tell whether they are still running.
 pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &str) -> Alert {
-    // After a restart of the web UI, any target that no server has reported may be on this server.
-    let last_server = if server.targets_read_at == 0 { "" } else { name };
-    let targets = site.targets.values().filter(|target| target.server == last_server);
-    let unknown_targets: Vec<_> = targets.map(|target| target.name()).collect();
+    let unknown_targets = targets_without_data(site, name, server);
     let in_manager = site.managed_host(name);
     let in_pacemaker = site.pacemaker_host(name);
 

@@ -1,6 +1,6 @@
 //! The alerts of the policy engines, and those for engines that do not respond.
 
-use coordinatool_policy_core::alerts::{self as reported, AlertKind};
+use coordinatool_policy_core::alerts::{AlertKind, PolicyAlert};
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault};
@@ -18,7 +18,8 @@ pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
 fn of_group(engines: &[&Engine]) -> Vec<Alert> {
     // This is the active engine, or else the one that was active last.
     let Some(main) = engines.iter().max_by_key(|engine| engine.rank()) else { return Vec::new() };
-    // The previous version could not read a new subsystem in the stored alerts.
+    // These alerts count as part of HSM, because an older web UI could not load a stored alert with a
+    // subsystem of their own. An engine that has never responded is named by its address in web.conf.
     let about = AlertSubject::new(Subsystem::Hsm, main.fsname().unwrap_or(&main.group), "/data");
 
     let mut found = Vec::new();
@@ -27,12 +28,14 @@ fn of_group(engines: &[&Engine]) -> Vec<Alert> {
     }
     for engine in engines {
         let address = &engine.address;
-        let reported = engine.status.iter().flat_map(|status| &status.alerts);
+        let reported = engine.status.iter().flat_map(|status| &status.alerts).map(|alert| &alert.common);
+        if *address == main.address {
+            found.extend(reported.map(|alert| convert(&about, alert, None)));
+            continue;
+        }
+
         match &engine.connection {
-            _ if *address == main.address => found.extend(reported.map(|alert| convert(&about, alert, ""))),
-            ConnectionState::Responding => {
-                found.extend(reported.map(|alert| convert(&about, alert, &format!("on {address}, "))));
-            }
+            ConnectionState::Responding => found.extend(reported.map(|alert| convert(&about, alert, Some(address)))),
             // Without an active engine, the alert for that already lists the lost ones.
             ConnectionState::Lost(why) if main.is_active() => found.push(standby_lost(&about, address, why)),
             ConnectionState::Lost(_) | ConnectionState::NotPolled => {}
@@ -73,15 +76,22 @@ fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     Some(alert.with_advice(advice).with_command(UNIT_STATUS))
 }
 
-/// Converts an alert that a policy engine reports. `prefix` names the engine, in the text and in the alert's
-/// key. It is empty for the active engine, so that an acknowledgement outlasts a takeover.
-fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> Alert {
-    let reported::Alert { kind, severity, subject, message } = alert;
-    let severity = match severity {
-        reported::Severity::Error => Critical,
-        reported::Severity::Warning => Warning,
-    };
-    let fault = match kind {
+/// Converts an alert that a policy engine reports. Only a standby is named, in the text and in the alert's
+/// key, so that an acknowledgement for the active engine outlasts a takeover.
+fn convert(about: &AlertSubject<'_>, alert: &PolicyAlert, standby_address: Option<&str>) -> Alert {
+    let PolicyAlert { kind, severity, subject, text, started_ms, .. } = alert;
+    let prefix = standby_address.map(|address| format!("on {address}, ")).unwrap_or_default();
+
+    // The text of an alert already has its fix. Its own command may have to run on another host.
+    about
+        .alert(fault(*kind), *severity, &format!("policy {prefix}{kind} {subject}"), format!("{prefix}{text}"))
+        .with_since(u64::try_from(started_ms / 1000).unwrap_or(0))
+        .with_advice("For details, run on the policy engine's host:")
+        .with_command("ctool policy status")
+}
+
+fn fault(kind: AlertKind) -> Fault {
+    match kind {
         AlertKind::WorkerFailed
         | AlertKind::WorkerHung
         | AlertKind::RulesInvalid
@@ -94,12 +104,7 @@ fn convert(about: &AlertSubject<'_>, alert: &reported::Alert, prefix: &str) -> A
         AlertKind::RuleBlocked | AlertKind::RunFailed | AlertKind::ClockJump => Fault::RuleBlocked,
         AlertKind::UnarchivedData => Fault::UnarchivedData,
         _ => Fault::PolicyOther,
-    };
-
-    about
-        .alert(fault, severity, &format!("policy {prefix}{kind} {subject}"), format!("{prefix}{message}"))
-        .with_advice("For details, run on the policy engine's host:")
-        .with_command("ctool policy status")
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! convert.
 
 use super::{
-    Alert, AlertSubject, Fault, Severity, activity, daemon, ha, health, outage, policy, server, storage,
+    Alert, AlertSubject, Fault, Severity, activity, capacity, daemon, ha, health, kernel, outage, policy, server, storage, symptoms,
     target,
 };
 use crate::events::Subsystem;
@@ -14,10 +14,13 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     found.extend(outage::find(site));
     found.extend(ha::find(site));
     found.extend(server::find(site));
+    found.extend(kernel::find(site));
     found.extend(storage::find(site));
     found.extend(health::find(site));
     found.extend(activity::find(site));
     found.extend(target::find(site));
+    found.extend(capacity::exceeded_quotas(site));
+    found.extend(symptoms::find(site));
     found.extend(daemon::find(site));
     found.extend(policy::find(site));
     found.extend(site.internal_problems.iter().map(|(subject, text)| internal_problem(subject, text)));

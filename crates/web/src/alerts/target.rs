@@ -1,21 +1,20 @@
-//! The alerts for a target that is mounted twice, not mounted, in recovery or nearly full.
+//! The alerts for a target that is mounted twice, not mounted, in recovery or nearly full, and for a missing
+//! MGS.
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_model::status::Phase;
 
 use super::Severity::{Critical, Warning};
-use super::{Alert, AlertSubject, Fault, outage};
+use super::{Alert, AlertSubject, Fault, capacity, recovery};
+use crate::events::Subsystem;
 use crate::history::SLOT_SECONDS;
-use crate::metrics::ObjectKind;
 use crate::site::manager::mounting_resource;
 use crate::site::target::{MountState, Target};
-use crate::site::{ConnectionState, Site};
+use crate::site::{ConnectionState, MgsLocation, Site};
 use crate::time::seconds;
-use crate::units::Unit;
 
-/// The fractions of used space or inodes at which a target raises a warning and a critical alert.
-const WARNING_USAGE: f64 = 0.9;
-const CRITICAL_USAGE: f64 = 0.98;
+/// The time that an MGS gets to start on another server.
+const MGS_MOVE_SECONDS: u64 = 45;
 
 pub(crate) fn double_mounts(site: &Site) -> impl Iterator<Item = Alert> {
     let servers = site.servers.values().filter(|server| server.is_fresh("targets"));
@@ -50,18 +49,38 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 
     let mut found = Vec::new();
     for target in targets {
-        // The rule names are part of the stored keys.
-        let alerts = [
-            not_mounted(site, target),
-            in_recovery(target),
-            nearly_full(target, "space is", "space", target.space_used()),
-            nearly_full(target, "inodes are", "inode", target.inodes_used()),
-        ];
-        found.extend(
-            alerts.into_iter().flatten().map(|alert| alert.with_file_systems([&*target.file_system])),
-        );
+        let alerts = not_mounted(site, target).into_iter().chain(recovery::in_recovery(target));
+        let alerts = alerts.chain(capacity::of_target(site, target));
+        found.extend(alerts.map(|alert| alert.with_file_systems([&*target.file_system])));
     }
+
+    found.extend(site.mgs_locations.iter().filter_map(|(name, location)| missing_mgs(site, name, location)));
     found
+}
+
+/// Returns an alert if the last server of a file system's MGS no longer has it, while targets are running.
+fn missing_mgs(site: &Site, file_system: &str, last: &MgsLocation) -> Option<Alert> {
+    let server = site.servers.get(&last.server).filter(|server| server.is_fresh("targets"))?;
+    if server.targets_read_at.saturating_sub(last.seen_at) < MGS_MOVE_SECONDS {
+        return None;
+    }
+    // A new MGS lists a file system only once it has loaded its configuration (`mgs_find_or_make_fsdb`,
+    // lustre/mgs/mgs_llog.c).
+    let is_starting = site.servers.values().any(|server| server.has_mgs && server.mgs_of.is_empty());
+    let mut targets = site.targets.values().filter(|target| target.file_system == file_system);
+    if is_starting || !targets.any(|target| target.state == MountState::Mounted) {
+        return None;
+    }
+
+    let text = format!("the MGS is not mounted; it was last mounted on {}", last.server);
+    let advice = "Mounted clients keep working, but new clients cannot mount the file system. The High \
+                  availability page shows why the MGS has not failed over.";
+    let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
+        .alert(Fault::MgsDown, Warning, "mgs", text)
+        .with_since(last.seen_at)
+        .with_advice(advice)
+        .with_file_systems([file_system]);
+    Some(Alert { servers: vec![last.server.clone()], ..alert })
 }
 
 /// Returns the alert for a target that is unmounted or whose state is unknown. There is none if its server's
@@ -83,6 +102,7 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
     const CHECK_SERVER: &str = "The server may be overloaded, or a disk may hang. To test whether the target \
                                 responds, run on a Lustre client:";
     let server = &target.server;
+    // A target without a server is only known from the history.
     let (kind, text, advice) = if target.state == MountState::Unmounted {
         (Fault::TargetDown, format!("target is not mounted; it was last mounted on {server}"), SEE_HA_PAGE)
     } else if server.is_empty() {
@@ -117,28 +137,4 @@ fn manager_reports_running(site: &Site, target: &Target) -> bool {
     site.servers
         .get(&target.server)
         .is_some_and(|server| server.targets_read_at <= seconds(started.since) + 1)
-}
-
-fn in_recovery(target: &Target) -> Option<Alert> {
-    let text = format!("target is in recovery{}", outage::recovery_progress(target.recovery()?));
-    let advice = "No action is needed. Recovery ends when all clients have reconnected or the recovery \
-        timeout expires.";
-    let alert = AlertSubject::target(target.name()).alert(Fault::Recovery, Warning, "recovery", text);
-    Some(alert.with_since(target.since).with_advice(advice))
-}
-
-/// `used` is the used fraction of `resource`.
-fn nearly_full(target: &Target, rule: &str, resource: &str, used: Option<f64>) -> Option<Alert> {
-    let used = used.filter(|used| *used >= WARNING_USAGE)?;
-    let severity = if used >= CRITICAL_USAGE { Critical } else { Warning };
-    let text = format!("{resource} usage is {}", Unit::Share.show(used as f32));
-
-    let advice = "Writes fail when this target is full, even if others have free space. Delete files or move \
-                  them with lfs migrate. To list the files on this target, run on a Lustre client:";
-    let option = if target.kind == ObjectKind::Ost { "--ost" } else { "--mdt" };
-    let alert = AlertSubject::target(target.name())
-        .alert(Fault::TargetFull, severity, rule, text)
-        .with_advice(advice)
-        .with_command(format!("lfs find MOUNT {option} {}_UUID", target.name()));
-    Some(alert)
 }

@@ -1,17 +1,19 @@
-//! Runs the health assessment.
+//! Runs the assessments that are too slow or too stateful for the alert rules.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::SharedState;
 use crate::history::SLOT_SECONDS;
-use crate::site::Health;
+use crate::site::{Health, quotas};
 use crate::time::now;
 
 /// Assess this long after the observers were polled, so that targets are compared with current peers.
 const DELAY_SECONDS: u64 = 2;
 /// A second assessment in each slot covers the observers that responded late.
 const PERIOD_SECONDS: u64 = SLOT_SECONDS / 2;
+/// Each observer reads the quota usage once a minute.
+const QUOTA_PERIOD: Duration = Duration::from_secs(15);
 
 pub(crate) async fn assess_forever(state: Arc<SharedState>) {
     let mut health = Health::default();
@@ -21,5 +23,16 @@ pub(crate) async fn assess_forever(state: Arc<SharedState>) {
         health.assess(&state.snapshot().site.servers, now());
         let result = Arc::new(health.clone());
         state.change_metrics(|site| site.health = result);
+    }
+}
+
+pub(crate) async fn check_quotas_forever(state: Arc<SharedState>) {
+    loop {
+        tokio::time::sleep(QUOTA_PERIOD).await;
+        let snapshot = state.snapshot();
+        match tokio::task::spawn_blocking(move || quotas::find_exceeded(&snapshot.site, now())).await {
+            Ok(exceeded) => state.change_metrics(|site| site.exceeded_quotas = exceeded.into()),
+            Err(error) => tracing::error!("cannot check the quotas: {error}"),
+        }
     }
 }

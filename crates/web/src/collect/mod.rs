@@ -125,6 +125,7 @@ pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<His
 
     state.publish();
     tokio::spawn(health::assess_forever(state.clone()));
+    tokio::spawn(health::check_quotas_forever(state.clone()));
     tokio::spawn(state.clone().keep_publishing());
     recorder::start(state.clone(), history.clone(), tls)?;
     Ok(apis)

@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::report;
+use super::storage::Components;
 
 /// A mean over fewer requests is too noisy to compare, unless they took [`SIGNIFICANT_MICROSECONDS`] in
 /// total.
 const SIGNIFICANT_REQUESTS: f64 = 3.0;
 const SIGNIFICANT_MICROSECONDS: f64 = 5e6;
+/// The same minimum for a disk, which one synchronous write of a probe must not reach.
+const SIGNIFICANT_DISK_REQUESTS: u64 = 20;
+/// ZFS commits every 5 s by default (`zfs_txg_timeout`), and throttles writers so that it can keep up.
+const MAX_COMMIT_SECONDS: u64 = 40;
 
 /// The Unix times of two consecutive readings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,16 +172,28 @@ pub(crate) struct DiskInterval {
     pub timing: Timing,
     /// I/O was waiting at both readings, and none completed.
     pub is_stuck: bool,
+    /// A ZFS pool has been writing the same transaction group for [`MAX_COMMIT_SECONDS`].
+    pub is_commit_stuck: bool,
 }
 
 impl DiskInterval {
-    /// Returns `None` if a counter has decreased.
-    fn between(before: &report::Disk, now: &report::Disk, period: Period) -> Option<Self> {
+    /// `time_ms` selects the counter that the latency is computed from. Returns `None` if a counter has
+    /// decreased.
+    fn between(
+        before: &report::Disk,
+        now: &report::Disk,
+        period: Period,
+        time_ms: fn(&report::Disk) -> u64,
+    ) -> Option<Self> {
         let completed = now.completed.checked_sub(before.completed)?;
-        let wait_ms = now.wait_ms.checked_sub(before.wait_ms)?;
-        let timing = Timing { requests: completed as f64, microseconds: wait_ms as f64 * 1000.0 };
+        let microseconds = time_ms(now).checked_sub(time_ms(before))? as f64 * 1000.0;
+        let mut timing = Timing { requests: completed as f64, microseconds };
+        if completed < SIGNIFICANT_DISK_REQUESTS && microseconds < SIGNIFICANT_MICROSECONDS {
+            timing = Timing::default();
+        }
+
         let is_stuck = completed == 0 && has_waiting_io(before) && has_waiting_io(now);
-        Some(Self { period, timing, is_stuck })
+        Some(Self { period, timing, is_stuck, is_commit_stuck: false })
     }
 }
 
@@ -189,24 +206,85 @@ fn has_waiting_io(disk: &report::Disk) -> bool {
 pub(crate) struct Disks {
     pub latest: report::Disks,
     read_at: u64,
+    /// For each ZFS target, the first reading that had the pool's current `syncing_txg`.
+    syncing_since: BTreeMap<String, u64>,
     /// By target name.
     pub intervals: BTreeMap<String, DiskInterval>,
 }
 
 impl Disks {
-    /// `is_consecutive` is false if the previous reading is stale or from before a reboot.
-    pub(crate) fn next(&self, latest: report::Disks, read_at: u64, is_consecutive: bool) -> Self {
+    /// Returns the state after a reading that follows no recent one.
+    pub(crate) fn first(latest: report::Disks, read_at: u64) -> Self {
+        Self { latest, read_at, ..Self::default() }
+    }
+
+    /// Returns the state after the next reading. `components` has the devices of the ZFS pools.
+    pub(crate) fn next(&self, latest: report::Disks, read_at: u64, components: Option<&Components>) -> Self {
         let period = Period { from: self.read_at, to: read_at };
         let mut intervals = BTreeMap::new();
-        if is_consecutive {
-            for (target, now) in &latest.disks {
-                if let Some(before) = self.latest.disks.get(target)
-                    && let Some(interval) = DiskInterval::between(before, now, period)
-                {
-                    intervals.insert(target.clone(), interval);
+        for (target, now) in &latest.disks {
+            if let Some(before) = self.latest.disks.get(target)
+                && let Some(interval) = DiskInterval::between(before, now, period, |disk| disk.wait_ms)
+            {
+                intervals.insert(target.clone(), interval);
+            }
+        }
+
+        let mut syncing_since = BTreeMap::new();
+        for (target, pool) in &latest.pools {
+            let devices = components.map(|all| all.devices_of_pool(&pool.name)).unwrap_or_default();
+            let mut interval = self.worst_of_devices(&latest, &devices, period);
+
+            let previous_txg = self.latest.pools.get(target).and_then(|before| before.syncing_txg);
+            if pool.syncing_txg.is_some() && pool.syncing_txg == previous_txg {
+                let since = self.syncing_since.get(target).copied().unwrap_or(self.read_at);
+                interval.is_commit_stuck = read_at.saturating_sub(since) >= MAX_COMMIT_SECONDS;
+                syncing_since.insert(target.clone(), since);
+            }
+            intervals.insert(target.clone(), interval);
+        }
+        Self { latest, read_at, syncing_since, intervals }
+    }
+
+    /// A commit waits for every device of a pool, so the worst device stands for the pool.
+    fn worst_of_devices(&self, latest: &report::Disks, devices: &[&str], period: Period) -> DiskInterval {
+        let mut worst = DiskInterval { period, timing: Timing::default(), is_stuck: false, is_commit_stuck: false };
+        for device in devices {
+            // ZFS queues many writes at once, so their wait depends on the load. The busy time per request
+            // does not.
+            if let Some((before, now)) = self.latest.devices.get(*device).zip(latest.devices.get(*device))
+                && let Some(interval) = DiskInterval::between(before, now, period, |disk| disk.busy_ms)
+            {
+                worst.is_stuck |= interval.is_stuck;
+                if interval.timing.mean() > worst.timing.mean() {
+                    worst.timing = interval.timing;
                 }
             }
         }
-        Self { intervals, latest, read_at }
+        worst
+    }
+}
+
+/// The time for which the requests of an RPC service have waited for a thread.
+#[derive(Debug)]
+pub(crate) struct QueueWait {
+    /// Such as `ost_io`.
+    pub service: String,
+    pub period: Period,
+    pub mean_microseconds: f64,
+}
+
+impl QueueWait {
+    /// Returns the waits of the services that were busy between two readings.
+    pub(crate) fn between(before: &report::Host, now: &report::Host, period: Period) -> Vec<Self> {
+        let waits = now.queue_waits.iter().filter_map(|(service, [requests, microseconds])| {
+            let [old_requests, old_microseconds] = before.queue_waits.get(service)?;
+            let timing = Timing {
+                requests: requests.checked_sub(*old_requests)? as f64,
+                microseconds: microseconds.checked_sub(*old_microseconds)? as f64,
+            };
+            Some(Self { service: service.clone(), period, mean_microseconds: timing.significant_mean()? })
+        });
+        waits.collect()
     }
 }

@@ -2,9 +2,10 @@
 //! I/O. It is cheap to clone, so each page is rendered from a consistent snapshot.
 
 pub(crate) mod activity;
+pub(crate) mod checks;
 pub(crate) mod daemon;
 pub(crate) mod health;
-mod interval;
+pub(crate) mod interval;
 pub(crate) mod manager;
 pub(crate) mod outage;
 pub(crate) mod policy;
@@ -26,6 +27,7 @@ use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::status::GroupStatus;
 use coordinatool_hsm_api::ApiStatus;
 pub use health::Health;
+pub(crate) use server::LostConnection;
 pub use server::Server;
 
 use self::daemon::Daemon;
@@ -46,6 +48,12 @@ pub(crate) enum ConnectionState {
     Lost(String),
 }
 
+#[derive(Debug, Clone)]
+pub(crate) struct MgsLocation {
+    pub server: String,
+    pub seen_at: u64,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Site {
     /// Servers by name.
@@ -62,6 +70,9 @@ pub(crate) struct Site {
     /// The growth of each OST's used space over the last week, in bytes per second.
     pub growth: Arc<HashMap<String, f64>>,
     pub storms: storms::Storms,
+    pub exceeded_quotas: Arc<[quotas::ExceededQuotas]>,
+    /// Where the MGS of each file system was last seen, by file system name.
+    pub mgs_locations: BTreeMap<String, MgsLocation>,
     /// The cached names of users and clients.
     pub names: Names,
     /// The time up to which the history has been written.
@@ -80,6 +91,10 @@ impl Site {
         if server.is_fresh("targets") {
             for target in server.targets.values() {
                 self.update_target(name, target, now, &mut events);
+            }
+            for file_system in &server.mgs_of {
+                let location = MgsLocation { server: name.to_owned(), seen_at: server.targets_read_at };
+                self.mgs_locations.insert(file_system.clone(), location);
             }
         }
 

@@ -1,6 +1,6 @@
 //! Combines the quota usage from all servers with the limits from the quota master.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -34,6 +34,9 @@ struct Table {
     /// KiB and files, summed over `targets`.
     usage: Vec<(QuotaId, [u64; 2])>,
     truncated: bool,
+    /// `None` if this server has no OST or no MDT to tell, or if its observer is too old.
+    is_space_enforced: Option<bool>,
+    are_files_enforced: Option<bool>,
     /// The soft limit, the hard limit and the `time` field.
     space_limits: Option<Vec<(QuotaId, [u64; 3])>>,
     file_limits: Option<Vec<(QuotaId, [u64; 3])>>,
@@ -78,6 +81,13 @@ impl Quota {
     /// Returns the used fraction of the lower limit.
     pub(crate) fn share(self) -> Option<f64> {
         Some(self.used as f64 / self.soft.or(self.hard)? as f64)
+    }
+
+    /// Returns whether Lustre rejects writes. The `unusable` part of the hard limit counts as at most a fifth
+    /// of it.
+    fn is_exhausted(self, unusable: u64, now: u64) -> bool {
+        self.state(now) >= QuotaState::GraceExpired
+            || self.hard.is_some_and(|hard| self.used >= hard - unusable.min(hard / 5))
     }
 
     pub(crate) fn state(self, now: u64) -> QuotaState {
@@ -128,9 +138,9 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
     }
 
     // Only the server of the quota master reports limits.
-    let limits = tables.iter().find_map(|table| table.space_limits.as_ref().zip(table.file_limits.as_ref()));
-    let space_limits = limits.into_iter().flat_map(|(space, _)| space).copied().collect();
-    let file_limits = limits.into_iter().flat_map(|(_, files)| files).copied().collect();
+    let of_master = tables.iter().find(|table| table.space_limits.is_some() && table.file_limits.is_some());
+    let space_limits = of_master.iter().flat_map(|table| &table.space_limits).flatten().copied().collect();
+    let file_limits = of_master.iter().flat_map(|table| &table.file_limits).flatten().copied().collect();
 
     let accounts = usage.into_iter().map(|(id, [kilobytes, files])| Account {
         id,
@@ -141,8 +151,78 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
         accounts: accounts.collect(),
         targets: tables.iter().flat_map(|table| &table.targets).cloned().collect(),
         is_truncated: tables.iter().any(|table| table.truncated),
-        are_limits_known: limits.is_some(),
+        are_limits_known: of_master.is_some(),
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuotaResource {
+    Space,
+    Files,
+}
+
+/// The owners of one file system and quota type whose writes Lustre rejects.
+#[derive(Debug)]
+pub(crate) struct ExceededQuotas {
+    pub file_system: String,
+    /// `user`, `group` or `project`.
+    pub kind: String,
+    /// The server of the quota master.
+    pub master: String,
+    pub owners: Vec<(QuotaId, QuotaResource)>,
+}
+
+/// Sums up the usage of every id in the site, which can take a second.
+pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
+    // After a failover, two servers can report the limits.
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
+    for (master, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
+        for Table { file_system, kind, .. } in server.quotas.quotas.iter().filter(|table| table.has_limits()) {
+            if !seen.insert((file_system, kind)) {
+                continue;
+            }
+            let owners = blocked_owners(site, file_system, kind, now);
+            if !owners.is_empty() {
+                let [file_system, kind, master] = [file_system, kind, master].map(String::clone);
+                found.push(ExceededQuotas { file_system, kind, master, owners });
+            }
+        }
+    }
+    found
+}
+
+impl Table {
+    fn has_limits(&self) -> bool {
+        let mut limits = self.space_limits.iter().chain(&self.file_limits).flatten();
+        limits.any(|(_, [soft, hard, _])| *soft > 0 || *hard > 0)
+    }
+}
+
+fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(QuotaId, QuotaResource)> {
+    /// Each OST holds back at least 1 MiB of an owner's quota (`qpi_least_qunit`, lustre/quota/qmt_pool.c),
+    /// so writes can fail before the usage has reached the limit.
+    const UNUSABLE_KILOBYTES_PER_TARGET: u64 = 2048;
+
+    // Limits count as enforced unless all targets that report the setting have it switched off.
+    let tables = current_tables(site, file_system, kind);
+    let is_enforced = |setting: fn(&Table) -> Option<bool>| {
+        tables.iter().filter_map(|table| setting(table)).max().unwrap_or(true)
+    };
+    let is_space_enforced = is_enforced(|table| table.is_space_enforced);
+    let are_files_enforced = is_enforced(|table| table.are_files_enforced);
+
+    let summary = summarize(site, file_system, kind);
+    let unusable_kilobytes = UNUSABLE_KILOBYTES_PER_TARGET * summary.targets.len() as u64;
+    let mut owners = Vec::new();
+    for Account { id, space, files } in summary.accounts {
+        if is_space_enforced && space.is_exhausted(unusable_kilobytes, now) {
+            owners.push((id, QuotaResource::Space));
+        } else if are_files_enforced && files.is_exhausted(0, now) {
+            owners.push((id, QuotaResource::Files));
+        }
+    }
+    owners
 }
 
 /// Returns each server's table for a file system and quota type, unless it is outdated.

@@ -39,6 +39,9 @@ pub(crate) struct Host {
     /// Busy and total CPU ticks.
     pub cpu_ticks: Option<[u64; 2]>,
     pub memory_used: Option<f64>,
+    /// For each RPC service, its requests and the microseconds for which they have waited for a thread.
+    #[serde(default)]
+    pub queue_waits: BTreeMap<String, [u64; 2]>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -52,6 +55,7 @@ pub(crate) struct Health {
 #[serde(default)]
 pub(crate) struct Targets {
     pub targets: Vec<Target>,
+    pub has_mgs: bool,
     pub mgs_of: Vec<String>,
     pub restrictions: Vec<Restriction>,
     pub pools: Pools,
@@ -147,6 +151,18 @@ impl Changelog {
 pub(crate) struct Disks {
     /// By target name.
     pub disks: BTreeMap<String, Disk>,
+    /// The pool of each ZFS target, by target name.
+    pub pools: BTreeMap<String, PoolActivity>,
+    /// On a server with ZFS targets, all block devices by kernel name.
+    pub devices: BTreeMap<String, Disk>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PoolActivity {
+    pub name: String,
+    pub state: Option<String>,
+    /// The number of the transaction group that ZFS is writing to the disks.
+    pub syncing_txg: Option<u64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -154,6 +170,9 @@ pub(crate) struct Disk {
     pub completed: u64,
     pub wait_ms: u64,
     pub in_flight: u64,
+    /// The time during which any request was in flight.
+    #[serde(default)]
+    pub busy_ms: u64,
     pub journal_blocked: Option<bool>,
 }
 
@@ -166,12 +185,137 @@ pub(crate) struct Recovery {
     pub connected_clients: Option<u64>,
     pub completed_clients: Option<u64>,
     pub total_clients: Option<u64>,
+    /// The indexes of the MDTs that this MDT is waiting for, such as `0002`.
+    #[serde(default)]
+    pub awaited_mdts: Vec<String>,
+    pub time_waited: Option<u64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Network {
     pub interfaces: Vec<Interface>,
+    pub routes: Vec<Route>,
+    /// The host's connections to targets that cannot carry requests.
+    pub disconnected: Vec<Connection>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Route {
+    pub net: String,
+    pub gateway: String,
+    pub state: String,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Connection {
+    pub target: String,
+    pub owner: ConnectionOwner,
+    pub state: String,
+}
+
+/// The local end of a connection to a target.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ConnectionOwner {
+    Mdt,
+    #[serde(other)]
+    Client,
+}
+
+/// The `kernel` source.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Kernel {
+    pub faults: Vec<KernelFault>,
+    /// The reason why the observer cannot read the kernel log.
+    pub unavailable: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct KernelFault {
+    pub kind: KernelFaultKind,
+    pub target: Option<String>,
+    pub device: Option<String>,
+    /// The times since the first and since the last message.
+    pub age_seconds: u64,
+    pub quiet_seconds: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum KernelFaultKind {
+    Lbug,
+    ZfsPanic,
+    KernelBug,
+    HardwareError,
+    Lockup,
+    OutOfMemory,
+    HungThreads,
+    NetworkAdapter,
+    DiskError,
+    LdiskfsError,
+    CatalogFull,
+    ChangelogFailed,
+    LockEviction,
+    Evicted,
+    /// Any other message with the priority `emerg` or `alert`, or a kind that a newer observer reports.
+    #[serde(other)]
+    Emergency,
+}
+
+/// The `probe` source of a client.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Probe {
+    /// Sorted by target name.
+    pub targets: Vec<ProbeResult>,
+}
+
+impl Probe {
+    pub(crate) fn result_of(&self, target: &str) -> Option<&ProbeResult> {
+        self.targets.get(self.targets.binary_search_by_key(&target, |result| &result.target).ok()?)
+    }
+}
+
+/// The last probe of one target. Before the first one has ended, it has neither `timing` nor `failure`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct ProbeResult {
+    pub target: String,
+    /// The number of completed attempts.
+    pub attempts: u64,
+    /// The time since the last attempt ended.
+    pub age_seconds: Option<u64>,
+    pub timing: Option<ProbeTiming>,
+    pub failure: Option<ProbeFailure>,
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct ProbeTiming {
+    pub request_seconds: f64,
+    pub write_seconds: f64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ProbeFailure {
+    pub step: ProbeStep,
+    pub error: String,
+    /// For how long the attempts have been failing.
+    pub lasted_seconds: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProbeStep {
+    /// A `statfs` request, which the target answers from memory.
+    Request,
+    /// Opening or closing the probe's file, which involves only MDTs.
+    Open,
+    Create,
+    /// A synchronous write.
+    Write,
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Deserialize)]
@@ -217,10 +361,9 @@ pub(crate) struct Pool {
     pub health: String,
 }
 
-impl Pool {
-    pub(crate) fn contains(&self, dataset: &str) -> bool {
-        dataset.split('/').next() == Some(&self.name)
-    }
+/// Returns the pool of a ZFS dataset.
+pub(crate) fn pool_of(dataset: &str) -> &str {
+    dataset.split_once('/').map_or(dataset, |(pool, _)| pool)
 }
 
 impl Storage {
@@ -233,7 +376,7 @@ impl Storage {
 
     /// Returns the ZFS pool that contains a dataset.
     pub(crate) fn pool(&self, dataset: &str) -> Option<&Pool> {
-        self.pools.iter().find(|pool| pool.contains(dataset))
+        self.pools.iter().find(|pool| pool.name == pool_of(dataset))
     }
 }
 
@@ -276,6 +419,10 @@ impl Component {
 pub(crate) struct Pacemaker {
     pub hosts: Vec<PacemakerHost>,
     pub resources: Vec<PacemakerResource>,
+    /// The whole cluster is in maintenance mode.
+    pub maintenance: bool,
+    /// The number of failed resource actions that have not been cleaned up.
+    pub failed_actions: usize,
 }
 
 #[derive(Debug, Deserialize)]
@@ -294,5 +441,8 @@ pub(crate) struct PacemakerResource {
     pub role: String,
     pub managed: bool,
     pub failed: bool,
+    /// An administrator has stopped the resource.
+    #[serde(default)]
+    pub disabled: bool,
     pub hosts: Vec<String>,
 }

@@ -1,24 +1,25 @@
 //! The state of a server, as reported by its observer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::from_str;
 
 use super::ConnectionState;
 use super::activity::Activity;
-use super::interval::Disks;
+use super::interval::{Disks, Period, QueueWait};
 use super::quotas::Quotas;
-use super::report::{self, Host, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
+use super::report::{self, ConnectionOwner, Host, Kernel, Probe, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
 use super::storage::{self, Components};
-use super::target::{MountState, Target};
+use super::target::{MountState, Target, split_name};
 use crate::metrics::ObjectKind;
 use crate::time::span;
 
 /// Age at which the reading of a source with a 10 s period counts as stale.
 const STALE_AFTER_SECONDS: u64 = 35;
 
-/// The state of a server. Data that changes rarely is shared with earlier states through `Arc`.
+/// The state of a host with an observer, which is usually a server. Data that changes rarely is shared with
+/// earlier states through `Arc`.
 #[derive(Debug, Clone, Default)]
 pub struct Server {
     pub(crate) connection: ConnectionState,
@@ -29,6 +30,7 @@ pub struct Server {
     pub(crate) host: Host,
     /// CPU usage, from 0 to 1.
     pub(crate) cpu: Option<f64>,
+    pub(crate) queue_waits: Arc<[QueueWait]>,
     pub(crate) targets: BTreeMap<String, Arc<Target>>,
     /// The Unix time at which the observer read `targets`.
     pub(crate) targets_read_at: u64,
@@ -37,15 +39,42 @@ pub struct Server {
     pub(crate) restrictions: Arc<[Restriction]>,
     pub(crate) pools: Pools,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) has_mgs: bool,
     /// The file systems whose MGS runs on this server.
     pub(crate) mgs_of: Vec<String>,
     pub(crate) jobs: Arc<Activity>,
     pub(crate) clients: Arc<Activity>,
     pub(crate) network: Arc<Network>,
+    /// By target name.
+    pub(crate) lost_connections: Arc<BTreeMap<String, LostConnection>>,
     pub(crate) storage: Arc<Storage>,
     /// The storage components, by source name.
     pub(crate) components: BTreeMap<String, Arc<Components>>,
     pub(crate) pacemaker: Arc<Pacemaker>,
+    pub(crate) kernel: Arc<Kernel>,
+    pub(crate) probe: Arc<Probe>,
+    /// The file systems that this client has probed. One that it has unmounted stays, so that the missing
+    /// probe is noticed.
+    pub(crate) probed_file_systems: BTreeSet<String>,
+}
+
+/// A connection from this host to a target that cannot carry requests.
+#[derive(Debug)]
+pub(crate) struct LostConnection {
+    /// The time of the first consecutive reading in which it was lost.
+    pub since: u64,
+    pub owner: ConnectionOwner,
+    /// An administrator has switched it off.
+    pub is_deactivated: bool,
+}
+
+/// When a reading was taken.
+#[derive(Debug, Clone, Copy)]
+struct ReadingTime {
+    /// Unix time.
+    at: u64,
+    /// `None` after a gap in the readings or a reboot, across which no rates are computed.
+    seconds_since_previous: Option<f64>,
 }
 
 /// The status of one observer source.
@@ -123,61 +152,98 @@ impl Server {
             let before = self.sources.get(&source_name).cloned().unwrap_or_default();
             let mut source = before.next(&reported);
 
-            // The observer repeats a reading until it has a new one.
+            // The observer repeats a reading until it has a new one, which then has another `uptime_ms`.
             if let Some(facts) = reported.facts
                 && source.uptime_ms != before.uptime_ms
             {
                 source.set_problems(from_str::<Problems>(facts.get())?.problems);
-                let read_at = now.saturating_sub(source.age.unwrap_or(0));
-                // Rates are not computed across a gap in the readings.
-                let seconds = if self.is_fresh(&source_name) { source.seconds_since(&before) } else { None };
-                next.take_reading(name, &source_name, facts.get(), read_at, seconds)?;
+                let follows_gap = !self.is_fresh(&source_name);
+                let time = ReadingTime {
+                    at: now.saturating_sub(source.age.unwrap_or(0)),
+                    seconds_since_previous: if follows_gap { None } else { source.seconds_since(&before) },
+                };
+                next.store_reading(name, &source_name, facts.get(), time)?;
             }
             next.sources.insert(source_name, source);
         }
 
-        // A plugin may have been removed.
+        // A plugin or the probe may have been removed.
         next.components.retain(|source, _| next.sources.contains_key(source));
+        if !next.sources.contains_key("probe") {
+            next.probe = Arc::default();
+            next.probed_file_systems.clear();
+        }
         Ok(next)
     }
 
-    /// Stores a new reading of `source`. `seconds` is the time since the previous one, if rates can be
-    /// computed.
-    ///
-    /// `json` is the reading itself. Unknown sources are ignored.
-    fn take_reading(
-        &mut self,
-        server: &str,
-        source: &str,
-        json: &str,
-        read_at: u64,
-        seconds: Option<f64>,
-    ) -> serde_json::Result<()> {
+    /// Parses and stores `json`, a new reading of `source` on the host `server`. Ignores a source that only
+    /// newer observers have.
+    fn store_reading(&mut self, server: &str, source: &str, json: &str, time: ReadingTime) -> serde_json::Result<()> {
+        let ReadingTime { at, seconds_since_previous: seconds } = time;
         match source {
-            "host" => self.take_host(from_str(json)?),
-            "targets" => self.take_targets(from_str(json)?, server, read_at, seconds),
-            "disks" => self.disks = self.disks.next(from_str(json)?, read_at, seconds.is_some()).into(),
+            "host" => self.store_host(from_str(json)?, time),
+            "targets" => self.store_targets(from_str(json)?, server, time),
+            "disks" => self.store_disks(from_str(json)?, time),
             "usage" => self.quotas = from_str(json)?,
-            "jobs" => self.jobs = self.jobs.next(source, from_str(json)?, read_at, seconds).into(),
-            "clients" => self.clients = self.clients.next(source, from_str(json)?, read_at, seconds).into(),
-            "network" => self.network = from_str(json)?,
+            "jobs" => self.jobs = self.jobs.next(source, from_str(json)?, at, seconds).into(),
+            "clients" => self.clients = self.clients.next(source, from_str(json)?, at, seconds).into(),
+            "network" => self.store_network(from_str(json)?, time),
             "storage" => self.storage = from_str(json)?,
             "cluster" => self.pacemaker = from_str(json)?,
+            "kernel" => self.kernel = from_str(json)?,
+            "probe" => self.store_probe(from_str(json)?),
             _ => {}
         }
 
+        // Besides its lists of devices and pools, `storage` has components in the same format as a plugin.
         if source == storage::LINUX_SOURCE || source.starts_with(storage::PLUGIN_PREFIX) {
             self.components.insert(source.to_owned(), from_str(json)?);
         }
         Ok(())
     }
 
-    fn take_host(&mut self, host: Host) {
+    fn store_host(&mut self, host: Host, time: ReadingTime) {
         self.cpu = cpu_usage(&self.host, &host);
+        self.queue_waits = match time.seconds_since_previous {
+            Some(seconds) => {
+                let period = Period { from: time.at.saturating_sub(seconds as u64), to: time.at };
+                QueueWait::between(&self.host, &host, period).into()
+            }
+            None => Arc::default(),
+        };
         self.host = host;
     }
 
-    fn take_targets(&mut self, reported: Targets, server: &str, read_at: u64, seconds: Option<f64>) {
+    fn store_disks(&mut self, disks: report::Disks, time: ReadingTime) {
+        let components = self.components.get(storage::LINUX_SOURCE).map(Arc::as_ref);
+        self.disks = Arc::new(match time.seconds_since_previous {
+            Some(_) => self.disks.next(disks, time.at, components),
+            None => Disks::first(disks, time.at),
+        });
+    }
+
+    fn store_network(&mut self, network: Network, time: ReadingTime) {
+        let mut lost = BTreeMap::new();
+        for connection in &network.disconnected {
+            let since = match (self.lost_connections.get(&connection.target), time.seconds_since_previous) {
+                (Some(before), Some(_)) => before.since,
+                _ => time.at,
+            };
+            let is_deactivated = connection.state == "DEACTIVATED";
+            lost.insert(connection.target.clone(), LostConnection { since, owner: connection.owner, is_deactivated });
+        }
+        self.lost_connections = lost.into();
+        self.network = network.into();
+    }
+
+    fn store_probe(&mut self, probe: Probe) {
+        let file_systems = probe.targets.iter().filter_map(|result| split_name(&result.target));
+        self.probed_file_systems.extend(file_systems.map(|(_, file_system)| file_system.to_owned()));
+        self.probe = probe.into();
+    }
+
+    fn store_targets(&mut self, reported: Targets, server: &str, time: ReadingTime) {
+        let ReadingTime { at: read_at, seconds_since_previous: seconds } = time;
         let before = std::mem::take(&mut self.targets);
         for target in reported.targets.into_iter().filter_map(Target::new) {
             let name = target.name().to_owned();
@@ -189,14 +255,22 @@ impl Server {
             self.targets.insert(name, target.into());
         }
         self.targets_read_at = read_at;
+        self.has_mgs = reported.has_mgs;
         self.mgs_of = reported.mgs_of;
         self.restrictions = reported.restrictions.into();
         self.pools = reported.pools;
     }
 
-    /// Returns the file system of each target that the server last reported.
+    /// Returns the file system of each target that the server last reported, and those that it probes.
     pub(crate) fn file_systems(&self) -> impl Iterator<Item = &str> {
-        self.targets.values().map(|target| target.file_system.as_str())
+        let of_targets = self.targets.values().map(|target| &target.file_system);
+        of_targets.chain(&self.probed_file_systems).map(String::as_str)
+    }
+
+    /// Returns the Unix time of the latest reading of `source`, or 0 if there is none.
+    pub(crate) fn read_at(&self, source: &str) -> u64 {
+        let age = self.sources.get(source).and_then(|source| source.age);
+        age.map_or(0, |age| self.responded_at.saturating_sub(age))
     }
 
     /// Returns whether the last poll of the observer has failed.
@@ -212,7 +286,7 @@ impl Server {
     /// Returns whether the observer is responding and the latest reading of `source` is recent enough to
     /// count as current.
     pub(crate) fn is_fresh(&self, source: &str) -> bool {
-        let oldest = if matches!(source, "host" | "targets" | "disks" | "network") {
+        let oldest = if matches!(source, "host" | "targets" | "disks" | "network" | "kernel" | "probe") {
             STALE_AFTER_SECONDS
         } else {
             6 * STALE_AFTER_SECONDS

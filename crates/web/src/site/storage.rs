@@ -58,6 +58,25 @@ impl From<Listed> for Components {
     }
 }
 
+impl Components {
+    pub(crate) fn pool(&self, name: &str) -> Option<&Component> {
+        self.all.get(self.index_of_pool(name)?)
+    }
+
+    fn index_of_pool(&self, name: &str) -> Option<usize> {
+        self.all.iter().position(|component| component.kind == "pool" && component.title() == name)
+    }
+
+    /// Returns the kernel names of the block devices that a ZFS pool uses directly.
+    pub(crate) fn devices_of_pool(&self, name: &str) -> Vec<&str> {
+        let is_part_of_zfs = |index: usize| matches!(self.all[index].kind.as_str(), "pool" | "vdev");
+        let members = reachable(self.index_of_pool(name), |index| {
+            if is_part_of_zfs(index) { self.below[index].clone() } else { Vec::new() }
+        });
+        members.into_iter().filter(|index| !is_part_of_zfs(*index)).map(|index| &*self.all[index].id).collect()
+    }
+}
+
 /// Returns the indexes of the components in `state` that depend on none in an equally bad or worse state.
 fn root_causes(all: &[Component], above: &[Vec<usize>], state: ComponentState) -> Vec<usize> {
     let at_least_as_bad = (0..all.len()).filter(|index| all[*index].state >= Some(state));
@@ -212,6 +231,13 @@ impl Site {
     /// Returns the mounted targets that depend on a component.
     pub(crate) fn dependent_targets<'a>(&'a self, node: Node<'a>) -> BTreeSet<&'a str> {
         self.targets_on(&self.with_dependents(node, |_| true))
+    }
+
+    /// Returns the mounted targets that depend on the block device with this kernel name.
+    pub(crate) fn targets_on_device(&self, server: &str, device: &str) -> BTreeSet<&str> {
+        let sources = self.storage_sources().filter(|one| one.server == server && one.source == LINUX_SOURCE);
+        let node = sources.flat_map(Node::all).find(|node| node.component().id == device);
+        node.map(|node| self.dependent_targets(node)).unwrap_or_default()
     }
 
     /// Returns whether a component has failed and no redundancy protects some target from the failure.

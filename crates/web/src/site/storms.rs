@@ -9,7 +9,7 @@ use super::Server;
 use super::activity::{KEPT_SECONDS, Window};
 use super::target::Target;
 use crate::activity::ActorKind;
-use crate::activity::ranking::Row;
+use crate::activity::ranking::{Ranking, Row};
 use crate::metrics::{Aggregation, ObjectKind};
 
 /// Operations per second. A single process waits for each reply, so it would need round trips below 50 µs to
@@ -27,7 +27,10 @@ const CLEAR_FACTOR: f32 = 0.5;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Storm {
+    /// The job id, without the host name if it has one.
     pub job: Arc<str>,
+    /// The complete id of the job on its busiest node, if that is known.
+    pub id_on_node: Option<Arc<str>>,
     pub user: Option<u32>,
     /// Operations per second.
     pub rate: f32,
@@ -71,22 +74,30 @@ impl Storms {
     }
 }
 
+/// Returns the row with this job id, or else the first whose id continues with a separator and a host name.
+fn row_of_job<'a>(ranking: &'a Ranking, job: &str) -> Option<&'a Row> {
+    ranking.row(job).or_else(|| {
+        let mut rows = ranking.rows.iter();
+        rows.find(|row| row.id.strip_prefix(job).is_some_and(|rest| !rest.starts_with(char::is_alphanumeric)))
+    })
+}
+
 impl Mdt {
     /// Returns the storm of the busiest job that exceeds the thresholds on this MDT, if there is one.
     fn detect(&self, target: &Target, server: &Server, min_rate: f32) -> Option<Storm> {
         let window = server.current_window(ActorKind::Job)?;
-        let ranking = window.targets.get(target.name())?;
+        let ranking = window.ranking_of_whole_jobs(target.name())?;
         let previous =
-            server.jobs.previous(ActorKind::Job).and_then(|window| window.targets.get(target.name()));
+            server.jobs.previous(ActorKind::Job).and_then(|window| window.ranking_of_whole_jobs(target.name()));
 
         let mut storms = Vec::new();
         for job in &ranking.rows {
             let previous_rate =
                 previous.map(|ranking| ranking.row(&job.id).map_or(0.0, |row| row.rates.operations));
-            let Some(storm) = self.measure(job, previous_rate, ranking.total.operations, window) else {
+            let Some(storm) = self.estimate_storm(job, previous_rate, ranking.total.operations, window) else {
                 continue;
             };
-            let factor = if self.storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
+            let factor = if self.ongoing_storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
             if storm.rate >= min_rate * factor && storm.share >= MIN_SHARE * factor {
                 storms.push(storm);
             }
@@ -94,11 +105,11 @@ impl Mdt {
 
         // Only the rows of a file system have the job's user.
         let storm = storms.into_iter().max_by(|a, b| a.rate.total_cmp(&b.rate))?;
-        let user = window.file_systems.get(&target.file_system).and_then(|sums| sums.row(&storm.job)?.user);
-        Some(Storm { user, ..storm })
+        let row = window.file_systems.get(&target.file_system).and_then(|sums| row_of_job(sums, &storm.job));
+        Some(Storm { user: row.and_then(|row| row.user), id_on_node: row.map(|row| row.id.clone()), ..storm })
     }
 
-    fn storm_of(&self, job: &Row) -> Option<&Storm> {
+    fn ongoing_storm_of(&self, job: &Row) -> Option<&Storm> {
         self.storm.as_ref().filter(|storm| storm.job == job.id)
     }
 
@@ -107,7 +118,7 @@ impl Mdt {
     /// The thresholds are not applied here, so the result is only a candidate for a storm. `previous_rate` is
     /// the job's rate in the previous window, if there is one. The contradiction is an MDT whose peak rate is
     /// below half of the job's average.
-    fn measure(
+    fn estimate_storm(
         &self,
         job: &Row,
         previous_rate: Option<f32>,
@@ -122,9 +133,9 @@ impl Mdt {
         }
         let mdt_average = Aggregation::Mean.of(self.rates_in(window.time.clone())).max(rate_of_all_jobs);
 
-        let onset = match self.storm_of(job) {
+        let onset = match self.ongoing_storm_of(job) {
             Some(ongoing) => ongoing.onset,
-            None => self.rise(window, job_average).unwrap_or(window.time.start),
+            None => self.find_onset(window, job_average).unwrap_or(window.time.start),
         };
 
         // The average understates a job that started within the window, so prefer its rate since the onset.
@@ -138,7 +149,7 @@ impl Mdt {
         }
 
         let rate_of_others = mdt_average - job_average;
-        Some(Storm { job: job.id.clone(), user: None, rate, share: rate / (rate_of_others + rate), onset })
+        Some(Storm { job: job.id.clone(), id_on_node: None, user: None, rate, share: rate / (rate_of_others + rate), onset })
     }
 
     /// The average over a window understates a job that started within it, and the next window comes a
@@ -164,7 +175,7 @@ impl Mdt {
     }
 
     /// Returns the last time before the MDT's peak at which its rate was too low to include the storm.
-    fn rise(&self, window: &Window, job_rate: f32) -> Option<u64> {
+    fn find_onset(&self, window: &Window, job_rate: f32) -> Option<u64> {
         let (peak_at, _) = self.rates.range(window.time.start..).max_by(|a, b| a.1.total_cmp(b.1))?;
         let earlier = self.rates.range(..*peak_at);
         let limit = earlier.clone().map(|(_, rate)| *rate).reduce(f32::min)? + job_rate / 2.0;

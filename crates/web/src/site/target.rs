@@ -36,6 +36,13 @@ pub(crate) enum MountState {
     Unknown,
 }
 
+/// The requests and bytes that a target handles per second.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Load {
+    pub requests: f64,
+    pub bytes: f64,
+}
+
 /// Returns the kind and file system for a name such as `testfs0-OST0001`. Lustre allows letters, digits, `_`
 /// and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
 pub(crate) fn split_name(name: &str) -> Option<(ObjectKind, &str)> {
@@ -112,6 +119,15 @@ impl Target {
         self.known_metric(if self.kind == ObjectKind::Ost { "requests" } else { "operations" })
     }
 
+    pub(crate) fn load(&self) -> Option<Load> {
+        let bytes = ["read", "write"].into_iter().filter_map(|metric| self.known_metric(metric)).sum();
+        Some(Load { requests: self.request_rate()?, bytes })
+    }
+
+    pub(crate) fn is_on_zfs(&self) -> bool {
+        self.facts.backend.as_deref() == Some("zfs")
+    }
+
     pub(crate) fn latency_metric(&self) -> &'static str {
         if self.kind == ObjectKind::Ost { "latency" } else { "mdt_latency" }
     }
@@ -151,6 +167,16 @@ impl Target {
             recovery.started_at.zip(recovery.duration).and_then(|(start, length)| start.checked_add(length));
         // Older observers report no start time, and the server's clock can be ahead of ours.
         Some(reported.map_or(self.read_at, |at| at.min(self.read_at)))
+    }
+
+    /// Returns since when a mounted target has been serving clients, or `None` during its recovery.
+    pub(crate) fn serving_since(&self) -> Option<u64> {
+        if self.recovery().is_some() {
+            return None;
+        }
+        // Without a start time, `recovered_at` would advance with every reading.
+        let recovered_at = self.recovery_start().and(self.recovered_at());
+        Some(self.since.max(recovered_at.unwrap_or(0)))
     }
 
     /// Returns an event if a recovery has completed since the reading `before`.

@@ -78,7 +78,7 @@ fn number(directory: &Path, file: &str) -> Option<u64> {
     text(directory, file)?.parse().ok()
 }
 
-fn sized(directory: &Path, name: &str, kind: &str) -> Component {
+fn component_with_size(directory: &Path, name: &str, kind: &str) -> Component {
     let mut component = Component { name: Some(format!("/dev/{name}")), ..Component::new(name, kind) };
     let sectors = number(directory, "size").filter(|sectors| *sectors > 0);
     component.describe("bytes", sectors.map(|sectors| sectors.saturating_mul(SECTOR)));
@@ -101,13 +101,13 @@ fn device(directory: &Path, name: &str) -> Component {
         _ => "disk",
     };
 
-    let mut device = sized(directory, name, kind);
+    let mut device = component_with_size(directory, name, kind);
     if let Some(mapped_name) = text(directory, "dm/name") {
         device.name = Some(format!("/dev/mapper/{mapped_name}"));
     }
     device.depends_on = entries(&directory.join("slaves"));
 
-    // The UUID of a multipath device has the WWID of its paths.
+    // The UUID of a multipath device has the WWID of its paths. SCSI and NVMe have it in different files.
     let wwid = text(directory, "device/wwid").or_else(|| text(directory, "wwid"));
     device.wwid =
         plain_wwid(if kind == "multipath" { mapped_id } else { wwid.as_deref().unwrap_or_default() });
@@ -115,7 +115,9 @@ fn device(directory: &Path, name: &str) -> Component {
     device.describe("serial", text(directory, "device/serial").or_else(|| text(directory, "serial")));
 
     if let Some(state) = text(directory, "device/state") {
-        device.set_state(health_of_disk(&state), state);
+        let health = health_of_disk(&state);
+        // The kernel's name of the state describes the problem.
+        device.set_state(health, state);
     }
     device
 }
@@ -135,7 +137,7 @@ fn partitions<'a>(directory: &'a Path, disk: &'a str) -> impl Iterator<Item = Co
     names.filter(move |name| name.starts_with(disk) && directory.join(name).join("partition").exists()).map(
         move |name| Component {
             depends_on: vec![disk.to_owned()],
-            ..sized(&directory.join(&name), &name, "partition")
+            ..component_with_size(&directory.join(&name), &name, "partition")
         },
     )
 }

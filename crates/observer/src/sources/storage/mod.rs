@@ -33,7 +33,7 @@ struct Device {
 
 /// A Lustre mount on this host, of a target or of a client.
 #[derive(Debug, Serialize)]
-pub(super) struct Mount {
+pub(crate) struct Mount {
     /// The target's device or dataset, or the file system that the client has mounted.
     pub source: String,
     /// The mount point.
@@ -56,22 +56,24 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
     let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
-    let pools = zpools(&query(parameters, "zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
+    let pools =
+        zpools(&optional_output(parameters, "zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
 
     // Run the other programs only on a server that has something for them to report.
+    // multipathd gives its devices a UUID that starts with `mpath-`.
     let mut multipath_status = String::new();
     if devices.iter().filter_map(|device| device.wwid.as_ref()).any(|id| id.starts_with("mpath-")) {
-        multipath_status = query(parameters, "dmsetup", &["status", "--target", "multipath"]);
+        multipath_status = optional_output(parameters, "dmsetup", &["status", "--target", "multipath"]);
     }
     let mut pool_status = String::new();
     if !pools.is_empty() {
-        pool_status = query(parameters, "zpool", &["status", "-P"]);
+        pool_status = optional_output(parameters, "zpool", &["status", "-P"]);
     }
 
+    // A vdev depends on the block device that its path leads to.
     let block_devices = block::components(&block, &multipath::failed_paths(&multipath_status).collect());
     let zfs = zpool::components(&pool_status, |path| {
-        let real = root.join(path.strip_prefix('/')?).canonicalize().ok()?;
-        Some(real.file_name()?.to_str()?.to_owned()).filter(|name| block_devices.contains_key(name))
+        kernel_name(root, path).filter(|name| block_devices.contains_key(name))
     });
     let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
     for component in &components {
@@ -81,8 +83,14 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": pools, "components": components })
 }
 
+/// Returns a name such as `sdb1` for a path such as `/dev/disk/by-vdev/a0-part1`.
+fn kernel_name(root: &Path, path: &str) -> Option<String> {
+    let real = root.join(path.strip_prefix('/')?).canonicalize().ok()?;
+    Some(real.file_name()?.to_str()?.to_owned())
+}
+
 /// Returns the output of an optional program. It is empty if the program is not installed or fails.
-fn query(parameters: &Parameters, program: &str, arguments: &[&str]) -> String {
+fn optional_output(parameters: &Parameters, program: &str, arguments: &[&str]) -> String {
     if !is_installed(program) {
         return String::new();
     }
@@ -111,7 +119,7 @@ fn device(block: &Path, name: String) -> Option<Device> {
 }
 
 /// Returns the Lustre target and client mounts in `/proc/self/mounts`, which escapes a space as `\040`.
-pub(super) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
+pub(crate) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
     let mut found = Vec::new();
     for line in mounts.lines() {
         if let [source, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..]

@@ -22,6 +22,8 @@ pub(crate) struct Window {
     kind: ActorKind,
     pub time: Range<u64>,
     pub targets: BTreeMap<Arc<str>, Ranking>,
+    /// For the targets whose job ids contain a host name, the sums over the nodes of each job.
+    whole_jobs: BTreeMap<Arc<str>, Ranking>,
     /// The sums over this server's targets.
     pub file_systems: BTreeMap<String, Ranking>,
 }
@@ -102,38 +104,41 @@ impl Window {
     /// Builds the rankings of one kind of actor (job, user or client) from a reading. Targets for which the
     /// reading has no rates are left out.
     fn new(kind: ActorKind, time: Range<u64>, reading: &Reading) -> Self {
-        let mut window = Self { kind, time, targets: BTreeMap::new(), file_systems: BTreeMap::new() };
+        let mut window = Self { kind, time, targets: BTreeMap::new(), whole_jobs: BTreeMap::new(), file_systems: BTreeMap::new() };
         let mut texts = SharedTexts::default();
 
-        // Build the ranking of each target. Also collect each actor's rates on the targets, by file system
-        // and id.
-        let mut targets_of_actors = HashMap::<(&str, &str), Vec<_>>::new();
+        // Build the ranking of each target. Also collect each actor's rates per target, under the names of
+        // the file system and of the actor.
+        let mut rates_per_target = HashMap::<(&str, &str), Vec<_>>::new();
         for target in &reading.targets {
             let Some(current) = &target.current else { continue };
             let Some((_, file_system)) = split_name(&target.target) else { continue };
             let name = texts.share(&target.target);
-            let mut rows = Vec::with_capacity(entries(current, kind).len());
             for entry in entries(current, kind) {
-                targets_of_actors
-                    .entry((file_system, &entry.id))
-                    .or_default()
-                    .push((name.clone(), entry.rates));
-                rows.push(texts.row(entry));
+                rates_per_target.entry((file_system, &entry.id)).or_default().push((name.clone(), entry.rates));
             }
-            window.targets.insert(name, Ranking { total: current.total, rows });
+
+            if kind == ActorKind::Job && !current.whole_jobs.is_empty() {
+                window.whole_jobs.insert(name.clone(), texts.ranking(current.total, &current.whole_jobs));
+            }
+            window.targets.insert(name, texts.ranking(current.total, entries(current, kind)));
         }
 
-        // Only the rows of a file system have details: the actor's operations, and those rates on the
-        // targets.
+        // Only the rows of a file system have details: the actor's operations, and its rates per target.
         for (file_system, current) in reading.file_systems.iter().flatten() {
             let mut rows = Vec::new();
             for entry in entries(current, kind) {
-                let targets = targets_of_actors.remove(&(file_system.as_str(), entry.id.as_str()));
+                let targets = rates_per_target.remove(&(file_system.as_str(), entry.id.as_str()));
                 rows.push(texts.row_with_details(entry, targets.unwrap_or_default()));
             }
             window.file_systems.insert(file_system.clone(), Ranking { total: current.total, rows });
         }
         window
+    }
+
+    /// Returns a target's ranking in which a parallel job has one row, whatever the format of the job ids is.
+    pub(crate) fn ranking_of_whole_jobs(&self, target: &str) -> Option<&Ranking> {
+        self.whole_jobs.get(target).or_else(|| self.targets.get(target))
     }
 
     pub(crate) fn ranking(&self, place: Place<'_>) -> Option<&Ranking> {
@@ -159,6 +164,10 @@ impl SharedTexts {
             self.0.insert(shared.clone());
             shared
         })
+    }
+
+    fn ranking(&mut self, total: Rates, entries: &[Entry]) -> Ranking {
+        Ranking { total, rows: entries.iter().map(|entry| self.row(entry)).collect() }
     }
 
     fn row_with_details(&mut self, entry: &Entry, targets: Vec<(Arc<str>, Rates)>) -> Row {

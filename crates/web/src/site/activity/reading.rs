@@ -43,6 +43,8 @@ pub(crate) struct Current {
     pub total: Rates,
     pub top: Vec<Entry>,
     pub users: Vec<Entry>,
+    /// The sums over the nodes of each job. Empty unless the job ids contain a host name.
+    pub whole_jobs: Vec<Entry>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -112,7 +114,7 @@ impl Current {
         for (_, rates) in all {
             total.add_weighted(*rates, 1.0);
         }
-        Self { seconds, total, top: sum_by(all, |id| Some(id)), users: sum_by(all, user_of) }
+        Self { seconds, total, top: sum_by(all, |id| Some(id)), users: sum_by(all, user_of), whole_jobs: Vec::new() }
     }
 }
 

@@ -51,8 +51,12 @@ impl Episode {
 
     /// Returns the onset of a confirmed episode.
     pub(crate) fn since(self) -> Option<u64> {
+        self.confirmed().map(|bad| bad.from)
+    }
+
+    pub(crate) fn confirmed(self) -> Option<Period> {
         match self {
-            Self::Confirmed(bad) => Some(bad.from),
+            Self::Confirmed(bad) => Some(bad),
             Self::Healthy | Self::Suspected(_) => None,
         }
     }

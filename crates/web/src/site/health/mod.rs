@@ -6,6 +6,8 @@
 pub(crate) mod burst;
 mod episode;
 pub(crate) mod peers;
+pub(crate) mod probe;
+pub(crate) mod queues;
 pub(crate) mod reported;
 pub(crate) mod slow;
 pub(crate) mod stall;
@@ -18,7 +20,7 @@ use std::sync::Arc;
 use self::burst::Burst;
 use self::peers::PeerGroup;
 use self::reported::{ReportedState, ReportedStates};
-use self::slow::{Comparison, LatencyCheck, Measure};
+use self::slow::{Comparison, LatencyCheck, Measure, Sample};
 use self::stall::{Stall, StallCheck};
 use super::Server;
 use super::interval::{DiskInterval, Period, TargetInterval};
@@ -44,6 +46,8 @@ pub struct Health {
     pub(crate) reported_states: BTreeMap<String, ReportedStates>,
     /// By server name and NID.
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
+    pub(crate) probes: probe::ProbeChecks,
+    pub(crate) queues: queues::QueueChecks,
     pools: Pools,
 }
 
@@ -69,6 +73,8 @@ impl Health {
         self.targets.values_mut().filter(|target| target.seen_at != now).for_each(TargetHealth::restart);
 
         self.count_lnet_errors(servers, now);
+        probe::assess(&mut self.probes, servers, now);
+        queues::assess(&mut self.queues, servers, now);
     }
 
     fn count_lnet_errors(&mut self, servers: &Servers, now: u64) {
@@ -127,12 +133,16 @@ impl TargetHealth {
         }
         self.seen_at = now;
         self.peers = peers.clone();
+
+        // Without an interval, the target's own counters are stale or it is in recovery.
+        let load = reading.interval.and(target.load());
         for (measure, check) in Measure::ALL.into_iter().zip(&mut self.latencies) {
-            let sample = reading.latency(measure);
-            check.observe(sample, peers.latency(measure, sample.map(|(_, latency)| latency)), now);
+            let sample = reading.latency(measure).map(|(period, latency)| Sample { period, latency, load });
+            check.observe(sample, peers.latency(measure, sample.map(|sample| sample.latency)), now);
         }
-        let is_polled = target.kind == ObjectKind::Ost && !is_deactivated && peers.is_polled();
-        self.stall.observe(reading.interval, reading.disk, is_polled, now);
+
+        let mdts_send_statfs = target.kind == ObjectKind::Ost && !is_deactivated && peers.receives_statfs();
+        self.stall.observe(reading.interval, reading.disk, mdts_send_statfs, now);
         self.evictions.observe(reading.interval.and(target.facts.evictions), EVICTION_THRESHOLD, now);
     }
 

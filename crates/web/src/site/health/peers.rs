@@ -26,6 +26,8 @@ pub(crate) struct PeerGroup {
     latencies: [Vec<f64>; Measure::ALL.len()],
     /// The sorted request rates of the members.
     request_rates: Vec<f64>,
+    /// The sorted fractions of used space.
+    space_usages: Vec<f64>,
     members_with_statfs: usize,
 }
 
@@ -39,6 +41,7 @@ impl PeerGroup {
             pools: class.pools.iter().map(|pool| (*pool).to_owned()).collect(),
             latencies: Measure::ALL.map(latencies),
             request_rates: sorted(members.iter().filter_map(|member| member.target.request_rate())),
+            space_usages: sorted(members.iter().filter_map(|member| member.target.space_used())),
             members_with_statfs: intervals.filter(|interval| interval.has_statfs).count(),
         }
     }
@@ -53,8 +56,13 @@ impl PeerGroup {
         median_without(&self.request_rates, Some(own))
     }
 
+    /// Like [`Self::latency`], for the fraction of used space.
+    pub(crate) fn space_used(&self, own: f64) -> Option<f64> {
+        median_without(&self.space_usages, Some(own))
+    }
+
     /// Returns whether at least half of the members receive `statfs`. None does while the MDTs are down.
-    pub(crate) fn is_polled(&self) -> bool {
+    pub(crate) fn receives_statfs(&self) -> bool {
         2 * self.members_with_statfs >= self.members.len()
     }
 }

@@ -2,6 +2,7 @@
 
 use super::episode::Episode;
 use crate::site::interval::Period;
+use crate::site::target::Load;
 
 /// A slow target takes this many times as long as its peers, and [`HISTORY_FACTOR`] times as long as usual.
 const PEER_FACTOR: f64 = 10.0;
@@ -15,6 +16,12 @@ const CLEAR_FACTOR: f64 = 0.5;
 /// The usual latency is known after the first number of intervals, and averages over the second (one hour).
 const MIN_HISTORY_INTERVALS: u32 = 3;
 const MAX_HISTORY_INTERVALS: u32 = 360;
+/// The weight of the latest interval in the averages of [`Recent`], which cover about a minute.
+const RECENT_WEIGHT: f64 = 1.0 / 6.0;
+/// After a longer pause, the load before it says nothing about the current one.
+const MAX_RECENT_AGE_SECONDS: u64 = 120;
+/// The load has fallen if both its rates are below this fraction of the recent ones.
+const FALLEN_LOAD_FACTOR: f64 = 0.5;
 
 /// The latencies are compared separately, so that a target that reads is not compared with one that writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,16 +52,87 @@ pub(crate) struct Comparison {
     /// The median of the busy peers.
     pub peers: Option<f64>,
     pub usual: Option<f64>,
+    /// The latency has jumped while the load has fallen. More load cannot be the reason then.
+    pub has_load_fallen: bool,
 }
 
 impl Comparison {
     /// Returns the latency from which the target is slow, or `None` if there is no reference.
     pub(crate) fn threshold(self) -> Option<f64> {
-        let Some(peers) = self.peers else {
-            return Some((self.usual? * PEER_FACTOR).max(VERY_SLOW_MICROSECONDS));
-        };
+        let by_history_alone = self.usual.map(|usual| (usual * PEER_FACTOR).max(VERY_SLOW_MICROSECONDS));
+        let Some(peers) = self.peers else { return by_history_alone };
+
         let unusual = self.usual.map_or(VERY_SLOW_MICROSECONDS, |usual| usual * HISTORY_FACTOR);
-        Some((peers * PEER_FACTOR).max(unusual.clamp(MIN_SLOW_MICROSECONDS, VERY_SLOW_MICROSECONDS)))
+        let by_peers = (peers * PEER_FACTOR).max(unusual.clamp(MIN_SLOW_MICROSECONDS, VERY_SLOW_MICROSECONDS));
+
+        // Peers that are just as slow excuse a target only as long as load can be the reason.
+        match by_history_alone {
+            Some(threshold) if self.has_load_fallen => Some(threshold.min(by_peers)),
+            _ => Some(by_peers),
+        }
+    }
+
+    /// Returns the latency of the peers if they are much faster.
+    pub(crate) fn faster_peers(self) -> Option<f64> {
+        self.peers.filter(|peers| self.latency >= peers * PEER_FACTOR * CLEAR_FACTOR)
+    }
+}
+
+/// A moving geometric mean, which a single spike hardly changes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct UsualLatency {
+    mean_logarithm: f64,
+    samples: u32,
+}
+
+impl UsualLatency {
+    pub(super) fn add(&mut self, latency: f64) {
+        // Zero has no logarithm.
+        if latency > 0.0 {
+            self.samples = (self.samples + 1).min(MAX_HISTORY_INTERVALS);
+            self.mean_logarithm += (latency.ln() - self.mean_logarithm) / f64::from(self.samples);
+        }
+    }
+
+    pub(super) fn get(self) -> Option<f64> {
+        if self.samples >= MIN_HISTORY_INTERVALS { Some(self.mean_logarithm.exp()) } else { None }
+    }
+}
+
+/// One busy interval of a target.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    pub period: Period,
+    /// In microseconds.
+    pub latency: f64,
+    /// Of the whole target, since its reads and writes delay each other.
+    pub load: Option<Load>,
+}
+
+/// The averages of the last intervals in which a target was not slow.
+#[derive(Debug, Clone, Copy)]
+struct Recent {
+    latency: f64,
+    load: Load,
+}
+
+impl Recent {
+    fn averaged_with(self, latest: Self) -> Self {
+        let average = |old: f64, new: f64| old + (new - old) * RECENT_WEIGHT;
+        let load = Load {
+            requests: average(self.load.requests, latest.load.requests),
+            bytes: average(self.load.bytes, latest.load.bytes),
+        };
+        Self { latency: average(self.latency, latest.latency), load }
+    }
+
+    /// Both rates must fall, because fewer but larger requests are not less load.
+    fn shows_fallen_load(self, sample: Sample) -> bool {
+        sample.latency >= self.latency * HISTORY_FACTOR
+            && sample.load.is_some_and(|load| {
+                load.requests <= self.load.requests * FALLEN_LOAD_FACTOR
+                    && load.bytes <= self.load.bytes * FALLEN_LOAD_FACTOR
+            })
     }
 }
 
@@ -62,52 +140,64 @@ impl Comparison {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LatencyCheck {
     /// `None` while the target is idle.
-    current: Option<(Period, Comparison)>,
+    current: Option<Comparison>,
+    /// The latest interval in which the target was busy.
+    last_checked: Option<Period>,
     last_slow: Option<Comparison>,
     episode: Episode,
-    /// The moving average of the latency's logarithm, which a single spike hardly changes.
-    mean_logarithm: f64,
-    history_intervals: u32,
+    usual: UsualLatency,
+    recent: Option<Recent>,
 }
 
 impl LatencyCheck {
     /// Checks the latency of one interval. `sample` is `None` if the target was idle, and `peers` is the
     /// median latency of its peers.
-    pub(crate) fn observe(&mut self, sample: Option<(Period, f64)>, peers: Option<f64>, now: u64) {
+    pub(crate) fn observe(&mut self, sample: Option<Sample>, peers: Option<f64>, now: u64) {
         self.episode.expire(now);
-        let Some((period, latency)) = sample else {
+        let Some(sample) = sample else {
             self.current = None;
             return;
         };
         // Assessments are more frequent than readings, and each interval must count only once.
-        if self.current.is_some_and(|(checked, _)| checked == period) {
+        if self.last_checked == Some(sample.period) {
             return;
         }
+        if self.last_checked.is_some_and(|last| sample.period.from.abs_diff(last.to) > MAX_RECENT_AGE_SECONDS) {
+            self.recent = None;
+        }
+        self.last_checked = Some(sample.period);
 
-        let mut comparison = Comparison { latency, peers, usual: self.usual() };
-        self.current = Some((period, comparison));
+        let mut comparison = Comparison {
+            latency: sample.latency,
+            peers,
+            usual: self.usual(),
+            has_load_fallen: self.recent.is_some_and(|recent| recent.shows_fallen_load(sample)),
+        };
+        self.current = Some(comparison);
+        // Clients that wait for a slow target often leave its peers idle. Keep using their last latency.
         if self.episode != Episode::Healthy {
-            // Clients that wait for a slow target often leave its peers idle.
             comparison.peers = peers.or(self.last_slow.and_then(|last| last.peers));
         }
 
-        // `since` is set while the target counts as slow. The threshold is then lower, so that the alert does
-        // not come and go.
-        let factor = if self.episode.since().is_some() { CLEAR_FACTOR } else { 1.0 };
-        let is_slow = comparison.threshold().is_some_and(|threshold| latency >= threshold * factor);
-        self.episode.observe(period, is_slow);
+        // The threshold is lower while the target counts as slow, so that the alert does not come and go.
+        let factor = if self.episode.confirmed().is_some() { CLEAR_FACTOR } else { 1.0 };
+        let is_slow = comparison.threshold().is_some_and(|threshold| sample.latency >= threshold * factor);
+        self.episode.observe(sample.period, is_slow);
 
-        // A slow interval must not raise the usual latency, or a lasting fault would become normal.
+        // A slow interval must not enter the history, or a lasting fault would become normal.
         if is_slow {
             self.last_slow = Some(comparison);
         } else {
-            self.add_to_usual(latency);
+            self.add_to_history(sample);
         }
     }
 
-    fn add_to_usual(&mut self, latency: f64) {
-        self.history_intervals = (self.history_intervals + 1).min(MAX_HISTORY_INTERVALS);
-        self.mean_logarithm += (latency.ln() - self.mean_logarithm) / f64::from(self.history_intervals);
+    fn add_to_history(&mut self, sample: Sample) {
+        self.usual.add(sample.latency);
+        if let Some(load) = sample.load {
+            let latest = Recent { latency: sample.latency, load };
+            self.recent = Some(self.recent.map_or(latest, |recent| recent.averaged_with(latest)));
+        }
     }
 
     /// Ends the episode but keeps the history.
@@ -116,11 +206,11 @@ impl LatencyCheck {
     }
 
     pub(crate) fn current(&self) -> Option<Comparison> {
-        self.current.map(|(_, comparison)| comparison)
+        self.current
     }
 
     pub(crate) fn usual(&self) -> Option<f64> {
-        if self.history_intervals >= MIN_HISTORY_INTERVALS { Some(self.mean_logarithm.exp()) } else { None }
+        self.usual.get()
     }
 
     /// Returns the onset and the latest evidence if the target is slow.

@@ -11,6 +11,8 @@ const REGULAR_STATFS_INTERVALS: u32 = 3;
 pub(crate) enum Stall {
     /// The block device has waiting I/O and completes none.
     Disk,
+    /// The ZFS pool does not finish writing a transaction group.
+    Commit,
     /// The target has accepted writes and commits none.
     Writes,
     /// The OST handles no requests at all. Even an idle OST receives a `statfs` from each MDT every 5 s
@@ -21,34 +23,45 @@ pub(crate) enum Stall {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct StallCheck {
     disk: Episode,
+    commit: Episode,
     writes: Episode,
     silence: Episode,
-    checked: Option<Period>,
+    /// The latest interval of the target that has been checked.
+    last_checked: Option<Period>,
+    /// The number of consecutive intervals in which the target received `statfs`.
     statfs_intervals: u32,
 }
 
 impl StallCheck {
-    /// Applies the three rules of `Stall` to the latest intervals of a target and of its disk. An interval of
-    /// the target counts only once. `is_polled` tells whether the MDTs should currently be sending `statfs`
-    /// to this target.
+    /// Applies the rules of `Stall` to the latest intervals of a target and of its disk.
     pub(crate) fn observe(
         &mut self,
         target: Option<&TargetInterval>,
         disk: Option<&DiskInterval>,
-        is_polled: bool,
+        mdts_send_statfs: bool,
         now: u64,
     ) {
-        for episode in [&mut self.disk, &mut self.writes, &mut self.silence] {
+        for episode in [&mut self.disk, &mut self.commit, &mut self.writes, &mut self.silence] {
             episode.expire(now);
         }
+
         if let Some(disk) = disk {
             self.disk.observe(disk.period, disk.is_stuck);
+            self.commit.observe(disk.period, disk.is_commit_stuck);
         }
-        let Some(target) = target.filter(|target| self.checked != Some(target.period)) else { return };
-        self.checked = Some(target.period);
-        self.writes.observe(target.period, target.are_writes_stuck);
 
-        let expects_statfs = is_polled && self.statfs_intervals >= REGULAR_STATFS_INTERVALS;
+        // Assessments are more frequent than readings, and `statfs_intervals` must count each interval once.
+        if let Some(target) = target
+            && self.last_checked != Some(target.period)
+        {
+            self.last_checked = Some(target.period);
+            self.writes.observe(target.period, target.are_writes_stuck);
+            self.observe_silence(target, mdts_send_statfs);
+        }
+    }
+
+    fn observe_silence(&mut self, target: &TargetInterval, mdts_send_statfs: bool) {
+        let expects_statfs = mdts_send_statfs && self.statfs_intervals >= REGULAR_STATFS_INTERVALS;
         self.silence.observe(target.period, expects_statfs && !target.has_requests);
         // Once `statfs` is expected, an interval without it keeps the count, so that a stall stays detected.
         if target.has_statfs {
@@ -60,7 +73,7 @@ impl StallCheck {
 
     /// Returns the onset and the most specific evidence if the target is stalled.
     pub(crate) fn stalled(&self) -> Option<(u64, Stall)> {
-        [(self.disk, Stall::Disk), (self.writes, Stall::Writes), (self.silence, Stall::Silent)]
+        [(self.disk, Stall::Disk), (self.commit, Stall::Commit), (self.writes, Stall::Writes), (self.silence, Stall::Silent)]
             .into_iter()
             .find_map(|(episode, stall)| Some((episode.since()?, stall)))
     }

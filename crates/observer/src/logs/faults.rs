@@ -1,0 +1,263 @@
+//! Recognizes the kernel messages that report a fault, for the `kernel` source.
+//!
+//! That source has only the kind of each fault and the name of its target or device. It is therefore served
+//! also to clients that may not read the log.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+/// A fault from which the kernel can recover is reported for this long after its last message.
+const REPORT_SECONDS: u64 = 300;
+const MAX_FAULTS: usize = 256;
+const MAX_NAME_BYTES: usize = 64;
+/// The priorities of syslog(3).
+const LOG_ALERT: u8 = 1;
+const LOG_WARNING: u8 = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum FaultKind {
+    Lbug,
+    ZfsPanic,
+    KernelBug,
+    HardwareError,
+    Lockup,
+    OutOfMemory,
+    HungThreads,
+    NetworkAdapter,
+    DiskError,
+    LdiskfsError,
+    CatalogFull,
+    ChangelogFailed,
+    /// A target of this host has evicted a client that did not release a lock.
+    LockEviction,
+    /// A target has evicted this host.
+    Evicted,
+    /// Any other message with the priority `emerg` or `alert`.
+    Emergency,
+}
+
+impl FaultKind {
+    /// The thread that hits one of these never continues, and keeps its locks (`lbug_with_loc` in libcfs,
+    /// `spl_panic` in OpenZFS).
+    fn lasts_until_reboot(self) -> bool {
+        matches!(self, Self::Lbug | Self::ZfsPanic | Self::KernelBug)
+    }
+}
+
+/// The kind of fault, the start of its message, and a phrase that the message also contains. The start is
+/// checked because messages can contain names that users have chosen.
+#[rustfmt::skip]
+const MESSAGES: &[(FaultKind, &str, &str)] = &[
+    // `lbug_with_loc` and `LASSERT` in libcfs
+    (FaultKind::Lbug, "LustreError", "()) LBUG"),
+    (FaultKind::Lbug, "LustreError", "()) ASSERTION("),
+    (FaultKind::Lbug, "LNetError", "()) LBUG"),
+    (FaultKind::Lbug, "LNetError", "()) ASSERTION("),
+    // module/os/linux/spl/spl-err.c of OpenZFS
+    (FaultKind::ZfsPanic, "VERIFY", " failed"),
+    (FaultKind::ZfsPanic, "PANIC at ", ""),
+    (FaultKind::ZfsPanic, "PANIC: ", ""),
+    // lustre/ptlrpc/service.c; in 2.12 libcfs/watchdog.c
+    (FaultKind::HungThreads, "Lustre", " was inactive for "),
+    (FaultKind::HungThreads, "LNet", " was inactive for "),
+    // lustre/obdclass/llog_cat.c and lustre/mdd/mdd_dir.c
+    (FaultKind::CatalogFull, "Lustre", "no more free slots in catalog"),
+    (FaultKind::ChangelogFailed, "LustreError", "cannot store changelog record"),
+    // lustre/ldlm/ldlm_lockd.c and lustre/ptlrpc/import.c
+    (FaultKind::LockEviction, "LustreError", "lock callback timer expired"),
+    (FaultKind::LockEviction, "LustreError", "was evicted due to a lock"),
+    (FaultKind::Evicted, "LustreError", "This client was evicted by"),
+    // Linux
+    (FaultKind::KernelBug, "general protection fault", ""),
+    (FaultKind::KernelBug, "kernel BUG at", ""),
+    (FaultKind::KernelBug, "BUG: unable to handle", ""),
+    (FaultKind::KernelBug, "BUG: kernel NULL pointer", ""),
+    (FaultKind::KernelBug, "Oops", ""),
+    (FaultKind::HardwareError, "{", "[Hardware Error]: event severity: fatal"),
+    (FaultKind::HardwareError, "{", "[Hardware Error]: event severity: recoverable"),
+    (FaultKind::Lockup, "watchdog: ", "soft lockup"),
+    (FaultKind::Lockup, "watchdog: ", "hard LOCKUP"),
+    (FaultKind::Lockup, "NMI watchdog: ", "soft lockup"),
+    (FaultKind::Lockup, "NMI watchdog: ", "hard LOCKUP"),
+    (FaultKind::OutOfMemory, "Out of memory", ""),
+    (FaultKind::HungThreads, "INFO: task ", " blocked for more than "),
+    (FaultKind::NetworkAdapter, "NETDEV WATCHDOG", ""),
+    (FaultKind::LdiskfsError, "LDISKFS-fs error", ""),
+    (FaultKind::LdiskfsError, "LDISKFS-fs", "Remounting filesystem read-only"),
+    // The block layer's prefix depends on the kernel version and on the error.
+    (FaultKind::DiskError, "", " error, dev "),
+];
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Fault {
+    kind: FaultKind,
+    target: Option<String>,
+    /// The kernel's name of a block device, such as `dm-1`.
+    device: Option<String>,
+}
+
+impl Fault {
+    /// Returns the fault that a kernel message with this syslog priority reports.
+    pub(super) fn of(text: &str, priority: u8) -> Option<Self> {
+        if priority > LOG_WARNING {
+            return None;
+        }
+        let known =
+            MESSAGES.iter().find(|(_, start, phrase)| text.starts_with(start) && text.contains(phrase));
+        let kind = match known {
+            Some((kind, ..)) => *kind,
+            None if priority <= LOG_ALERT => FaultKind::Emergency,
+            None => return None,
+        };
+
+        // Servers are also clients of each other. A restarted MDT evicts their `lwp` connections by design
+        // (`OBD_CONNECT_LIGHTWEIGHT`), and no user loses data.
+        let server_devices = ["-lwp-", "-osp-", "-osc-MDT"];
+        if kind == FaultKind::Evicted && server_devices.iter().any(|device| text.contains(device)) {
+            return None;
+        }
+
+        let device = match kind {
+            FaultKind::DiskError => word_after(text, " error, dev "),
+            FaultKind::LdiskfsError => word_after(text, "(device ").or_else(|| word_after(text, "(")),
+            _ => None,
+        };
+        Some(Self { kind, target: first_target(text), device })
+    }
+}
+
+fn is_in_name(character: char) -> bool {
+    character.is_ascii_alphanumeric() || character == '-' || character == '_'
+}
+
+fn word_after(text: &str, prefix: &str) -> Option<String> {
+    let word = text.split_once(prefix)?.1.split(|character| !is_in_name(character)).next()?;
+    if word.len() <= MAX_NAME_BYTES { Some(word.to_owned()) } else { None }
+}
+
+/// Finds a target also in the names of its devices and lock namespaces, such as `a-OST0000-osc-ffff`,
+/// `a-MDD0000` and `filter-a-OST0000_UUID`.
+fn first_target(text: &str) -> Option<String> {
+    let words = text.split(|character| !is_in_name(character));
+    words.filter(|word| word.len() <= MAX_NAME_BYTES).find_map(|word| {
+        let word = word.strip_prefix("filter-").or(word.strip_prefix("mdt-")).unwrap_or(word);
+        let word = word.replace("-MDD", "-MDT");
+        let start = ["-OST", "-MDT"].iter().filter_map(|kind| word.find(kind)).min()?;
+        word.get(..start + "-OST0000".len()).map(str::to_owned)
+    })
+}
+
+/// The Unix times of a fault's first and last message.
+#[derive(Debug, Clone, Copy)]
+struct Occurrence {
+    first: u64,
+    last: u64,
+}
+
+/// The faults since the last boot.
+#[derive(Debug, Default)]
+pub(super) struct Faults(BTreeMap<Fault, Occurrence>);
+
+/// The JSON of a fault.
+#[derive(Debug, Serialize)]
+pub(super) struct FaultReport<'a> {
+    #[serde(flatten)]
+    fault: &'a Fault,
+    /// The time since the first message. Unlike a Unix time, it does not depend on this host's clock being
+    /// right.
+    age_seconds: u64,
+    /// The time since the last message.
+    quiet_seconds: u64,
+}
+
+impl Faults {
+    pub(super) fn add(&mut self, fault: Fault, at: u64) {
+        self.0.retain(|fault, occurrence| is_current(fault, *occurrence, at));
+        if let Some(occurrence) = self.0.get_mut(&fault) {
+            occurrence.last = at;
+            return;
+        }
+
+        // Errors on hundreds of disks must not hide a fault of another kind.
+        if self.0.len() < MAX_FAULTS || self.0.keys().all(|known| known.kind != fault.kind) {
+            self.0.insert(fault, Occurrence { first: at, last: at });
+        }
+    }
+
+    pub(super) fn current(&self, now: u64) -> Vec<FaultReport<'_>> {
+        let current = self.0.iter().filter(|(fault, occurrence)| is_current(fault, **occurrence, now));
+        current
+            .map(|(fault, occurrence)| FaultReport {
+                fault,
+                age_seconds: now.saturating_sub(occurrence.first),
+                quiet_seconds: now.saturating_sub(occurrence.last),
+            })
+            .collect()
+    }
+}
+
+fn is_current(fault: &Fault, occurrence: Occurrence, now: u64) -> bool {
+    fault.kind.lasts_until_reboot() || now.abs_diff(occurrence.last) < REPORT_SECONDS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FaultKind::*;
+    use super::*;
+
+    #[test]
+    fn faults_are_recognized_with_their_target_or_device() {
+        for (priority, text, expected) in [
+            (0, "LustreError: 7:0:(ofd_io.c:1:f()) LBUG", Some((Lbug, ""))),
+            (0, "VERIFY3(a == b) failed (0 == 5)", Some((ZfsPanic, ""))),
+            (4, "general protection fault: 0000 [#1] SMP", Some((KernelBug, ""))),
+            (
+                4,
+                "Lustre: ll_ost00_002: service thread pid 9 was inactive for 40.1 s",
+                Some((HungThreads, "")),
+            ),
+            (
+                4,
+                "Lustre: 5:0:(llog_cat.c:97:f()) my-fs-MDD0001: there are no more free slots in catalog x",
+                Some((CatalogFull, "my-fs-MDT0001")),
+            ),
+            (
+                3,
+                "LustreError: ### lock callback timer expired after 9s: ns: filter-a-OST000b_UUID lock: 1",
+                Some((LockEviction, "a-OST000b")),
+            ),
+            (
+                3,
+                "LustreError: 167-0: a-OST0001-osc-ffff8f2c: This client was evicted by a-OST0001; in",
+                Some((Evicted, "a-OST0001")),
+            ),
+            (2, "LDISKFS-fs (dm-1): Remounting filesystem read-only", Some((LdiskfsError, "dm-1"))),
+            (2, "LDISKFS-fs error (device sdb): ldiskfs_lookup:1: bad", Some((LdiskfsError, "sdb"))),
+            (3, "blk_update_request: I/O error, dev vdc, sector 8", Some((DiskError, "vdc"))),
+            (0, "Uhhuh. NMI received for unknown reason 2d", Some((Emergency, ""))),
+            (3, "LustreError: 167-0: a-MDT0000-lwp-OST0000: This client was evicted by a-MDT0000", None),
+            (4, "{1}[Hardware Error]: event severity: corrected", None),
+            (6, "traps: a.out[7] general protection fault ip:1", None),
+            (3, "Memory cgroup out of memory: Killed process 7 (Oops)", None),
+            (4, "Lustre: a-OST0000: haven't heard from client 5f in 227 seconds", None),
+            (3, "LustreError: 137-5: a-OST0000_UUID: not available for connect", None),
+        ] {
+            let found = Fault::of(text, priority);
+            let found = found.map(|fault| (fault.kind, fault.target.or(fault.device).unwrap_or_default()));
+            assert_eq!(found, expected.map(|(kind, name)| (kind, name.to_owned())), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_fatal_fault_outlasts_its_messages() {
+        let mut faults = Faults::default();
+        for (kind, at) in [(Lbug, 100), (Lockup, 100), (Lockup, 300)] {
+            faults.add(Fault { kind, target: None, device: None }, at);
+        }
+        for (now, ages) in [(599, vec![499, 499]), (600, vec![500])] {
+            assert_eq!(faults.current(now).iter().map(|fault| fault.age_seconds).collect::<Vec<_>>(), ages);
+        }
+    }
+}

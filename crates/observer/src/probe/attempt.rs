@@ -1,0 +1,221 @@
+//! One attempt to use a target. Each of its steps can block forever.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Instant, SystemTime};
+
+use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use serde::Serialize;
+
+use super::targets::{Target, TargetKind};
+use crate::sources::command::{CommandError, output_of};
+
+/// Direct I/O must cover whole pages (`ll_direct_IO_impl`, lustre/llite/rw26.c).
+const SMALL_PAGE_BYTES: usize = 4096;
+const LARGE_PAGE_BYTES: usize = 65536;
+
+/// Only one `lfs` runs at a time, so that the first round stays within `TasksMax` of the systemd unit.
+static CREATION: Mutex<()> = Mutex::new(());
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Step {
+    /// Sends `statfs`. The target replies from memory, so this tests the network and the service threads.
+    Request,
+    /// Opens or closes the probe's file. This needs an MDT, so a failure here is no evidence against an OST.
+    Open,
+    /// Creates the probe's file. A failure here usually means that the directory is not set up correctly.
+    Create,
+    /// Writes to the target, and waits until the change is on its disks.
+    Write,
+}
+
+/// The durations of a successful attempt.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(super) struct Timing {
+    pub request_seconds: f64,
+    pub write_seconds: f64,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AttemptError {
+    #[error("the client is not connected to the target")]
+    NotConnected,
+    #[error("the probe's file has been migrated to another OST, and will be created again")]
+    Migrated,
+    #[error("{0}")]
+    Lfs(CommandError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Probes a target. `step` always has the step in progress, and after an error the one that failed.
+pub(super) fn run(target: &Target, step: &Mutex<Step>) -> Result<Timing, AttemptError> {
+    *step.lock() = Step::Request;
+    let start = Instant::now();
+    request_status(target)?;
+    let request_seconds = start.elapsed().as_secs_f64();
+
+    // The file is opened for each attempt, so that the client can still be unmounted.
+    let file = open_or_create(target, step)?;
+
+    *step.lock() = Step::Write;
+    let start = Instant::now();
+    match target.kind {
+        TargetKind::Mdt => touch_and_commit(&file)?,
+        TargetKind::Ost => write_one_page(&file)?,
+    }
+    let write_seconds = start.elapsed().as_secs_f64();
+
+    *step.lock() = Step::Open;
+    drop(file);
+    Ok(Timing { request_seconds, write_seconds })
+}
+
+fn request_status(target: &Target) -> Result<(), AttemptError> {
+    let Err(error) = fs::read(&target.status_file) else { return Ok(()) };
+    // This request does not wait for a connection (`ptlrpc_import_delay_req`, lustre/ptlrpc/client.c).
+    match Errno::from_io_error(&error) {
+        Some(Errno::AGAIN | Errno::NOTCONN | Errno::SHUTDOWN) => Err(AttemptError::NotConnected),
+        _ => Err(error.into()),
+    }
+}
+
+/// Opens the probe's directory on an MDT, or its file on an OST.
+fn open_or_create(target: &Target, step: &Mutex<Step>) -> Result<File, AttemptError> {
+    let path = target.directory.join(&target.name);
+    *step.lock() = Step::Open;
+    let file = match open(&path, target.kind) {
+        Err(Errno::NOENT) => {
+            *step.lock() = Step::Create;
+            create(&path, target)?;
+            open(&path, target.kind)
+        }
+        result => result,
+    };
+    let file = file.map_err(io::Error::from)?;
+
+    // An administrator who empties an OST also moves the probe's file, which would then test another OST.
+    if target.kind == TargetKind::Ost && ost_of(&file).is_some_and(|index| index != target.index) {
+        *step.lock() = Step::Create;
+        fs::remove_file(&path)?;
+        return Err(AttemptError::Migrated);
+    }
+    Ok(file)
+}
+
+fn open(path: &Path, kind: TargetKind) -> Result<File, Errno> {
+    let flags = match kind {
+        TargetKind::Mdt => OFlags::RDONLY | OFlags::DIRECTORY,
+        TargetKind::Ost => OFlags::WRONLY | OFlags::DIRECT,
+    };
+    rustix::fs::open(path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()).map(File::from)
+}
+
+fn create(path: &Path, target: &Target) -> Result<(), AttemptError> {
+    let _only_creator = CREATION.lock();
+    if let Err(error) = fs::create_dir(&target.directory)
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(io::Error::new(error.kind(), format!("{}: {error}", target.directory.display())).into());
+    }
+
+    let index = target.index.to_string();
+    let path = path.to_string_lossy();
+    let result = match target.kind {
+        TargetKind::Mdt => output_of("lfs", &["mkdir", "-c", "1", "-i", &index, &path]),
+        // With `-i`, Lustre would use another OST if this one is unavailable. With `-o`, it fails
+        // (`lod_alloc_ost_list`, lustre/lod/lod_qos.c).
+        TargetKind::Ost => output_of("lfs", &["setstripe", "-o", &index, &path]),
+    };
+    result.map(drop).map_err(AttemptError::Lfs)
+}
+
+/// Returns the OST of a file's first stripe, or `None` unless the file has a plain layout.
+fn ost_of(file: &File) -> Option<u32> {
+    let mut layout = [0; 256];
+    let length = rustix::fs::fgetxattr(file, "lustre.lov", &mut layout[..]).ok()?;
+    first_ost(layout.get(..length)?)
+}
+
+/// Parses `struct lov_user_md_v1` or `lov_user_md_v3` (lustre_user.h).
+fn first_ost(layout: &[u8]) -> Option<u32> {
+    const MAGIC_V1: u32 = 0x0BD1_0BD0;
+    const MAGIC_V3: u32 = 0x0BD3_0BD0;
+    /// The offset of `l_ost_idx` in `struct lov_user_ost_data_v1`.
+    const INDEX_OFFSET: usize = 20;
+
+    let number_at = |offset: usize| Some(u32::from_le_bytes(*layout.get(offset..)?.first_chunk()?));
+    let header_bytes = match number_at(0)? {
+        MAGIC_V1 => 32,
+        MAGIC_V3 => 48,
+        _ => return None,
+    };
+    number_at(header_bytes + INDEX_OFFSET)
+}
+
+/// An `fsync` of a directory waits for the MDT's disks (`mdt_object_sync`, lustre/mdt/mdt_handler.c).
+fn touch_and_commit(directory: &File) -> io::Result<()> {
+    directory.set_modified(SystemTime::now())?;
+    directory.sync_all()
+}
+
+/// An OST commits a direct write before it replies (`ofd_commitrw_write`, lustre/ofd/ofd_io.c). An `fsync`
+/// would also wait for the MDT (`ll_fsync`, lustre/llite/file.c).
+fn write_one_page(file: &File) -> io::Result<()> {
+    let buffer = vec![b'p'; 2 * LARGE_PAGE_BYTES];
+    let aligned = &buffer[buffer.as_ptr().addr().wrapping_neg() % LARGE_PAGE_BYTES..];
+    match file.write_all_at(&aligned[..SMALL_PAGE_BYTES], 0) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
+            file.write_all_at(&aligned[..LARGE_PAGE_BYTES], 0)
+        }
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_ost_is_read_from_plain_layouts() {
+        for (magic, length, expected) in [
+            (0x0BD1_0BD0_u32, 56, Some(7)),
+            (0x0BD3_0BD0, 72, Some(7)),
+            (0x0BD1_0BD0, 32, None),
+            (0x0BD6_0BD0, 72, None),
+        ] {
+            let layout = [&magic.to_le_bytes()[..], &vec![0; length - 8], &7_u32.to_le_bytes()].concat();
+            assert_eq!(first_ost(&layout), expected, "{magic:x} {length}");
+        }
+    }
+
+    #[test]
+    fn a_failure_is_attributed_to_its_step() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("status"), "1\n").unwrap();
+        fs::create_dir(root.path().join("directory")).unwrap();
+        std::os::unix::fs::symlink("directory", root.path().join("link")).unwrap();
+
+        for (status_file, directory, name, failed_step) in [
+            ("status", "", "directory", None),
+            ("missing", "", "directory", Some(Step::Request)),
+            ("status", "", "link", Some(Step::Open)),
+            ("status", "missing/host", "directory", Some(Step::Create)),
+        ] {
+            let target = Target {
+                name: name.to_owned(),
+                kind: TargetKind::Mdt,
+                index: 0,
+                status_file: root.path().join(status_file),
+                directory: root.path().join(directory),
+            };
+            let step = Mutex::new(Step::Request);
+            assert_eq!(run(&target, &step).err().map(|_| *step.lock()), failed_step);
+        }
+    }
+}

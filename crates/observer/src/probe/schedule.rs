@@ -1,0 +1,214 @@
+//! Starts the attempts on all targets, applies the time limit, and keeps the latest results.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use super::attempt::{AttemptError, Step, Timing};
+use super::targets::Target;
+
+/// Half of `TasksMax` in the systemd unit, so that hung attempts leave room for the other sources.
+const MAX_THREADS: usize = 32;
+
+type Attempt = fn(&Target, &Mutex<Step>) -> Result<Timing, AttemptError>;
+/// The name of a target, and the result of an attempt on it.
+type Completion = (String, Result<Timing, AttemptError>);
+
+/// The JSON of one target. Until the first attempt has ended, it has neither `timing` nor `failure`.
+#[derive(Debug, Serialize)]
+pub(super) struct TargetReport {
+    pub target: String,
+    /// The number of completed attempts, which tells a new result from a repeated one.
+    attempts: u64,
+    /// The time since the last attempt ended.
+    age_seconds: Option<u64>,
+    pub timing: Option<Timing>,
+    pub failure: Option<Failure>,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Failure {
+    step: Step,
+    error: String,
+    /// The time from the start of the first consecutive failed attempt to the latest evidence of failure.
+    lasted_seconds: u64,
+}
+
+struct Running {
+    started: Instant,
+    step: Arc<Mutex<Step>>,
+}
+
+#[derive(Default)]
+struct Progress {
+    running: Option<Running>,
+    attempts: u64,
+    ended: Option<Instant>,
+    last_result: Option<Result<Timing, Failure>>,
+    failing_since: Option<Instant>,
+}
+
+pub(super) struct Schedule {
+    pause: Duration,
+    time_limit: Duration,
+    attempt: Attempt,
+    targets: Vec<Target>,
+    /// By target name. It includes a target that has disappeared, as long as an attempt on it hangs.
+    progress: BTreeMap<String, Progress>,
+    sender: Sender<Completion>,
+    completions: Receiver<Completion>,
+}
+
+impl Schedule {
+    pub(super) fn new(pause: Duration, time_limit: Duration, attempt: Attempt) -> Self {
+        let (sender, completions) = channel();
+        let progress = BTreeMap::new();
+        Self { pause, time_limit, attempt, targets: Vec::new(), progress, sender, completions }
+    }
+
+    pub(super) fn set_targets(&mut self, targets: Vec<Target>) {
+        let mut before = std::mem::take(&mut self.progress);
+        for target in &targets {
+            self.progress.insert(target.name.clone(), before.remove(&target.name).unwrap_or_default());
+        }
+        self.progress.extend(before.into_iter().filter(|(_, progress)| progress.running.is_some()));
+        self.targets = targets;
+    }
+
+    /// Starts attempts and collects their results until `end`.
+    pub(super) fn run_until(&mut self, end: Instant) {
+        const MAX_START_DELAY: Duration = Duration::from_millis(500);
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            self.start_due_attempts();
+            if let Ok((name, result)) = self.completions.recv_timeout(left.min(MAX_START_DELAY))
+                && let Some(progress) = self.progress.get_mut(&name)
+            {
+                progress.complete(result);
+            }
+        }
+    }
+
+    /// Starts with the targets that have waited longest. A target never has two attempts at once, so threads
+    /// do not pile up while it hangs.
+    fn start_due_attempts(&mut self) {
+        let mut due = Vec::new();
+        for target in &self.targets {
+            if let Some(progress) = self.progress.get(&target.name)
+                && progress.running.is_none()
+                && progress.ended.is_none_or(|ended| ended.elapsed() >= self.pause)
+            {
+                due.push((progress.ended, target));
+            }
+        }
+        due.sort_by_key(|(ended, _)| *ended);
+
+        let threads = self.progress.values().filter(|progress| progress.running.is_some()).count();
+        for (_, target) in due.into_iter().take(MAX_THREADS.saturating_sub(threads)) {
+            let running = self.start(target.clone());
+            self.progress.entry(target.name.clone()).or_default().running = running;
+        }
+    }
+
+    /// Returns `None` if no thread can be started. The target then stays due, and its result ages.
+    fn start(&self, target: Target) -> Option<Running> {
+        let running = Running { started: Instant::now(), step: Arc::new(Mutex::new(Step::Request)) };
+        let step = running.step.clone();
+        let sender = self.sender.clone();
+        let attempt = self.attempt;
+
+        let thread = std::thread::Builder::new().spawn(move || {
+            let result = attempt(&target, &step);
+            // The receiver is gone only while the process exits.
+            let _ = sender.send((target.name, result));
+        });
+        thread.ok().map(|_| running)
+    }
+
+    pub(super) fn reports(&self) -> Vec<TargetReport> {
+        let report = |target: &Target| Some(self.progress.get(&target.name)?.report(target, self.time_limit));
+        self.targets.iter().filter_map(report).collect()
+    }
+}
+
+impl Progress {
+    fn complete(&mut self, result: Result<Timing, AttemptError>) {
+        let Some(running) = self.running.take() else { return };
+        self.attempts += 1;
+        self.ended = Some(Instant::now());
+
+        self.failing_since = if result.is_ok() { None } else { self.failing_since.or(Some(running.started)) };
+        self.last_result = Some(result.map_err(|error| self.failure(&running, error.to_string())));
+    }
+
+    fn failure(&self, running: &Running, error: String) -> Failure {
+        let lasted_seconds = self.failing_since.unwrap_or(running.started).elapsed().as_secs();
+        Failure { step: *running.step.lock(), error, lasted_seconds }
+    }
+
+    /// An attempt that has exceeded the time limit counts as failed while it is still running.
+    fn report(&self, target: &Target, time_limit: Duration) -> TargetReport {
+        let result = match &self.running {
+            Some(running) if running.started.elapsed() >= time_limit => {
+                let error = format!("no response for {} s", running.started.elapsed().as_secs());
+                Some(Err(self.failure(running, error)))
+            }
+            _ => self.last_result.clone(),
+        };
+        TargetReport {
+            target: target.name.clone(),
+            attempts: self.attempts,
+            age_seconds: self.ended.map(|ended| ended.elapsed().as_secs()),
+            timing: result.clone().and_then(Result::ok),
+            failure: result.and_then(Result::err),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::targets::TargetKind;
+    use super::*;
+
+    fn attempt(target: &Target, step: &Mutex<Step>) -> Result<Timing, AttemptError> {
+        match target.index {
+            0 => Ok(Timing::default()),
+            1 => Err(AttemptError::NotConnected),
+            _ => loop {
+                *step.lock() = Step::Write;
+                std::thread::park();
+            },
+        }
+    }
+
+    #[test]
+    fn a_hung_target_gets_one_attempt_and_delays_no_other() {
+        let targets = [2, 1, 0].map(|index| Target {
+            name: index.to_string(),
+            kind: TargetKind::Ost,
+            index,
+            status_file: "".into(),
+            directory: "".into(),
+        });
+        let mut schedule = Schedule::new(Duration::ZERO, Duration::from_millis(50), attempt);
+
+        let start = Instant::now();
+        loop {
+            schedule.set_targets(targets.to_vec());
+            schedule.run_until(Instant::now() + Duration::from_millis(20));
+            let reports = schedule.reports();
+            let failed_steps = reports.iter().map(|report| Some(report.failure.as_ref()?.step));
+            if failed_steps.eq([Some(Step::Write), Some(Step::Request), None]) && reports[2].attempts > 2 {
+                assert_eq!(reports[0].attempts, 0);
+                break;
+            }
+            assert!(start.elapsed() < Duration::from_secs(60), "{reports:?}");
+        }
+
+        schedule.set_targets(Vec::new());
+        assert!(schedule.reports().is_empty() && schedule.progress["2"].running.is_some());
+    }
+}

@@ -1,0 +1,101 @@
+//! The connections from this host's client mounts and MDTs to targets. Reading their state sends no request.
+
+use serde::Serialize;
+
+use crate::parameters::Parameters;
+
+const DEACTIVATED: &str = "DEACTIVATED";
+
+/// The local end of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Owner {
+    Client,
+    Mdt,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Connection {
+    pub target: String,
+    owner: Owner,
+    /// The parameter directory, such as `osc/testfs-OST0000-osc-ffff8f2c`.
+    #[serde(skip)]
+    pub device: String,
+    /// A name from `ptlrpc_import_state_name` (lustre/include/lustre_import.h), or `DEACTIVATED`.
+    state: String,
+}
+
+impl Connection {
+    pub(crate) fn is_deactivated(&self) -> bool {
+        self.state == DEACTIVATED
+    }
+}
+
+/// Returns the connections that cannot carry requests. A client closes an unused connection (`IDLE`), and
+/// opens it again on demand.
+pub(crate) fn unusable(parameters: &Parameters) -> Vec<Connection> {
+    let mut connections = of(parameters, Owner::Mdt);
+    // The `targets` source reports these as restrictions.
+    connections.retain(|connection| !connection.is_deactivated());
+
+    connections.extend(of(parameters, Owner::Client));
+    connections.retain(|connection| !["FULL", "IDLE"].contains(&connection.state.as_str()));
+    connections
+}
+
+pub(crate) fn of(parameters: &Parameters, owner: Owner) -> Vec<Connection> {
+    let state_files = match owner {
+        Owner::Client => [("mdc", "mds_server_uuid"), ("osc", "ost_server_uuid")],
+        Owner::Mdt => [("osp", "mdt_server_uuid"), ("osp", "ost_server_uuid")],
+    };
+
+    let mut connections = Vec::new();
+    for (directory, file) in state_files {
+        for name in parameters.names(directory) {
+            // Older versions also list an MDT's connections under `osc`.
+            if owner == Owner::Client && name.contains("-osc-MDT") {
+                continue;
+            }
+            let device = format!("{directory}/{name}");
+            if let Some(text) = parameters.text(&format!("{device}/{file}"))
+                && let Some((target, state)) = parse(&text)
+            {
+                connections.push(Connection { target: target.into(), owner, device, state: state.into() });
+            }
+        }
+    }
+    connections
+}
+
+/// Parses `TARGET_UUID STATE [DEACTIVATED]` (`lprocfs_server_uuid_seq_show`,
+/// lustre/obdclass/lprocfs_status.c).
+fn parse(text: &str) -> Option<(&str, &str)> {
+    let mut words = text.split_ascii_whitespace();
+    Some((words.next()?.strip_suffix("_UUID")?, words.next_back()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unusable_connections_are_reported() {
+        for (file, state, expected) in [
+            ("osc/a-OST0000-osc-ff/ost_server_uuid", "FULL", None),
+            ("osc/a-OST0000-osc-ff/ost_server_uuid", "IDLE", None),
+            ("osc/a-OST0000-osc-ff/ost_server_uuid", "FULL\tDEACTIVATED", Some(Owner::Client)),
+            ("mdc/a-MDT0000-mdc-ff/mds_server_uuid", "CONNECTING", Some(Owner::Client)),
+            ("osc/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN", None),
+            ("osp/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN", Some(Owner::Mdt)),
+            ("osp/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN\tDEACTIVATED", None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let path = root.path().join("proc/fs/lustre").join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, format!("a-OST0000_UUID\t{state}\n")).unwrap();
+
+            let found = unusable(&Parameters::below(root.path()));
+            assert_eq!(found.first().map(|connection| connection.owner), expected, "{file} {state}");
+        }
+    }
+}

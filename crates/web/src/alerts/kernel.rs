@@ -1,0 +1,205 @@
+//! The alerts for the faults that an observer has found in its kernel log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Severity::{self, Critical, Warning};
+use super::symptoms::RECONNECT_SECONDS;
+use super::{Alert, AlertSubject, Fault, abbreviated_list};
+use crate::site::report::{KernelFault, KernelFaultKind as Kind};
+use crate::site::target::{MountState, Target, split_name};
+use crate::site::{Server, Site};
+
+/// For this long, an unmounted target explains why threads on other servers wait.
+const MAX_FAILOVER_SECONDS: u64 = 1800;
+
+/// Returns one alert per server and kind of fault.
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    let mut found = Vec::new();
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("kernel")) {
+        let mut by_kind = BTreeMap::<Kind, Vec<&KernelFault>>::new();
+        for fault in server.kernel.faults.iter().filter(|fault| is_relevant(site, name, server, fault)) {
+            by_kind.entry(fault.kind).or_default().push(fault);
+        }
+        // The lines that accompany a known fault, such as its stack trace, can have the same priority.
+        let with_traces = [Kind::Lbug, Kind::ZfsPanic, Kind::KernelBug, Kind::HardwareError, Kind::Lockup];
+        if with_traces.iter().any(|kind| by_kind.contains_key(kind)) {
+            by_kind.remove(&Kind::Emergency);
+        }
+
+        found.extend(by_kind.iter().map(|(kind, faults)| kernel_alert(site, name, server, *kind, faults)));
+    }
+    found
+}
+
+fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) -> bool {
+    match fault.kind {
+        // A passive path or the disk of another server's target can reject reads by design.
+        Kind::DiskError => !targets_of(site, name, fault).is_empty(),
+        // A client's programs hang because of a target, which has its own alert.
+        Kind::HungThreads => {
+            let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
+            !server.targets.is_empty() && !was_logged_during_failover(site, server, logged_at)
+        }
+        _ => true,
+    }
+}
+
+/// An MDT's threads wait for an OST or another MDT that is failing over.
+fn was_logged_during_failover(site: &Site, server: &Server, logged_at: u64) -> bool {
+    let file_systems: BTreeSet<_> = server.file_systems().collect();
+    let mut targets = site.targets.values().filter(|target| file_systems.contains(&*target.file_system));
+    targets.any(|target| logged_at < end_of_failover(target))
+}
+
+fn end_of_failover(target: &Target) -> u64 {
+    if target.state != MountState::Mounted {
+        return target.read_at.saturating_add(MAX_FAILOVER_SECONDS);
+    }
+    target.serving_since().map_or(u64::MAX, |since| since.saturating_add(RECONNECT_SECONDS))
+}
+
+/// Returns the target that a message names, or else the targets on the device that it names.
+fn targets_of<'a>(site: &'a Site, server: &str, fault: &'a KernelFault) -> BTreeSet<&'a str> {
+    match (&fault.target, &fault.device) {
+        (Some(target), _) => [target.as_str()].into(),
+        (None, Some(device)) => site.targets_on_device(server, device),
+        (None, None) => BTreeSet::new(),
+    }
+}
+
+fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[&KernelFault]) -> Alert {
+    let Description { fault, severity, rule, problem, advice } = describe(kind);
+    let mut text = problem.to_owned();
+    let devices: BTreeSet<_> = faults.iter().filter_map(|fault| fault.device.clone()).collect();
+    if !devices.is_empty() {
+        text += &format!(" on {}", abbreviated_list(devices.into_iter()));
+    }
+
+    // A message that names neither a target nor a device concerns the whole server.
+    let mut targets: BTreeSet<_> = faults.iter().flat_map(|fault| targets_of(site, name, fault)).collect();
+    let mut label = "affected targets";
+    if targets.is_empty() {
+        targets = server.targets.keys().map(String::as_str).collect();
+        label = "targets on this server";
+    }
+    if !targets.is_empty() {
+        text += &format!("; {label}: {}", abbreviated_list(targets.iter().map(ToString::to_string)));
+    }
+
+    let age = faults.iter().map(|fault| fault.age_seconds).max().unwrap_or(0);
+    let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
+    AlertSubject::server(name)
+        .alert(fault, severity, rule, text)
+        .with_since(server.read_at("kernel").saturating_sub(age))
+        .with_advice(format!("{advice} To read the messages, run on {name}:"))
+        .with_command("journalctl -k -p warning")
+        .with_file_systems(file_systems)
+        .with_targets(targets)
+}
+
+struct Description {
+    fault: Fault,
+    severity: Severity,
+    /// Part of the stored keys.
+    rule: &'static str,
+    problem: &'static str,
+    advice: &'static str,
+}
+
+/// The observer's `logs/faults.rs` lists the messages of each kind, with their places in the sources.
+fn describe(kind: Kind) -> Description {
+    const REBOOT: &str = "The thread is lost and keeps its locks. Save the log for a bug report, then reboot \
+                          the host. Its targets may not unmount.";
+    let (fault, severity, rule, problem, advice) = match kind {
+        Kind::Lbug => (Fault::KernelFault, Critical, "lbug", "Lustre hit an internal error (LBUG)", REBOOT),
+        Kind::ZfsPanic => (Fault::KernelFault, Critical, "zfs panic", "ZFS hit an internal error", REBOOT),
+        Kind::KernelBug => (Fault::KernelFault, Critical, "oops", "the kernel hit an internal error", REBOOT),
+        Kind::HardwareError => (
+            Fault::KernelFault,
+            Critical,
+            "hardware error",
+            "the firmware reports an uncorrected hardware error",
+            "Check the event log of the BMC.",
+        ),
+        Kind::Lockup => (
+            Fault::KernelFault,
+            Warning,
+            "lockup",
+            "a CPU was stuck in the kernel",
+            "The stack trace shows the code that was running.",
+        ),
+        Kind::OutOfMemory => (
+            Fault::KernelFault,
+            Warning,
+            "out of memory",
+            "the host ran out of memory and killed a process",
+            "Check which process was killed, and what uses the memory.",
+        ),
+        Kind::HungThreads => (
+            Fault::HungThreads,
+            Warning,
+            "hung threads",
+            "kernel threads have been blocked for a long time",
+            "The stack traces show whether they wait for a disk, a lock or another server.",
+        ),
+        Kind::NetworkAdapter => (
+            Fault::Network,
+            Warning,
+            "transmit timeout",
+            "a network adapter stopped sending",
+            "Check the adapter, its firmware and its link.",
+        ),
+        Kind::DiskError => (
+            Fault::Storage,
+            Warning,
+            "io errors",
+            "the kernel reports I/O errors",
+            "Check the disk and its paths.",
+        ),
+        Kind::LdiskfsError => (
+            Fault::TargetFailed,
+            Critical,
+            "ldiskfs error",
+            "ldiskfs reports an error",
+            "By default, ldiskfs then makes the target read-only. Repair the storage, then stop the target \
+             and check it with e2fsck.",
+        ),
+        Kind::CatalogFull => (
+            Fault::KernelFault,
+            Critical,
+            "catalog full",
+            "a Lustre log catalog is full, so changes can fail",
+            "If it is the changelog, restart or deregister the consumer that is furthest behind in \
+             mdd.*.changelog_users.",
+        ),
+        Kind::ChangelogFailed => (
+            Fault::KernelFault,
+            Critical,
+            "changelog failed",
+            "an MDT cannot store changelog records",
+            "Check the MDT's free space, and the consumers in mdd.*.changelog_users.",
+        ),
+        Kind::LockEviction => (
+            Fault::Evictions,
+            Warning,
+            "lock eviction",
+            "a client was evicted because it did not release a lock",
+            "The client lost its unwritten data, and other clients had to wait. The message has its NID.",
+        ),
+        Kind::Evicted => (
+            Fault::Evictions,
+            Warning,
+            "evicted",
+            "this client was evicted and lost its unwritten data",
+            "The log of the target's server has the reason.",
+        ),
+        Kind::Emergency => (
+            Fault::KernelFault,
+            Warning,
+            "emergency",
+            "the kernel logged a message of the highest priority",
+            "The web UI has no rule for this message.",
+        ),
+    };
+    Description { fault, severity, rule, problem, advice }
+}

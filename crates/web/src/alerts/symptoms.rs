@@ -1,0 +1,295 @@
+//! The alerts for what clients experience, whether or not another rule knows the cause: lost connections,
+//! and failed or slow probes.
+//!
+//! Clients also wait during every failover. These rules therefore skip a target that is unmounted or in
+//! recovery, which has its own alert, and give its clients time to return afterwards.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Severity::{self, Critical, Warning};
+use super::{Alert, AlertSubject, Fault, abbreviated_list};
+use crate::events::Subsystem;
+use crate::metrics::ObjectKind;
+use crate::site::health::probe::SlowProbe;
+use crate::site::interval::Period;
+use crate::site::report::{ConnectionOwner, ProbeFailure, ProbeStep};
+use crate::site::target::{MountState, Target, split_name};
+use crate::site::{LostConnection, Site};
+use crate::units::Unit;
+
+/// A symptom raises an alert when it has lasted this long. One failed probe is not enough.
+const MIN_SYMPTOM_SECONDS: u64 = 25;
+/// The time that clients get to reconnect after a mount or a recovery.
+pub(super) const RECONNECT_SECONDS: u64 = 40;
+
+/// The hosts that have the same symptom with one target.
+struct Reports<'a, Evidence> {
+    hosts: Vec<&'a str>,
+    since: u64,
+    /// From the first of the hosts.
+    evidence: Evidence,
+}
+
+/// The reports by the name of their target or file system.
+struct Symptoms<'a, Evidence>(BTreeMap<&'a str, Reports<'a, Evidence>>);
+
+impl<'a, Evidence> Symptoms<'a, Evidence> {
+    fn new() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    fn add(&mut self, subject: &'a str, host: &'a str, since: u64, evidence: Evidence) {
+        let reports = self.0.entry(subject).or_insert(Reports { hosts: Vec::new(), since, evidence });
+        reports.since = reports.since.min(since);
+        if !reports.hosts.contains(&host) {
+            reports.hosts.push(host);
+        }
+    }
+}
+
+impl<Evidence> Reports<'_, Evidence> {
+    fn host_list(&self) -> String {
+        abbreviated_list(self.hosts.iter().map(ToString::to_string))
+    }
+}
+
+pub(crate) fn find(site: &Site) -> Vec<Alert> {
+    let mut found = lost_connections(site);
+    found.extend(failed_probes(site));
+    found.extend(slow_probes(site));
+    found
+}
+
+/// Returns whether a symptom has lasted long enough, while the target should have been serving clients.
+fn is_unexpected(site: &Site, target: &str, symptom: Period) -> bool {
+    let has_lasted = symptom.to.saturating_sub(symptom.from) >= MIN_SYMPTOM_SECONDS;
+    has_lasted && site.targets.get(target).is_none_or(|target| should_serve_at(site, target, symptom.to))
+}
+
+fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
+    match target.state {
+        MountState::Mounted => {
+            target.serving_since().is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS))
+        }
+        MountState::Unmounted => false,
+        // The symptom is then the only evidence of whether the target works.
+        MountState::Unknown => site.is_complete() && !site.is_stopped_deliberately(target),
+    }
+}
+
+fn mdts_should_serve_at(site: &Site, file_system: &str, time: u64) -> bool {
+    let targets = site.targets.values().filter(|target| target.file_system == file_system);
+    targets.filter(|target| target.kind == ObjectKind::Mdt).all(|mdt| should_serve_at(site, mdt, time))
+}
+
+fn server_of<'a>(site: &'a Site, target: &str) -> Option<&'a str> {
+    site.targets.get(target).map(|target| target.server.as_str()).filter(|server| !server.is_empty())
+}
+
+/// Returns a phrase such as `this target on oss1`.
+fn this_target(site: &Site, target: &str) -> String {
+    server_of(site, target).map_or("this target".to_owned(), |server| format!("this target on {server}"))
+}
+
+/// The target need not be known from an observer on its server.
+fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text: String) -> Alert {
+    AlertSubject::target(target)
+        .alert(kind, severity, rule, text)
+        .with_targets([target])
+        .with_file_systems(split_name(target).map(|(_, file_system)| file_system))
+}
+
+fn lost_connections(site: &Site) -> Vec<Alert> {
+    let mut found = Vec::new();
+    let mut symptoms = Symptoms::new();
+    for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("network")) {
+        let mut lost_targets = Vec::new();
+        for (target, connection) in host.lost_connections.iter() {
+            let period = Period { from: connection.since, to: host.read_at("network") };
+            if !is_unexpected(site, target, period) {
+                continue;
+            }
+
+            if !connection.is_deactivated {
+                symptoms.add(target, name, connection.since, connection);
+                lost_targets.push(target.as_str());
+            } else if server_of(site, target).is_some() {
+                // An OST that was removed stays deactivated forever, but has no server.
+                found.push(deactivated_on_client(target, name).with_since(connection.since));
+            }
+        }
+        found.extend(isolated_host(site, name, &lost_targets));
+    }
+
+    found.extend(symptoms.0.iter().map(|(target, reports)| unreachable(site, target, reports)));
+    found
+}
+
+fn unreachable(site: &Site, target: &str, reports: &Reports<'_, &LostConnection>) -> Alert {
+    let text = format!("{} cannot connect to {}", reports.host_list(), this_target(site, target));
+    let consequence = match reports.evidence.owner {
+        ConnectionOwner::Client => "Programs that use this target hang.",
+        ConnectionOwner::Mdt => "The MDT cannot use this target, and clients may have the same problem.",
+    };
+    let advice = format!(
+        "{consequence} Check the network between these hosts with lnetctl ping. To see which NIDs are tried, \
+         run on {}:",
+        reports.host_list()
+    );
+
+    target_alert(target, Fault::TargetUnreachable, Critical, "unreachable", text)
+        .with_since(reports.since)
+        .with_advice(advice)
+        .with_command(format!("lctl get_param '*.{target}-*.import'"))
+}
+
+fn deactivated_on_client(target: &str, client: &str) -> Alert {
+    let text = format!("target is deactivated on the client {client}, where its files return errors");
+    target_alert(target, Fault::TargetAvoided, Warning, &format!("deactivated on {client}"), text)
+        .with_advice(format!("If this is intended, mute the alert. Otherwise, run on {client}:"))
+        .with_command(format!("lctl set_param '*.{target}-*.active=1'"))
+}
+
+/// Returns an alert for a host that has lost the targets of several servers. The fault is then more likely
+/// near that host than on each of the servers.
+fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert> {
+    let servers: BTreeSet<_> = lost_targets.iter().filter_map(|target| server_of(site, target)).collect();
+    if servers.len() < 2 {
+        return None;
+    }
+
+    let servers = abbreviated_list(servers.iter().map(ToString::to_string));
+    let text = format!("this host cannot connect to targets on {servers}");
+    let alert = AlertSubject::server(host)
+        .alert(Fault::Network, Critical, "isolated", text)
+        .with_advice("Check this host's network, firewall and LNet routes. On this host, run:")
+        .with_command("lnetctl net show -v")
+        .with_targets(lost_targets.iter().copied())
+        .with_file_systems(lost_targets.iter().filter_map(|target| Some(split_name(target)?.1)));
+    Some(alert)
+}
+
+fn failed_probes(site: &Site) -> Vec<Alert> {
+    let mut of_targets = Symptoms::new();
+    let mut of_file_systems = Symptoms::new();
+    for (name, client) in site.servers.iter().filter(|(_, client)| client.is_fresh("probe")) {
+        for result in &client.probe.targets {
+            let Some(failure) = &result.failure else { continue };
+            let Some((kind, file_system)) = split_name(&result.target) else { continue };
+            let to = client.read_at("probe");
+            let from = to.saturating_sub(failure.lasted_seconds);
+            if !is_unexpected(site, &result.target, Period { from, to }) {
+                continue;
+            }
+
+            match (failure.step, kind) {
+                // This usually means that the probe is not set up correctly. The checks show it as unknown.
+                (ProbeStep::Create, _) => {}
+                // The path of a probe's file can lead through any MDT.
+                (ProbeStep::Open, _) if !mdts_should_serve_at(site, file_system, to) => {}
+                (ProbeStep::Open, ObjectKind::Ost) => of_file_systems.add(file_system, name, from, failure),
+                _ => of_targets.add(&result.target, name, from, failure),
+            }
+        }
+    }
+
+    // An MDT that fails its own probe explains why files cannot be opened.
+    for (kind, file_system) in of_targets.0.keys().filter_map(|target| split_name(target)) {
+        if kind == ObjectKind::Mdt {
+            of_file_systems.0.remove(file_system);
+        }
+    }
+
+    let of_targets = of_targets.0.iter().map(|(target, reports)| failed_probe(site, target, reports));
+    of_targets.chain(of_file_systems.0.iter().map(|(name, reports)| cannot_open(site, name, reports))).collect()
+}
+
+fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
+    let ProbeFailure { step, error, .. } = reports.evidence;
+    let text = format!(
+        "probe failed: {} from {} to {} fails: {error}",
+        step_noun(*step),
+        reports.host_list(),
+        this_target(site, target)
+    );
+    let advice = format!("Programs that use this target hang or fail. {}", what_to_check(*step));
+
+    target_alert(target, Fault::ProbeFailed, Critical, "probe", text)
+        .with_since(reports.since)
+        .with_advice(advice)
+        .with_command("journalctl -k")
+}
+
+fn cannot_open(site: &Site, file_system: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
+    let targets = site.targets.values().filter(|target| target.file_system == file_system);
+    let mdts: Vec<_> = targets.filter(|target| target.kind == ObjectKind::Mdt).collect();
+    let mut text = format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
+    if !mdts.is_empty() {
+        let places = mdts.iter().map(|mdt| format!("{} on {}", mdt.name(), mdt.server));
+        text += &format!("; this involves {}", abbreviated_list(places));
+    }
+
+    AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
+        .alert(Fault::ProbeFailed, Critical, "probe", text)
+        .with_since(reports.since)
+        .with_advice("Check the metadata servers and the client. On each of them, run:")
+        .with_command("journalctl -k")
+        .with_targets(mdts.iter().map(|mdt| mdt.name()))
+        .with_file_systems([file_system])
+}
+
+fn slow_probes(site: &Site) -> Vec<Alert> {
+    let mut symptoms = Symptoms::new();
+    for ((client, target), check) in &site.health.probes {
+        if let Some((period, evidence)) = check.slow()
+            && is_unexpected(site, target, period)
+        {
+            symptoms.add(target, client, period.from, evidence);
+        }
+    }
+    symptoms.0.iter().map(|(target, reports)| slow_probe(site, target, reports)).collect()
+}
+
+fn slow_probe(site: &Site, target: &str, reports: &Reports<'_, SlowProbe>) -> Alert {
+    let SlowProbe { step, seconds, usual_seconds } = reports.evidence;
+    let mut text = format!(
+        "probe is slow: {} from {} to {} takes {}",
+        step_noun(step),
+        reports.host_list(),
+        this_target(site, target),
+        duration(seconds)
+    );
+    if let Some(usual) = usual_seconds {
+        text += &format!("; it usually takes {}", duration(usual));
+    }
+
+    target_alert(target, Fault::ProbeSlow, Warning, "slow probe", text)
+        .with_since(reports.since)
+        .with_advice(format!("Programs that use this target are delayed. {}", what_to_check(step)))
+        .with_command("journalctl -k")
+}
+
+fn duration(seconds: f64) -> String {
+    Unit::Microseconds.show((seconds * 1e6) as f32)
+}
+
+fn step_noun(step: ProbeStep) -> &'static str {
+    match step {
+        ProbeStep::Request => "a status request",
+        ProbeStep::Write => "a small write",
+        ProbeStep::Open | ProbeStep::Create | ProbeStep::Unknown => "a request",
+    }
+}
+
+fn what_to_check(step: ProbeStep) -> &'static str {
+    match step {
+        ProbeStep::Request => {
+            "A status request needs no disk, so check the network and the server's load. On the target's \
+             server, run:"
+        }
+        _ => {
+            "The target replies to status requests, so check its disks, its free space and its service \
+             threads. On the target's server, run:"
+        }
+    }
+}

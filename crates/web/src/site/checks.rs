@@ -1,0 +1,168 @@
+//! Tells what has been checked for a file system. Without this, the absence of alerts could also mean that
+//! nothing was read.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::report::ProbeStep;
+use super::target::{MountState, Target};
+use super::{ConnectionState, Server, Site};
+
+/// A probe's result is outdated if the target has not been probed for this long.
+const MAX_PROBE_AGE_SECONDS: u64 = 120;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CheckKind {
+    Targets,
+    Speed,
+    Storage,
+    Network,
+    Kernel,
+    Quotas,
+    Probe,
+}
+
+impl CheckKind {
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Targets => "mounts, recovery and space",
+            Self::Speed => "speed",
+            Self::Storage => "storage",
+            Self::Network => "LNet",
+            Self::Kernel => "kernel log",
+            Self::Quotas => "quotas",
+            Self::Probe => "client probe",
+        }
+    }
+}
+
+/// A `reason` is a clause in lower case. It describes the first gap that was found.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub(crate) enum CheckState {
+    /// The data is current. Any fault in it is an alert.
+    Checked,
+    /// The check is optional, and does not cover the whole file system.
+    NotSetUp { reason: String },
+    /// Data that should be there is missing or outdated.
+    Unknown { reason: String },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Check {
+    pub kind: CheckKind,
+    #[serde(flatten)]
+    pub state: CheckState,
+}
+
+/// A server and its name.
+type NamedServer<'a> = (&'a str, &'a Server);
+
+impl Site {
+    pub(crate) fn checks(&self, file_system: &str) -> Vec<Check> {
+        let targets = self.targets.values().map(|target| &**target);
+        let targets: Vec<_> = targets.filter(|target| target.file_system == file_system).collect();
+        let names: BTreeSet<_> = targets.iter().map(|target| &target.server).collect();
+        let servers: Vec<NamedServer<'_>> =
+            names.into_iter().filter_map(|name| Some((name.as_str(), &**self.servers.get(name)?))).collect();
+
+        // A file system can be known only from its HSM daemon or policy engine.
+        if targets.is_empty() {
+            let reason = "no observer reports a target of this file system".to_owned();
+            return vec![Check { kind: CheckKind::Targets, state: CheckState::NotSetUp { reason } }];
+        }
+
+        let states = [
+            (CheckKind::Targets, unknown_if(self.gap_in_targets(&targets, &servers))),
+            (CheckKind::Speed, unknown_if(gap_in_statistics(&targets, &servers))),
+            (CheckKind::Storage, unknown_if(gap_in_source(&servers, "storage"))),
+            (CheckKind::Network, unknown_if(gap_in_source(&servers, "network"))),
+            (CheckKind::Kernel, kernel_log_state(&servers)),
+            (CheckKind::Quotas, unknown_if(gap_in_source(&servers, "usage"))),
+            (CheckKind::Probe, self.probe_state(file_system, &targets)),
+        ];
+        states.into_iter().map(|(kind, state)| Check { kind, state }).collect()
+    }
+
+    fn gap_in_targets(&self, targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
+        gap_in_source(servers, "targets").or_else(|| gap_in_source(servers, "host")).or_else(|| {
+            let mut unknown = targets.iter().filter(|target| target.state == MountState::Unknown);
+            let target = unknown.find(|target| !self.is_stopped_deliberately(target))?;
+            Some(format!("no observer reports {}", target.name()))
+        })
+    }
+
+    /// One client that probes all mounted targets is sufficient.
+    fn probe_state(&self, file_system: &str, targets: &[&Target]) -> CheckState {
+        let mut state = CheckState::NotSetUp { reason: "no observer on a client runs with --probe".to_owned() };
+        for (name, client) in &self.servers {
+            if !client.probed_file_systems.contains(file_system) {
+                continue;
+            }
+            match gap_in_probe((name, client), targets) {
+                Some(reason) => state = CheckState::Unknown { reason },
+                None => return CheckState::Checked,
+            }
+        }
+        state
+    }
+}
+
+fn unknown_if(gap: Option<String>) -> CheckState {
+    gap.map_or(CheckState::Checked, |reason| CheckState::Unknown { reason })
+}
+
+/// Returns why one of the servers has no current and complete reading of `source`.
+fn gap_in_source(servers: &[NamedServer<'_>], source: &str) -> Option<String> {
+    servers.iter().find_map(|(name, server)| {
+        if let ConnectionState::Lost(why) = &server.connection {
+            return Some(format!("the observer on {name} is not responding: {why}"));
+        }
+        let status = server.sources.get(source);
+        if let Some(why) = status.and_then(|status| status.stuck.as_ref().or(status.lasting_problem())) {
+            return Some(format!("on {name}: {why}"));
+        }
+        if server.is_fresh(source) { None } else { Some(format!("{name} has no current {source} data")) }
+    })
+}
+
+fn gap_in_statistics(targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
+    gap_in_source(servers, "targets").or_else(|| {
+        let mut mounted = targets.iter().filter(|target| target.state == MountState::Mounted);
+        let target = mounted.find(|target| target.facts.operations.is_none())?;
+        Some(format!("the statistics of {} on {} are unreadable", target.name(), target.server))
+    })
+}
+
+fn kernel_log_state(servers: &[NamedServer<'_>]) -> CheckState {
+    for (name, server) in servers.iter().filter(|(_, server)| !server.is_silent()) {
+        if !server.sources.contains_key("kernel") {
+            let reason = format!("the observer on {name} runs with --logs off, or is an older version");
+            return CheckState::NotSetUp { reason };
+        }
+        if let Some(why) = &server.kernel.unavailable {
+            return CheckState::NotSetUp { reason: format!("on {name}: {why}") };
+        }
+    }
+    unknown_if(gap_in_source(servers, "kernel"))
+}
+
+/// Returns why a client's probe says nothing about one of the mounted `targets`.
+fn gap_in_probe((name, client): NamedServer<'_>, targets: &[&Target]) -> Option<String> {
+    gap_in_source(&[(name, client)], "probe").or_else(|| {
+        let mut mounted = targets.iter().filter(|target| target.state == MountState::Mounted);
+        mounted.find_map(|target| {
+            let result = client.probe.result_of(target.name());
+            let why = match result.map(|result| (&result.failure, result.age_seconds)) {
+                Some((Some(failure), _)) if matches!(failure.step, ProbeStep::Create | ProbeStep::Open) => {
+                    &failure.error
+                }
+                Some((Some(_), _) | (None, Some(..=MAX_PROBE_AGE_SECONDS))) => return None,
+                _ => "there is no current result",
+            };
+            Some(format!("{name} cannot probe {}: {why}", target.name()))
+        })
+    })
+}

@@ -1,0 +1,128 @@
+//! The rule for slow probes. A probe measures the whole way from a client to a target's disks.
+
+use std::collections::{BTreeMap, HashSet};
+
+use super::Servers;
+use super::episode::Episode;
+use super::slow::UsualLatency;
+use crate::site::interval::Period;
+use crate::site::report::{ProbeResult, ProbeStep, ProbeTiming};
+use crate::site::target::{Target, split_name};
+
+/// A slow step takes this many times as long as usual, and at least the time in [`Limits`].
+const HISTORY_FACTOR: f64 = 5.0;
+/// From either of these rates, a target's load can explain a longer probe.
+const BUSY_REQUESTS_PER_SECOND: f64 = 10.0;
+const BUSY_BYTES_PER_SECOND: f64 = 1e6;
+
+/// The seconds from which each step of a probe can be slow.
+#[derive(Debug, Clone, Copy)]
+struct Limits {
+    request: f64,
+    write: f64,
+}
+
+const QUIET_LIMITS: Limits = Limits { request: 0.5, write: 3.0 };
+/// On ZFS, a synchronous write waits for up to two commits of all data that the pool has buffered.
+const BUSY_LIMITS: Limits = Limits { request: 1.5, write: 15.0 };
+
+/// The evidence from one slow attempt.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SlowProbe {
+    pub step: ProbeStep,
+    pub seconds: f64,
+    pub usual_seconds: Option<f64>,
+}
+
+/// Follows the probes of one target by one client.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ProbeCheck {
+    checked_attempts: u64,
+    usual_request: UsualLatency,
+    usual_write: UsualLatency,
+    episode: Episode,
+    last_slow: Option<SlowProbe>,
+}
+
+impl ProbeCheck {
+    fn observe(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
+        self.episode.expire(now);
+        // A failure has its own alert. It neither confirms nor ends an episode.
+        let Some(timing) = result.timing else { return };
+        // Reports are more frequent than attempts, and each attempt must count only once.
+        if result.attempts == self.checked_attempts {
+            return;
+        }
+        self.checked_attempts = result.attempts;
+
+        let slow = self.find_slow_step(timing, limits);
+        let to = read_at.saturating_sub(result.age_seconds.unwrap_or(0));
+        let from = to.saturating_sub((timing.request_seconds + timing.write_seconds) as u64);
+        self.episode.observe(Period { from, to }, slow.is_some());
+
+        // A slow attempt must not raise the usual times, or a lasting fault would become normal.
+        if slow.is_some() {
+            self.last_slow = slow;
+        } else {
+            self.usual_request.add(timing.request_seconds);
+            self.usual_write.add(timing.write_seconds);
+        }
+    }
+
+    /// The request comes first, because a slow network also delays the write.
+    fn find_slow_step(&self, timing: ProbeTiming, limits: Limits) -> Option<SlowProbe> {
+        let steps = [
+            (ProbeStep::Request, timing.request_seconds, self.usual_request.get(), limits.request),
+            (ProbeStep::Write, timing.write_seconds, self.usual_write.get(), limits.write),
+        ];
+        steps.into_iter().find_map(|(step, seconds, usual_seconds, limit)| {
+            let threshold = limit.max(usual_seconds.unwrap_or(0.0) * HISTORY_FACTOR);
+            if seconds >= threshold { Some(SlowProbe { step, seconds, usual_seconds }) } else { None }
+        })
+    }
+
+    /// Returns the period of the slow attempts, and the latest evidence.
+    pub(crate) fn slow(&self) -> Option<(Period, SlowProbe)> {
+        self.episode.confirmed().zip(self.last_slow)
+    }
+}
+
+/// The checks by the names of the client and of the target.
+pub(crate) type ProbeChecks = BTreeMap<(String, String), ProbeCheck>;
+
+/// Checks the attempts that are new since the last call, and drops the checks of targets that are no longer
+/// probed.
+pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
+    // The targets of a server can share their disks. Those of a file system share the client's network.
+    let mut busy_file_systems = HashSet::new();
+    let mut targets_of_busy_servers = HashSet::new();
+    for server in servers.values().filter(|server| server.is_fresh("targets")) {
+        if server.targets.values().any(|target| is_busy(target)) {
+            busy_file_systems.extend(server.file_systems());
+            targets_of_busy_servers.extend(server.targets.keys());
+        }
+    }
+
+    let mut before = std::mem::take(checks);
+    for (name, client) in servers {
+        for result in &client.probe.targets {
+            let is_busy = split_name(&result.target).is_some_and(|(_, name)| busy_file_systems.contains(name));
+            let mut limits = QUIET_LIMITS;
+            if is_busy {
+                limits.request = BUSY_LIMITS.request;
+            }
+            if targets_of_busy_servers.contains(&result.target) {
+                limits.write = BUSY_LIMITS.write;
+            }
+
+            let key = (name.clone(), result.target.clone());
+            let mut check = before.remove(&key).unwrap_or_default();
+            check.observe(result, limits, client.read_at("probe"), now);
+            checks.insert(key, check);
+        }
+    }
+}
+
+fn is_busy(target: &Target) -> bool {
+    target.load().is_some_and(|load| load.requests >= BUSY_REQUESTS_PER_SECOND || load.bytes >= BUSY_BYTES_PER_SECOND)
+}
