@@ -27,8 +27,11 @@ enum Resource {
 }
 
 pub(super) fn of_target(site: &Site, target: &Target) -> impl Iterator<Item = Alert> + use<> {
-    let alerts =
-        [nearly_full(target, Resource::Space), nearly_full(target, Resource::Inodes), unbalanced(site, target)];
+    let alerts = [
+        nearly_full(target, Resource::Space),
+        nearly_full(target, Resource::Inodes),
+        unbalanced(site, target),
+    ];
     alerts.into_iter().flatten()
 }
 
@@ -118,7 +121,8 @@ pub(super) fn exceeded_quotas(site: &Site) -> impl Iterator<Item = Alert> {
 fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     let ExceededQuotas { file_system, kind, master, owners } = exceeded;
     let descriptions = owners.iter().map(|(id, resource)| {
-        let owner = if *kind == "user" { site.names.label(&ActorKind::User.actor(id.0)) } else { id.0.to_string() };
+        let owner =
+            if *kind == "user" { site.names.label(&ActorKind::User.actor(id.0)) } else { id.0.to_string() };
         let limit = match resource {
             QuotaResource::Space => "space",
             QuotaResource::Files => "file",

@@ -12,7 +12,7 @@ pub(crate) enum Fault {
     HostState,
     ObserverSilent,
     /// The kernel has logged an internal error, or another fault of the whole host.
-    KernelFault,
+    Kernel,
     /// A disk, path, array or pool is degraded or has failed.
     Storage,
     Network,
@@ -101,19 +101,18 @@ impl Fault {
 
         match self {
             // No other alert explains these.
-            DoubleMount | ServerDown | JobStorm | QuotaExceeded | PolicyEngineDown | HsmDaemonDown | PolicyOther | Other => {
-                &[]
-            }
+            DoubleMount | ServerDown | JobStorm | QuotaExceeded | PolicyEngineDown | HsmDaemonDown
+            | PolicyOther | Other => &[],
 
             // Servers and their hardware.
             HostState => &[(ServerDown, Server), (HostState, Server)],
             NoFailoverHost => &[(ServerDown, Server), (HostState, Server), (TargetDown, Server)],
             ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
-            KernelFault => &[(KernelFault, Server)],
+            Kernel => &[(Kernel, Server)],
             Storage => &[(Storage, Target)],
             Network => &[(Network, Server)],
             TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
-            ServerUnhealthy => &[(KernelFault, Server), (TargetFailed, Server)],
+            ServerUnhealthy => &[(Kernel, Server), (TargetFailed, Server)],
 
             // The availability and the speed of targets.
             TargetDown => &[
@@ -131,7 +130,7 @@ impl Fault {
                 (ObserverSilent, Target),
                 (Network, Target),
                 (Network, Server),
-                (KernelFault, Target),
+                (Kernel, Target),
                 (Storage, Target),
                 (Network, FileSystem),
                 (TargetUnreachable, Server),
@@ -140,7 +139,7 @@ impl Fault {
             TargetStalled | TargetSlow => &[
                 (Storage, Target),
                 (TargetFailed, Target),
-                (KernelFault, Target),
+                (Kernel, Target),
                 (Network, Server),
                 (ServerUnhealthy, Server),
                 (TargetUnreachable, Target),
@@ -150,7 +149,7 @@ impl Fault {
                 (TargetSlow, Server),
             ],
             ServerOverloaded | HungThreads => &[
-                (KernelFault, Server),
+                (Kernel, Server),
                 (Storage, Server),
                 (TargetStalled, Server),
                 (JobStorm, Server),
@@ -158,12 +157,9 @@ impl Fault {
                 (TargetUnreachable, FileSystem),
                 (ServerOverloaded, Server),
             ],
-            ReadBlocked => &[
-                (KernelFault, Server),
-                (ServerUnhealthy, Server),
-                (TargetStalled, Server),
-                (ReadBlocked, Server),
-            ],
+            ReadBlocked => {
+                &[(Kernel, Server), (ServerUnhealthy, Server), (TargetStalled, Server), (ReadBlocked, Server)]
+            }
             TargetUnknown => &[
                 (ServerDown, Target),
                 (ObserverSilent, Target),
@@ -199,7 +195,7 @@ impl Fault {
                 (TargetUnreachable, Target),
                 (TargetFailed, Target),
                 (Storage, Target),
-                (KernelFault, Target),
+                (Kernel, Target),
                 (TargetStalled, Target),
                 (TargetSlow, Target),
                 (JobStorm, Target),
@@ -261,8 +257,8 @@ impl Fault {
             DoubleMount => Impact::DataAtRisk,
             TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
             | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
-            ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions
-            | KernelFault | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded | ProbeSlow
+            ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions | Kernel
+            | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded | ProbeSlow
             | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete

@@ -177,8 +177,7 @@ fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Co
         target.server
     );
 
-    let command =
-        if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
+    let command = if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
 }
 

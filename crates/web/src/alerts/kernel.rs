@@ -111,25 +111,25 @@ fn describe(kind: Kind) -> Description {
     const REBOOT: &str = "The thread is lost and keeps its locks. Save the log for a bug report, then reboot \
                           the host. Its targets may not unmount.";
     let (fault, severity, rule, problem, advice) = match kind {
-        Kind::Lbug => (Fault::KernelFault, Critical, "lbug", "Lustre hit an internal error (LBUG)", REBOOT),
-        Kind::ZfsPanic => (Fault::KernelFault, Critical, "zfs panic", "ZFS hit an internal error", REBOOT),
-        Kind::KernelBug => (Fault::KernelFault, Critical, "oops", "the kernel hit an internal error", REBOOT),
+        Kind::Lbug => (Fault::Kernel, Critical, "lbug", "Lustre hit an internal error (LBUG)", REBOOT),
+        Kind::ZfsPanic => (Fault::Kernel, Critical, "zfs panic", "ZFS hit an internal error", REBOOT),
+        Kind::KernelBug => (Fault::Kernel, Critical, "oops", "the kernel hit an internal error", REBOOT),
         Kind::HardwareError => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Critical,
             "hardware error",
             "the firmware reports an uncorrected hardware error",
             "Check the event log of the BMC.",
         ),
         Kind::Lockup => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Warning,
             "lockup",
             "a CPU was stuck in the kernel",
             "The stack trace shows the code that was running.",
         ),
         Kind::OutOfMemory => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Warning,
             "out of memory",
             "the host ran out of memory and killed a process",
@@ -165,7 +165,7 @@ fn describe(kind: Kind) -> Description {
              and check it with e2fsck.",
         ),
         Kind::CatalogFull => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Critical,
             "catalog full",
             "a Lustre log catalog is full, so changes can fail",
@@ -173,7 +173,7 @@ fn describe(kind: Kind) -> Description {
              mdd.*.changelog_users.",
         ),
         Kind::ChangelogFailed => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Critical,
             "changelog failed",
             "an MDT cannot store changelog records",
@@ -194,7 +194,7 @@ fn describe(kind: Kind) -> Description {
             "The log of the target's server has the reason.",
         ),
         Kind::Emergency => (
-            Fault::KernelFault,
+            Fault::Kernel,
             Warning,
             "emergency",
             "the kernel logged a message of the highest priority",

@@ -13,12 +13,12 @@ mod outage;
 mod policy;
 mod recovery;
 pub(crate) mod rules;
+#[cfg(test)]
+mod scenarios;
 mod server;
 mod storage;
 mod symptoms;
 mod target;
-#[cfg(test)]
-mod scenarios;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,7 @@ use crate::site::outage::{Fencing, Outage, OutageEvidence, Placement};
 use crate::site::report::Recovery;
 use crate::site::target::Target;
 use crate::site::{Server, Site};
-use crate::time::{span, time_of_day};
+use crate::time::time_of_day;
 
 /// Returns one alert for each server that is down.
 pub(crate) fn find(site: &Site) -> Vec<Alert> {
@@ -159,9 +159,10 @@ fn targets_without_data<'a>(site: &'a Site, name: &str, server: &Server) -> Vec<
     // If the observer has not responded since the web UI started, its server may have any target that no
     // other server has reported.
     let has_never_reported = server.targets_read_at == 0;
-    let targets = site.targets.values().filter(|target| {
-        if has_never_reported { target.server.is_empty() } else { target.server == name }
-    });
+    let targets = site
+        .targets
+        .values()
+        .filter(|target| if has_never_reported { target.server.is_empty() } else { target.server == name });
     targets.map(|target| target.name()).collect()
 }
 

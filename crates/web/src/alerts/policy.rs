@@ -35,7 +35,9 @@ fn of_group(engines: &[&Engine]) -> Vec<Alert> {
         }
 
         match &engine.connection {
-            ConnectionState::Responding => found.extend(reported.map(|alert| convert(&about, alert, Some(address)))),
+            ConnectionState::Responding => {
+                found.extend(reported.map(|alert| convert(&about, alert, Some(address))))
+            }
             // Without an active engine, the alert for that already lists the lost ones.
             ConnectionState::Lost(why) if main.is_active() => found.push(standby_lost(&about, address, why)),
             ConnectionState::Lost(_) | ConnectionState::NotPolled => {}
@@ -84,7 +86,12 @@ fn convert(about: &AlertSubject<'_>, alert: &PolicyAlert, standby_address: Optio
 
     // The text of an alert already has its fix. Its own command may have to run on another host.
     about
-        .alert(fault(*kind), *severity, &format!("policy {prefix}{kind} {subject}"), format!("{prefix}{text}"))
+        .alert(
+            fault(*kind),
+            *severity,
+            &format!("policy {prefix}{kind} {subject}"),
+            format!("{prefix}{text}"),
+        )
         .with_since(u64::try_from(started_ms / 1000).unwrap_or(0))
         .with_advice("For details, run on the policy engine's host:")
         .with_command("ctool policy status")

@@ -2,8 +2,8 @@
 //! convert.
 
 use super::{
-    Alert, AlertSubject, Fault, Severity, activity, capacity, daemon, ha, health, kernel, outage, policy, server, storage, symptoms,
-    target,
+    Alert, AlertSubject, Fault, Severity, activity, capacity, daemon, ha, health, kernel, outage, policy,
+    server, storage, symptoms, target,
 };
 use crate::events::Subsystem;
 use crate::site::Site;

@@ -101,7 +101,11 @@ fn dead_routers(site: &Site) -> Vec<Alert> {
         let routes = &server.network.routes;
         for route in routes.iter().filter(|route| route.state == "down") {
             let has_alternative = routes.iter().any(|other| other.net == route.net && other.state == "up");
-            by_gateway.entry(&route.gateway).or_default().push(DeadRoute { host: name, route, has_alternative });
+            by_gateway.entry(&route.gateway).or_default().push(DeadRoute {
+                host: name,
+                route,
+                has_alternative,
+            });
         }
     }
     by_gateway.iter().map(|(gateway, routes)| dead_router(site, gateway, routes)).collect()
@@ -126,7 +130,12 @@ fn dead_router(site: &Site, gateway: &str, routes: &[DeadRoute<'_>]) -> Alert {
     // A route is also down if the router is up but has lost the remote network (`lnet_is_route_alive`,
     // lnet/lnet/router.c).
     let alert = AlertSubject::server(gateway)
-        .alert(Fault::Network, severity, "router", format!("LNet router is down for {host_list}; {consequence}"))
+        .alert(
+            Fault::Network,
+            severity,
+            "router",
+            format!("LNet router is down for {host_list}; {consequence}"),
+        )
         .with_advice(format!("Check the router and its links to both networks. On {host_list}, run:"))
         .with_command("lnetctl route show -v")
         .with_file_systems(site.file_systems_on(hosts.iter().copied()));
@@ -135,7 +144,8 @@ fn dead_router(site: &Site, gateway: &str, routes: &[DeadRoute<'_>]) -> Alert {
 
 /// Returns the state of each ZFS pool, by name.
 fn pool_states(server: &Server) -> BTreeMap<&str, &str> {
-    let mut states: BTreeMap<_, _> = server.storage.pools.iter().map(|pool| (&*pool.name, &*pool.health)).collect();
+    let mut states: BTreeMap<_, _> =
+        server.storage.pools.iter().map(|pool| (&*pool.name, &*pool.health)).collect();
     // `zpool` can hang on a suspended pool, which leaves its last result outdated.
     if server.is_fresh("disks") {
         let pools = server.disks.latest.pools.values();

@@ -201,7 +201,9 @@ fn failed_probes(site: &Site) -> Vec<Alert> {
     }
 
     let of_targets = of_targets.0.iter().map(|(target, reports)| failed_probe(site, target, reports));
-    of_targets.chain(of_file_systems.0.iter().map(|(name, reports)| cannot_open(site, name, reports))).collect()
+    of_targets
+        .chain(of_file_systems.0.iter().map(|(name, reports)| cannot_open(site, name, reports)))
+        .collect()
 }
 
 fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
@@ -223,7 +225,8 @@ fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>)
 fn cannot_open(site: &Site, file_system: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
     let targets = site.targets.values().filter(|target| target.file_system == file_system);
     let mdts: Vec<_> = targets.filter(|target| target.kind == ObjectKind::Mdt).collect();
-    let mut text = format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
+    let mut text =
+        format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
     if !mdts.is_empty() {
         let places = mdts.iter().map(|mdt| format!("{} on {}", mdt.name(), mdt.server));
         text += &format!("; this involves {}", abbreviated_list(places));

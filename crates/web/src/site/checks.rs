@@ -96,7 +96,8 @@ impl Site {
 
     /// One client that probes all mounted targets is sufficient.
     fn probe_state(&self, file_system: &str, targets: &[&Target]) -> CheckState {
-        let mut state = CheckState::NotSetUp { reason: "no observer on a client runs with --probe".to_owned() };
+        let mut state =
+            CheckState::NotSetUp { reason: "no observer on a client runs with --probe".to_owned() };
         for (name, client) in &self.servers {
             if !client.probed_file_systems.contains(file_system) {
                 continue;

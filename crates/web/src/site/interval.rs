@@ -248,7 +248,8 @@ impl Disks {
 
     /// A commit waits for every device of a pool, so the worst device stands for the pool.
     fn worst_of_devices(&self, latest: &report::Disks, devices: &[&str], period: Period) -> DiskInterval {
-        let mut worst = DiskInterval { period, timing: Timing::default(), is_stuck: false, is_commit_stuck: false };
+        let mut worst =
+            DiskInterval { period, timing: Timing::default(), is_stuck: false, is_commit_stuck: false };
         for device in devices {
             // ZFS queues many writes at once, so their wait depends on the load. The busy time per request
             // does not.

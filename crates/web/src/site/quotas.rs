@@ -178,7 +178,8 @@ pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     for (master, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
-        for Table { file_system, kind, .. } in server.quotas.quotas.iter().filter(|table| table.has_limits()) {
+        for Table { file_system, kind, .. } in server.quotas.quotas.iter().filter(|table| table.has_limits())
+        {
             if !seen.insert((file_system, kind)) {
                 continue;
             }

@@ -441,8 +441,5 @@ pub(crate) struct PacemakerResource {
     pub role: String,
     pub managed: bool,
     pub failed: bool,
-    /// An administrator has stopped the resource.
-    #[serde(default)]
-    pub disabled: bool,
     pub hosts: Vec<String>,
 }

@@ -9,7 +9,10 @@ use super::ConnectionState;
 use super::activity::Activity;
 use super::interval::{Disks, Period, QueueWait};
 use super::quotas::Quotas;
-use super::report::{self, ConnectionOwner, Host, Kernel, Probe, Network, Pacemaker, Pools, Problems, Report, Restriction, Storage, Targets};
+use super::report::{
+    self, ConnectionOwner, Host, Kernel, Network, Pacemaker, Pools, Probe, Problems, Report, Restriction,
+    Storage, Targets,
+};
 use super::storage::{self, Components};
 use super::target::{MountState, Target, split_name};
 use crate::metrics::ObjectKind;
@@ -178,7 +181,13 @@ impl Server {
 
     /// Parses and stores `json`, a new reading of `source` on the host `server`. Ignores a source that only
     /// newer observers have.
-    fn store_reading(&mut self, server: &str, source: &str, json: &str, time: ReadingTime) -> serde_json::Result<()> {
+    fn store_reading(
+        &mut self,
+        server: &str,
+        source: &str,
+        json: &str,
+        time: ReadingTime,
+    ) -> serde_json::Result<()> {
         let ReadingTime { at, seconds_since_previous: seconds } = time;
         match source {
             "host" => self.store_host(from_str(json)?, time),
@@ -230,7 +239,10 @@ impl Server {
                 _ => time.at,
             };
             let is_deactivated = connection.state == "DEACTIVATED";
-            lost.insert(connection.target.clone(), LostConnection { since, owner: connection.owner, is_deactivated });
+            lost.insert(
+                connection.target.clone(),
+                LostConnection { since, owner: connection.owner, is_deactivated },
+            );
         }
         self.lost_connections = lost.into();
         self.network = network.into();

@@ -73,7 +73,11 @@ impl Components {
         let members = reachable(self.index_of_pool(name), |index| {
             if is_part_of_zfs(index) { self.below[index].clone() } else { Vec::new() }
         });
-        members.into_iter().filter(|index| !is_part_of_zfs(*index)).map(|index| &*self.all[index].id).collect()
+        members
+            .into_iter()
+            .filter(|index| !is_part_of_zfs(*index))
+            .map(|index| &*self.all[index].id)
+            .collect()
     }
 }
 

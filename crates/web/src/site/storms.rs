@@ -87,14 +87,17 @@ impl Mdt {
     fn detect(&self, target: &Target, server: &Server, min_rate: f32) -> Option<Storm> {
         let window = server.current_window(ActorKind::Job)?;
         let ranking = window.ranking_of_whole_jobs(target.name())?;
-        let previous =
-            server.jobs.previous(ActorKind::Job).and_then(|window| window.ranking_of_whole_jobs(target.name()));
+        let previous = server
+            .jobs
+            .previous(ActorKind::Job)
+            .and_then(|window| window.ranking_of_whole_jobs(target.name()));
 
         let mut storms = Vec::new();
         for job in &ranking.rows {
             let previous_rate =
                 previous.map(|ranking| ranking.row(&job.id).map_or(0.0, |row| row.rates.operations));
-            let Some(storm) = self.estimate_storm(job, previous_rate, ranking.total.operations, window) else {
+            let Some(storm) = self.estimate_storm(job, previous_rate, ranking.total.operations, window)
+            else {
                 continue;
             };
             let factor = if self.ongoing_storm_of(job).is_some() { CLEAR_FACTOR } else { 1.0 };
@@ -149,7 +152,14 @@ impl Mdt {
         }
 
         let rate_of_others = mdt_average - job_average;
-        Some(Storm { job: job.id.clone(), id_on_node: None, user: None, rate, share: rate / (rate_of_others + rate), onset })
+        Some(Storm {
+            job: job.id.clone(),
+            id_on_node: None,
+            user: None,
+            rate,
+            share: rate / (rate_of_others + rate),
+            onset,
+        })
     }
 
     /// The average over a window understates a job that started within it, and the next window comes a

@@ -104,7 +104,13 @@ impl Window {
     /// Builds the rankings of one kind of actor (job, user or client) from a reading. Targets for which the
     /// reading has no rates are left out.
     fn new(kind: ActorKind, time: Range<u64>, reading: &Reading) -> Self {
-        let mut window = Self { kind, time, targets: BTreeMap::new(), whole_jobs: BTreeMap::new(), file_systems: BTreeMap::new() };
+        let mut window = Self {
+            kind,
+            time,
+            targets: BTreeMap::new(),
+            whole_jobs: BTreeMap::new(),
+            file_systems: BTreeMap::new(),
+        };
         let mut texts = SharedTexts::default();
 
         // Build the ranking of each target. Also collect each actor's rates per target, under the names of
@@ -115,7 +121,10 @@ impl Window {
             let Some((_, file_system)) = split_name(&target.target) else { continue };
             let name = texts.share(&target.target);
             for entry in entries(current, kind) {
-                rates_per_target.entry((file_system, &entry.id)).or_default().push((name.clone(), entry.rates));
+                rates_per_target
+                    .entry((file_system, &entry.id))
+                    .or_default()
+                    .push((name.clone(), entry.rates));
             }
 
             if kind == ActorKind::Job && !current.whole_jobs.is_empty() {

@@ -114,7 +114,13 @@ impl Current {
         for (_, rates) in all {
             total.add_weighted(*rates, 1.0);
         }
-        Self { seconds, total, top: sum_by(all, |id| Some(id)), users: sum_by(all, user_of), whole_jobs: Vec::new() }
+        Self {
+            seconds,
+            total,
+            top: sum_by(all, |id| Some(id)),
+            users: sum_by(all, user_of),
+            whole_jobs: Vec::new(),
+        }
     }
 }
 

@@ -106,7 +106,8 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
     let mut before = std::mem::take(checks);
     for (name, client) in servers {
         for result in &client.probe.targets {
-            let is_busy = split_name(&result.target).is_some_and(|(_, name)| busy_file_systems.contains(name));
+            let is_busy =
+                split_name(&result.target).is_some_and(|(_, name)| busy_file_systems.contains(name));
             let mut limits = QUIET_LIMITS;
             if is_busy {
                 limits.request = BUSY_LIMITS.request;
@@ -124,5 +125,7 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
 }
 
 fn is_busy(target: &Target) -> bool {
-    target.load().is_some_and(|load| load.requests >= BUSY_REQUESTS_PER_SECOND || load.bytes >= BUSY_BYTES_PER_SECOND)
+    target
+        .load()
+        .is_some_and(|load| load.requests >= BUSY_REQUESTS_PER_SECOND || load.bytes >= BUSY_BYTES_PER_SECOND)
 }

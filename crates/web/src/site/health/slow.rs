@@ -63,7 +63,8 @@ impl Comparison {
         let Some(peers) = self.peers else { return by_history_alone };
 
         let unusual = self.usual.map_or(VERY_SLOW_MICROSECONDS, |usual| usual * HISTORY_FACTOR);
-        let by_peers = (peers * PEER_FACTOR).max(unusual.clamp(MIN_SLOW_MICROSECONDS, VERY_SLOW_MICROSECONDS));
+        let by_peers =
+            (peers * PEER_FACTOR).max(unusual.clamp(MIN_SLOW_MICROSECONDS, VERY_SLOW_MICROSECONDS));
 
         // Peers that are just as slow excuse a target only as long as load can be the reason.
         match by_history_alone {
@@ -162,7 +163,8 @@ impl LatencyCheck {
         if self.last_checked == Some(sample.period) {
             return;
         }
-        if self.last_checked.is_some_and(|last| sample.period.from.abs_diff(last.to) > MAX_RECENT_AGE_SECONDS) {
+        if self.last_checked.is_some_and(|last| sample.period.from.abs_diff(last.to) > MAX_RECENT_AGE_SECONDS)
+        {
             self.recent = None;
         }
         self.last_checked = Some(sample.period);

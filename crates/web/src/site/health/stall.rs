@@ -73,8 +73,13 @@ impl StallCheck {
 
     /// Returns the onset and the most specific evidence if the target is stalled.
     pub(crate) fn stalled(&self) -> Option<(u64, Stall)> {
-        [(self.disk, Stall::Disk), (self.commit, Stall::Commit), (self.writes, Stall::Writes), (self.silence, Stall::Silent)]
-            .into_iter()
-            .find_map(|(episode, stall)| Some((episode.since()?, stall)))
+        [
+            (self.disk, Stall::Disk),
+            (self.commit, Stall::Commit),
+            (self.writes, Stall::Writes),
+            (self.silence, Stall::Silent),
+        ]
+        .into_iter()
+        .find_map(|(episode, stall)| Some((episode.since()?, stall)))
     }
 }
