@@ -3,15 +3,21 @@
 
 mod activity;
 mod alert;
+mod capacity;
 mod daemon;
 mod fault;
 mod ha;
 mod health;
+mod kernel;
 mod outage;
 mod policy;
+mod recovery;
 pub(crate) mod rules;
+#[cfg(test)]
+mod scenarios;
 mod server;
 mod storage;
+mod symptoms;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
