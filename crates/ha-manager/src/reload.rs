@@ -8,13 +8,14 @@ use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Loaded;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::Problem;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::handle::Manager;
 use crate::configuration::{ChangeRequest, FileSet, SentFiles, invalid};
 
 /// The result of a reload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reloaded {
     /// The changes, one per line.
     pub difference: Vec<String>,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use coordinatool_base::alert::{self as common, AlertId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::status::{Alert, AlertKind, Severity};
@@ -16,8 +17,9 @@ pub type CommonAlert = common::Alert<AlertKind, SuggestedCommand>;
 
 /// An alert as the API sends it: the common fields, and those of the released [`Alert`]. It dereferences to
 /// the common alert.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
+#[schemars(rename = "Alert", !from)]
 pub struct DetailedAlert {
     #[serde(flatten)]
     pub common: CommonAlert,

@@ -1,5 +1,8 @@
 //! The machine-readable kinds of the manager's alerts.
 
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::status::Severity;
@@ -41,6 +44,27 @@ macro_rules! alert_kinds {
             }
         }
     };
+}
+
+/// The released OpenAPI document lists the kinds in `Alert.properties.kind.enum`. A derived schema would have
+/// a reference there, and one alternative for each kind.
+impl JsonSchema for AlertKind {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "AlertKind".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let names: Vec<&str> = Self::ALL.iter().chain(&[Self::Unknown]).map(|kind| kind.as_str()).collect();
+        json_schema!({
+            "type": "string",
+            "enum": names,
+            "description": "The cause. Older managers omit it, and newer ones may add values.",
+        })
+    }
 }
 
 alert_kinds! {

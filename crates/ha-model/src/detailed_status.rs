@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::alert::DetailedAlert;
@@ -11,7 +12,7 @@ use crate::status::{Alert, CommandStatus, GroupStatus, HostStatus, ManagerStatus
 
 /// The status as the API sends it. [`Status`] describes the fields that both types have, and each type can be
 /// read from the JSON of the other.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedStatus {
     pub cluster: String,
     pub managed: bool,

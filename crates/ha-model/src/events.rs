@@ -7,6 +7,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::reasons::FenceReason;
@@ -188,7 +189,7 @@ impl Event {
 }
 
 /// The facts behind the comment of an event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventDetail {
     /// For [`EventKind::Lost`]: the host had not responded for this time.
@@ -202,7 +203,7 @@ pub enum EventDetail {
 
 /// An event as the API sends it. It dereferences to the stored event, and each type can be read from the JSON
 /// of the other.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedEvent {
     #[serde(flatten)]
     pub stored: Event,

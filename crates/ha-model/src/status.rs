@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use super::alert_kind::AlertKind;
@@ -37,7 +38,7 @@ pub struct Status {
 }
 
 /// The status of one manager in a cluster with several.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ManagerStatus {
     /// The name of the manager's machine.
     pub host: String,
@@ -58,7 +59,7 @@ impl ManagerStatus {
 }
 
 /// The status of a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostStatus {
     pub id: HostId,
     /// `address:port` of the host's agent.
@@ -86,7 +87,7 @@ pub struct HostStatus {
 }
 
 /// The state of a host, as the manager sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HostState {
     /// This manager has not reached the host yet.
@@ -109,7 +110,7 @@ pub enum HostState {
 }
 
 /// A power state reported by fence devices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PowerStatus {
     /// `on`, `off`, or an error message.
     pub said: String,
@@ -133,7 +134,7 @@ impl PowerStatus {
 }
 
 /// The status of a resource group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     pub id: GroupId,
     /// Whether the manager acts on this group.
@@ -158,7 +159,7 @@ pub struct GroupStatus {
 }
 
 /// The run level and the eligibility tests of a group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InitStatus {
     /// The configured level, if the group has processes.
     pub level: Option<String>,
@@ -171,7 +172,7 @@ pub struct InitStatus {
 }
 
 /// The life-cycle phase of a group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// The group's location is unknown.
@@ -193,7 +194,7 @@ pub enum Phase {
 }
 
 /// The status of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ResourceStatus {
     pub id: ResourceId,
     /// The resource agent, as `provider/type`.
@@ -212,7 +213,7 @@ pub struct ResourceStatus {
 }
 
 /// The known state of a resource on one host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Seen {
     pub state: SeenState,
     /// The resource agent's explanation, or the reason why the state is unknown.
@@ -222,7 +223,7 @@ pub struct Seen {
 }
 
 /// The state of a resource on one host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SeenState {
     Running,
@@ -237,7 +238,7 @@ pub enum SeenState {
 }
 
 /// A failure of a resource.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Failure {
     pub at: i64,
     pub host: HostId,
@@ -317,8 +318,9 @@ impl Alert {
 }
 
 /// How urgent an alert is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "ReleasedSeverity")]
 pub enum Severity {
     /// A service is down, or its state is unknown.
     Critical,
@@ -327,7 +329,7 @@ pub enum Severity {
 }
 
 /// The status of an operator's command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CommandStatus {
     pub id: CommandId,
     /// A description of the command.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupId, HostId};
@@ -9,7 +10,7 @@ use crate::ids::{GroupId, HostId};
 /// A command that fixes a problem, or shows more about it. `Display` gives the command line.
 ///
 /// The names of the variants and fields are part of the API: add new ones, but never rename or reuse one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SuggestedCommand {
     Activate {

@@ -11,6 +11,7 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -22,7 +23,7 @@ use crate::handle::{CommandDenied, OperatorCommand};
 use crate::reload;
 
 /// The request body of a command. All members are optional.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Body {
     /// The operator's reason, which is recorded in the history.

@@ -13,6 +13,7 @@ use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::config::replication::{Stored, VersionNumber};
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -51,9 +52,9 @@ pub(super) fn local_router(files: Arc<WorkingCopy>) -> Router {
     Router::new().route("/api/v1/ha/config/pull", post(pull)).with_state(files)
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct PullBody {
+pub(super) struct PullBody {
     reason: Option<String>,
     dry_run: bool,
     /// The oldest acceptable version.

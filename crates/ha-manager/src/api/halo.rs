@@ -12,6 +12,7 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::{GroupStatus, HostState, ResourceStatus, SeenState};
 use coordinatool_http::envelope;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -98,7 +99,7 @@ fn timestamp_in(nanos: i64, zone: jiff::tz::TimeZone) -> String {
 }
 
 /// The body of `PATCH /resources/{root}`.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
 pub(super) struct Managed {
     managed: bool,
     comment: Option<String>,
@@ -129,8 +130,9 @@ pub(super) async fn resource(
 }
 
 /// The body of `POST /hosts/{id}`.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
 pub(super) struct HostCommand {
+    #[schemars(extend("enum" = ["failback", "fence", "activate", "deactivate", "reset"]))]
     command: String,
     force: Option<bool>,
     comment: Option<String>,

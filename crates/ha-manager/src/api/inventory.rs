@@ -24,7 +24,8 @@ use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::{ListingQuery, Printed, QUERY_TIME, Query};
 use coordinatool_http::envelope::{Problem, good};
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::ApiResult;
 use super::Context;
@@ -51,6 +52,14 @@ pub(super) struct ListQuery {
     warnings: bool,
 }
 
+/// An array of file systems or, if the request has `warnings=true`, an object that also has the warnings.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(super) enum FileSystemList {
+    Plain(Vec<FileSystemStatus>),
+    WithWarnings(Listing),
+}
+
 /// `GET /api/v1/ha/file-systems`
 pub(super) async fn list(
     State(context): State<Context>,
@@ -59,11 +68,12 @@ pub(super) async fn list(
 ) -> ApiResult {
     let query = parameters(query)?;
     let listing = listing(&context, sent).await?;
-    Ok(if query.warnings {
-        good(StatusCode::OK, listing)
+    let list = if query.warnings {
+        FileSystemList::WithWarnings(listing)
     } else {
-        good(StatusCode::OK, listing.file_systems)
-    })
+        FileSystemList::Plain(listing.file_systems)
+    };
+    Ok(good(StatusCode::OK, list))
 }
 
 /// `GET /api/v1/ha/file-systems/{name}`

@@ -16,6 +16,7 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::order::{JobOrder, Retirement};
 use coordinatool_ha_model::jobs::task::{Printed, Query};
 use coordinatool_http::envelope::{Problem, no_such_verb};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::ApiResult;
@@ -35,15 +36,22 @@ const MAX_LISTED_CLIENTS: usize = 50;
 const FIRST_VERSION_WITH_DEL_OST: Version = (2, 16);
 
 /// The request body of a command. All members are optional.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct Body {
+pub(super) struct Body {
+    /// The operator's reason, which is recorded in the history.
     reason: Option<String>,
+    /// Only report the consequences, without executing the command.
     dry_run: bool,
+    /// Proceed even if clients have the file system mounted (`stop`, `nids`, `shutdown`).
     force: bool,
+    /// Regenerate the configuration logs instead of running `lctl replace_nids` (`nids`).
     writeconf: bool,
+    /// Remove the OST from its file system (`retire`).
     remove: bool,
+    /// Let e2fsck repair the target (`check`).
     repair: bool,
+    /// The servers to leave out (`shutdown` and `start` of the site).
     except: Vec<HostId>,
     /// Only for `create`: the disks of a file system that has no file yet.
     disks: Option<Vec<DiskChoice>>,

@@ -10,7 +10,8 @@ use coordinatool_ha_model::jobs::order::Steering;
 use coordinatool_ha_model::jobs::status::JobsStatus;
 use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_http::envelope::{Problem, good, no_such_verb};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::ApiResult;
 use super::commands::{Body, no_such_command, submit};
@@ -26,6 +27,12 @@ pub(super) async fn list(State(context): State<Context>, Path(id): Path<u64>) ->
     Ok(good(StatusCode::OK, find(&context, id).await?))
 }
 
+#[derive(Debug, Serialize, JsonSchema)]
+pub(super) struct StepOutput {
+    /// The text that the programs of the step have printed.
+    output: String,
+}
+
 /// `GET /api/v1/ha/commands/{id}/steps/{number}/output`. Fetches the output from the server that ran the
 /// step.
 pub(super) async fn output(
@@ -38,7 +45,7 @@ pub(super) async fn output(
         step.ok_or_else(|| Problem::new(ErrorKind::NotFound, format!("command {id} has no step {number}")))?;
     let output: String =
         context.manager.query(&step.host, Query::Output(step.order)).await.map_err(refusals::problem)?;
-    Ok(good(StatusCode::OK, json!({ "output": output })))
+    Ok(good(StatusCode::OK, StepOutput { output }))
 }
 
 /// `POST /api/v1/ha/commands/{id}/{verb}`

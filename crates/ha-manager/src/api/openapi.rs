@@ -1,38 +1,34 @@
 //! The OpenAPI document of the HA manager.
 
 use axum::Json;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_http::document::{Members, Operation, act, document as build, read};
-use serde_json::{Value, json};
+use coordinatool_ha_model::command::Accepted;
+use coordinatool_ha_model::config::replication::{FilesDifference, History, InForce};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_model::events::DetailedEvent;
+use coordinatool_ha_model::file_system::device::Surveys;
+use coordinatool_ha_model::file_system::draft::Draft;
+use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
+use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
+use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_ha_model::jobs::status::JobsStatus;
+use coordinatool_ha_model::status::CommandStatus;
+use coordinatool_http::document::{Operation, act, document as build, read};
+use coordinatool_http::revision::Revised;
+use serde_json::Value;
 
-/// The members of a command's request body. All are optional.
-const COMMAND: Members = &[
-    ("reason", "string"),
-    ("to", "string"),
-    ("target", "string"),
-    ("dry_run", "boolean"),
-    ("force", "boolean"),
-    ("seconds", "integer"),
-    ("action", "on off status"),
-];
+use super::inventory::FileSystemList;
+use super::jobs::StepOutput;
+use super::{commands, config, halo, job_commands, parameters, storage};
+use crate::reload::Reloaded;
 
+/// Describes an operator's command, which runs in the background.
 const fn command(path: &'static str, summary: &'static str) -> Operation {
-    act(path, summary, COMMAND).accepted()
+    act(path, summary, &[]).takes::<commands::Body>().returns::<Accepted>().accepted()
 }
 
-/// The members of the request body of a command that runs as jobs.
-const JOBS: Members = &[
-    ("reason", "string"),
-    ("dry_run", "boolean"),
-    ("force", "boolean"),
-    ("writeconf", "boolean"),
-    ("remove", "boolean"),
-    ("repair", "boolean"),
-    ("except", "array"),
-];
-
+/// Describes a command that runs as jobs.
 const fn jobs(path: &'static str, summary: &'static str) -> Operation {
-    act(path, summary, JOBS).accepted()
+    command(path, summary).takes::<job_commands::Body>()
 }
 
 const OPERATIONS: &[Operation] = &[
@@ -40,12 +36,14 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/ha/status",
         "Get the current status of the cluster",
         &[("revision", "integer"), ("wait", "integer")],
-    ),
+    )
+    .returns::<Revised<DetailedStatus>>(),
     read(
         "/api/v1/ha/events",
         "List events, oldest first",
         &[("object", "string"), ("since", "integer"), ("limit", "integer")],
-    ),
+    )
+    .returns::<Vec<DetailedEvent>>(),
     read(
         "/api/v1/ha/events/stream",
         "Stream past and new events as server-sent events",
@@ -56,24 +54,25 @@ const OPERATIONS: &[Operation] = &[
         "Get the progress of a command; with `wait`, respond when it changes or after that many \
              seconds",
         &[("wait", "integer")],
-    ),
-    read("/api/v1/ha/commands/{id}/jobs", "Get a command with its jobs and their steps", &[]),
+    )
+    .returns::<CommandStatus>(),
+    read("/api/v1/ha/commands/{id}/jobs", "Get a command with its jobs and their steps", &[])
+        .returns::<JobsStatus>(),
     read(
         "/api/v1/ha/commands/{id}/steps/{number}/output",
         "Get the output of a step from the server that ran it",
         &[],
-    ),
+    )
+    .returns::<StepOutput>(),
     command("/api/v1/ha/commands/{id}/pause", "Pause a command, so that it starts no new steps"),
     command("/api/v1/ha/commands/{id}/resume", "Resume a paused command"),
     command("/api/v1/ha/commands/{id}/cancel", "Cancel a command and kill its running steps"),
     command("/api/v1/ha/commands/{id}/retry", "Retry the failed or cancelled jobs of a command"),
-    act(
+    jobs(
         "/api/v1/ha/file-systems/{name}/create",
         "Reload the configuration and create a file system; with `disks` (objects with `serial`, `role` and \
          `home`), write its file in ha.d first",
-        &[("reason", "string"), ("dry_run", "boolean"), ("disks", "array")],
-    )
-    .accepted(),
+    ),
     jobs(
         "/api/v1/ha/file-systems/{name}/extend",
         "Reload the configuration and add the new targets of a file system",
@@ -108,25 +107,29 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/ha/service-nodes",
         "List the NIDs that clients try for each target, and the NIDs of each host",
         &[],
-    ),
+    )
+    .returns::<ServiceNodes>(),
     read(
         "/api/v1/ha/devices",
         "List the block devices of each host, with their on-disk signatures",
         &[("signatures", "boolean")],
-    ),
+    )
+    .returns::<Surveys>(),
     read(
         "/api/v1/ha/file-systems",
         "List configured, drafted and unconfigured but mounted file systems; with `warnings`, also \
              the hosts that did not respond",
         &[("warnings", "boolean")],
-    ),
-    read("/api/v1/ha/file-systems/{name}", "Get one file system", &[]),
+    )
+    .returns::<FileSystemList>(),
+    read("/api/v1/ha/file-systems/{name}", "Get one file system", &[]).returns::<FileSystemStatus>(),
     read(
         "/api/v1/ha/file-systems/{name}/draft",
         "Generate a draft configuration for a file system, `from` the free devices of `hosts` or \
              from the mounted targets; `zfs_devices` puts the free devices into pools of the given `layout`",
         &[("from", "devices zfs_devices mounted"), ("hosts", "string"), ("layout", "string")],
-    ),
+    )
+    .returns::<Draft>(),
     command("/api/v1/ha/groups/{id}/manage", "Probe a group again and resume managing it"),
     command("/api/v1/ha/groups/{id}/unmanage", "Stop managing a group, without stopping its resources"),
     command("/api/v1/ha/groups/{id}/move", "Move a group to the host in `to`, or to the best other host"),
@@ -156,20 +159,11 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/ha/hosts/{id}/maintenance",
         "Suspend the management of a host's groups for the given number of `seconds`",
     ),
-    act(
+    command(
         "/api/v1/ha/hosts/{id}/storage",
         "Run a storage plugin's action on a component; `secrets` are neither stored nor shown",
-        &[
-            ("plugin", "string"),
-            ("action", "string"),
-            ("component", "string"),
-            ("arguments", "object"),
-            ("secrets", "object"),
-            ("reason", "string"),
-            ("dry_run", "boolean"),
-        ],
     )
-    .accepted(),
+    .takes::<storage::Body>(),
     command("/api/v1/ha/start", "Start a group, or a resource and its dependencies"),
     command("/api/v1/ha/stop", "Stop a group, or a resource and its dependents"),
     command("/api/v1/ha/clear", "Clear all recorded failures, or only those of `target`"),
@@ -185,15 +179,20 @@ const OPERATIONS: &[Operation] = &[
     command(
         "/api/v1/ha/reload",
         "Reload the configuration; with `force`, even from files that are not based on the one in force",
-    ),
-    read("/api/v1/ha/config", "Get the configuration in force, without secrets", &[]),
-    read("/api/v1/ha/config/diff", "Compare this manager's files with the configuration in force", &[]),
-    read("/api/v1/ha/config/history", "List the versions of the configuration, oldest first", &[]),
+    )
+    .returns::<Reloaded>(),
+    read("/api/v1/ha/config", "Get the configuration in force, without secrets", &[]).returns::<InForce>(),
+    read("/api/v1/ha/config/diff", "Compare this manager's files with the configuration in force", &[])
+        .returns::<FilesDifference>(),
+    read("/api/v1/ha/config/history", "List the versions of the configuration, oldest first", &[])
+        .returns::<History>(),
     act(
         "/api/v1/ha/config/pull",
         "Update this manager's files to the configuration in force (Unix socket only)",
-        &[("version", "integer"), ("reason", "string"), ("dry_run", "boolean")],
-    ),
+        &[],
+    )
+    .takes::<config::PullBody>()
+    .returns::<Accepted>(),
     command(
         "/api/v1/ha/etcd/detach",
         "Continue without etcd, using this manager's local copy of the state (Unix socket only)",
@@ -207,89 +206,66 @@ const OPERATIONS: &[Operation] = &[
         "List Lustre parameters (all, or only `name`) with their values on the MGS and on the \
              servers, and any differences",
         &[("name", "string")],
-    ),
-    act(
+    )
+    .returns::<ParametersStatus>(),
+    command(
         "/api/v1/ha/file-systems/{name}/parameters",
         "Set the parameter `name` to `value`, or unset it if `value` is null",
-        &[
-            ("name", "string"),
-            ("value", "string"),
-            ("force", "boolean"),
-            ("reason", "string"),
-            ("dry_run", "boolean"),
-        ],
     )
-    .accepted(),
+    .takes::<parameters::Body>(),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
     read("/status", "Get the status (HALO-compatible)", &[]),
-    act(
-        "/resources/{root}",
-        "Manage or unmanage a group (HALO-compatible)",
-        &[("managed", "boolean"), ("comment", "string")],
-    )
-    .with_method("patch"),
-    act(
-        "/hosts/{id}",
-        "Run a host command (HALO-compatible)",
-        &[
-            ("command", "failback fence activate deactivate reset"),
-            ("force", "boolean"),
-            ("comment", "string"),
-        ],
-    ),
+    act("/resources/{root}", "Manage or unmanage a group (HALO-compatible)", &[])
+        .takes::<halo::Managed>()
+        .with_method("patch"),
+    act("/hosts/{id}", "Run a host command (HALO-compatible)", &[]).takes::<halo::HostCommand>(),
     act("/clear_events", "Clear the list of events (HALO-compatible)", &[]),
     read("/metrics", "Get metrics in the Prometheus text format", &[]),
 ];
 
 /// `GET /api/v1/openapi.json`
 pub(super) async fn document() -> Json<Value> {
-    let mut document = build("coordinatool, high availability", OPERATIONS);
-    document.0["components"]["schemas"]["Alert"] = alert_schema();
-    document
-}
-
-/// Returns the JSON schema of an alert. Only the values of `kind` are derived from the types.
-fn alert_schema() -> Value {
-    let kinds: Vec<&str> = AlertKind::ALL.iter().map(|kind| kind.as_str()).collect();
-    json!({
-        "type": "object",
-        "description": "An element of `alerts` in the response of GET /api/v1/ha/status",
-        "required": ["severity", "object", "text", "since"],
-        "properties": {
-            "kind": {
-                "type": "string",
-                "enum": kinds,
-                "description": "The cause. Older managers omit it, and newer ones may add values",
-            },
-            "id": {"type": "string", "description": "Identifies the alert for as long as it lasts"},
-            "level": {"type": "string", "enum": ["critical", "warning", "info"]},
-            "subject": {"type": "string", "description": "Like `object`, but empty for the cluster"},
-            "started_ms": {"type": "integer", "description": "Milliseconds since the Unix epoch"},
-            "suggested_action": {"type": ["object", "null"], "description": "The fields of `command`"},
-            "severity": {"type": "string", "enum": ["critical", "warning"]},
-            "object": {"type": "string"},
-            "text": {
-                "type": "string",
-                "description": "A human-readable description; it can change in any version",
-            },
-            "command": {"type": ["string", "null"]},
-            "since": {"type": "integer", "description": "Nanoseconds since the Unix epoch"},
-        },
-    })
+    build("coordinatool, high availability", OPERATIONS)
 }
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::status::AlertKind;
+    use serde_json::json;
+
     #[tokio::test]
     async fn every_alert_kind_is_documented() {
         let document = super::document().await.0;
         let listed =
             document["components"]["schemas"]["Alert"]["properties"]["kind"]["enum"].as_array().unwrap();
         let manual = include_str!("../../../../docs/reference/api.md");
-        for kind in super::AlertKind::ALL {
+        for kind in AlertKind::ALL {
             assert!(listed.contains(&kind.as_str().into()), "{kind:?}");
             assert!(manual.contains(&format!("| `{}` |", kind.as_str())), "{kind:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn every_json_response_has_a_schema() {
+        let document = super::document().await.0;
+        for (path, methods) in document["paths"].as_object().unwrap() {
+            if !path.starts_with("/api/v1/ha/") || path.ends_with("/stream") {
+                continue;
+            }
+            for (method, operation) in methods.as_object().unwrap() {
+                let schema = &operation["responses"]["200"]["content"]["application/json"]["schema"];
+                assert!(schema.is_object(), "{method} {path}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn the_value_of_a_parameter_is_required_and_may_be_null() {
+        let document = super::document().await.0;
+        let operation = &document["paths"]["/api/v1/ha/file-systems/{name}/parameters"]["post"];
+        let body = &operation["requestBody"]["content"]["application/json"]["schema"];
+        assert_eq!(body["required"], json!(["name", "value"]));
+        assert_eq!(body["properties"]["value"]["type"], json!(["string", "null"]));
     }
 
     /// Building the document also asserts that no operation is described twice.

@@ -20,6 +20,7 @@ use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::jobs::task::Printed;
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::ApiResult;
@@ -75,13 +76,14 @@ pub(super) async fn list(
     Ok(good(StatusCode::OK, parameters.status(&names)))
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Body {
+pub(super) struct Body {
     name: String,
     /// The member is required, with an explicit null to unset, so that omitting it cannot unset a parameter
     /// by accident.
     #[serde(deserialize_with = "Option::deserialize")]
+    #[schemars(required, extend("type" = ["string", "null"]))]
     value: Option<String>,
     #[serde(default)]
     force: bool,

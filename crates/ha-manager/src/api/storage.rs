@@ -12,6 +12,7 @@ use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::task::{PluginAction, Query, Secrets};
 use coordinatool_http::body;
 use coordinatool_http::envelope::Problem;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -25,15 +26,17 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 /// output.
 const MAX_NAME_BYTES: usize = 200;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Body {
+pub(super) struct Body {
     plugin: String,
     action: String,
     component: String,
     #[serde(default)]
     arguments: BTreeMap<String, String>,
-    /// Accepts any JSON value, because serde's error for a wrong type would quote the secret.
+    /// Arguments that are neither stored nor shown.
+    // Accepts any JSON value, because serde's error for a wrong type would quote the secret.
+    #[schemars(with = "Option<BTreeMap<String, String>>")]
     secrets: Option<Value>,
     reason: Option<String>,
     #[serde(default)]

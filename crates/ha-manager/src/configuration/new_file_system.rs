@@ -11,15 +11,19 @@ use coordinatool_ha_model::file_system::names::{check_fsname, short_name};
 use coordinatool_ha_model::file_system::site::Site;
 use coordinatool_ha_model::file_system::{FileSystem, Role};
 use coordinatool_ha_model::ids::HostId;
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 const MAX_DISKS: usize = 4096;
 
-#[derive(Debug, Deserialize)]
+/// A disk that becomes a target of the new file system.
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DiskChoice {
+    /// The serial number, as `GET /api/v1/ha/devices` lists it.
     serial: String,
     role: Role,
+    /// The host on which the target normally runs.
     home: HostId,
 }
 

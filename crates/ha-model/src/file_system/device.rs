@@ -1,18 +1,19 @@
 //! Surveys: a server's report of its block devices and its Lustre state.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
 
 /// The surveys of all servers.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Surveys {
     /// In configuration order.
     pub hosts: Vec<HostSurvey>,
 }
 
 /// The survey of one server, or the error that prevented it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostSurvey {
     pub host: HostId,
     pub survey: Option<Survey>,
@@ -21,7 +22,7 @@ pub struct HostSurvey {
 }
 
 /// A snapshot of a server's devices and Lustre state.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Survey {
     /// All visible block devices, except the individual paths of multipath devices.
@@ -35,7 +36,7 @@ pub struct Survey {
 }
 
 /// A block device on one server.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Device {
     /// The WWN or serial number. It is the same on every server that sees the device, regardless of its path.
@@ -62,7 +63,7 @@ impl Device {
 }
 
 /// The content type and label that `blkid` finds on a device.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Signature {
     /// `ext4`, `LVM2_member`, `gpt`, ...
     pub kind: String,
@@ -85,7 +86,7 @@ impl std::fmt::Display for Signature {
 }
 
 /// A mounted target.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct MountedTarget {
     /// `scratch-OST0003`, or `MGS`.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The log that `set_param -P` writes to. All file systems of an MGS share it.
@@ -29,7 +30,7 @@ pub fn names(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The two commands that set a parameter permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Method {
     /// `lctl set_param -P`.

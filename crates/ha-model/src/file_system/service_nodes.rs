@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::names::contains_nid;
@@ -14,7 +15,7 @@ use crate::config::Config;
 use crate::ids::HostId;
 
 /// The NIDs that the manager has read from the servers.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ServiceNodes {
     /// The NIDs at which clients try to reach each target.

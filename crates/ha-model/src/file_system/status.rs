@@ -1,13 +1,14 @@
 //! The status of file systems, for the API and the command line.
 
 use coordinatool_base::config::suggest::did_you_mean;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Role;
 use crate::ids::{HostId, ResourceId};
 
 /// All known file systems, with warnings if the list may be incomplete.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Listing {
     /// Sorted by name.
     pub file_systems: Vec<FileSystemStatus>,
@@ -29,7 +30,7 @@ impl Listing {
 }
 
 /// The status of a file system.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileSystemStatus {
     /// Lustre's `fsname`.
     pub name: String,
@@ -48,7 +49,7 @@ pub struct FileSystemStatus {
 }
 
 /// The status of a target.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TargetStatus {
     /// For example `scratch-OST0003`.
     pub name: String,
@@ -68,7 +69,7 @@ pub struct TargetStatus {
 }
 
 /// The life-cycle state of a target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetState {
     /// Not in service yet. `ctool fs create` or `ctool fs extend` creates it.

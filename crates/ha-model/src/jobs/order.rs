@@ -1,5 +1,6 @@
 //! Operator commands that run as jobs.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::task::{PluginAction, Secrets};
@@ -75,7 +76,7 @@ pub struct ParameterOrder {
 }
 
 /// A parameter and its new value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Setting {
     /// The name for `lctl set_param`.
     pub name: String,
@@ -87,7 +88,7 @@ pub struct Setting {
 }
 
 /// A parameter change in the history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterChange {
     #[serde(flatten)]
     pub setting: Setting,

@@ -1,5 +1,6 @@
 //! The status of a command's jobs and steps, for the API and the command line.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{HostId, OperationId};
@@ -7,7 +8,7 @@ use crate::ocf::Outcome;
 use crate::status::CommandStatus;
 
 /// A command with its jobs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobsStatus {
     #[serde(flatten)]
     pub command: CommandStatus,
@@ -17,7 +18,7 @@ pub struct JobsStatus {
 }
 
 /// Whether a command may start new steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Control {
     #[default]
@@ -29,7 +30,7 @@ pub enum Control {
 }
 
 /// The status of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JobStatus {
     /// The target, group, host or parameter that the job acts on.
     pub object: String,
@@ -45,7 +46,7 @@ pub struct JobStatus {
 }
 
 /// The progress of a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     /// The job has not started, or is not currently being worked on.
@@ -68,7 +69,7 @@ impl std::fmt::Display for JobState {
 }
 
 /// One operation of a job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
     /// The 1-based number of the step within its command. It is used to fetch the step's output.
     pub number: u32,
@@ -84,7 +85,7 @@ pub struct Step {
 }
 
 /// The result of a step.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StepEnd {
     /// When the manager received the result (wall clock, nanoseconds).
     pub at: i64,

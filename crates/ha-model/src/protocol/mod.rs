@@ -24,6 +24,7 @@ pub mod frame;
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OperationId, ResourceId};
@@ -249,7 +250,7 @@ pub struct Welcome {
 }
 
 /// How an agent finds all processes of an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
     /// A cgroup for each operation.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Obstacle, UNKNOWN_REASON, join, write_instruction};
@@ -9,7 +10,7 @@ use crate::ids::{GroupId, HostId, ResourceId};
 use crate::suggestion::SuggestedCommand;
 
 /// Why a host must be powered off.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FenceReason {
     /// The host is lost. `detail` is the host's `detail` in the status.
@@ -42,7 +43,7 @@ impl fmt::Display for FenceReason {
 
 /// What a group is waiting for while it needs the proof that a host is off. A field `detail` is the host's
 /// `detail` in the status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FenceWait {
     PoweringOff,
@@ -187,7 +188,7 @@ impl FenceWait {
 }
 
 /// The rule that prevents the automatic fencing of a host.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FenceBlocker {
     NoFenceDevice,
@@ -280,7 +281,7 @@ impl FenceBlocker {
 }
 
 /// So many hosts are lost that the fault is more likely in the network of the manager.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum WidespreadOutage {
     /// Fewer than half of the configured hosts are connected or known to be off.

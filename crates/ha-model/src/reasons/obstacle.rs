@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FenceReason, UNKNOWN_REASON, join};
@@ -12,7 +13,7 @@ use crate::suggestion::SuggestedCommand;
 pub const MAX_LISTED: usize = 8;
 
 /// Why a group cannot start or stay on a host. A field `detail` is the host's `detail` in the status.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Obstacle {
     UnknownHost {
@@ -174,7 +175,7 @@ impl fmt::Display for Obstacle {
 }
 
 /// How the failures of a resource rule out a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Exhaustion {
     /// The multi-mount protection of the resource's disk has refused a start. This rules out every host.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FenceWait, Obstacle, UNKNOWN_REASON, describe_obstacles, join, write_instruction};
@@ -12,7 +13,7 @@ use crate::status::Failure;
 use crate::suggestion::SuggestedCommand;
 
 /// One reason why a group is not in the state in which it should be.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum WaitReason {
     /// The group is frozen, because these members are active on each of several hosts.
@@ -255,7 +256,7 @@ fn write_active_hosts(
 }
 
 /// How far the drain of a file system's HSM work has come.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum DrainProgress {
     /// The HSM daemon has not responded yet.

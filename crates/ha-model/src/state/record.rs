@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{AbsentHost, DecisionStamps, JobRecord, Lineage, Position};
@@ -230,7 +231,7 @@ pub struct HostFlags {
 }
 
 /// An entry in the event history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// Wall-clock time in nanoseconds.
     pub at: i64,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::document::{Document, DocumentError};
@@ -13,7 +14,7 @@ const MAX_CHANGES_PER_VERSION: usize = 30;
 const MAX_HISTORY_BYTES: usize = 128 << 10;
 
 /// Versions are numbered from 1. The number 0 stands for a configuration that was stored without a history.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct VersionNumber(pub u64);
 
 impl fmt::Display for VersionNumber {
@@ -23,7 +24,7 @@ impl fmt::Display for VersionNumber {
 }
 
 /// One change of the configuration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Version {
     pub version: VersionNumber,
@@ -45,7 +46,7 @@ impl Version {
 }
 
 /// The most recent versions, oldest first.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct History(Vec<Version>);
 
 impl History {
@@ -143,7 +144,7 @@ pub fn configuration_line(state_file: &[u8]) -> Option<&[u8]> {
 }
 
 /// The response to `GET /api/v1/ha/config`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct InForce {
     #[serde(flatten)]
     pub version: Version,
@@ -152,7 +153,7 @@ pub struct InForce {
 }
 
 /// The response to `GET /api/v1/ha/config/diff`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilesDifference {
     /// The version in force.
     pub version: VersionNumber,

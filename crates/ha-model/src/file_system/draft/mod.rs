@@ -16,6 +16,7 @@ pub use free::why_not;
 pub use from_devices::{from_devices, from_devices_on_zfs};
 pub use from_mounted::from_mounted;
 pub use pools::{InvalidLayout, PoolLayout};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use text::scalar;
 
@@ -23,7 +24,7 @@ pub use text::scalar;
 pub type Registered = BTreeMap<String, Vec<String>>;
 
 /// A generated file system configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Draft {
     /// YAML, with comments.

@@ -1,5 +1,6 @@
 //! The status of a file system's parameters, for the API and the command line.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use crate::file_system::llog::Method;
@@ -7,7 +8,7 @@ use crate::ids::HostId;
 use crate::jobs::order::ParameterChange;
 
 /// The response to `GET file-systems/{name}/parameters`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ParametersStatus {
     /// Lustre's `fsname`.
     pub file_system: String,
@@ -21,7 +22,7 @@ pub struct ParametersStatus {
 }
 
 /// The status of one parameter.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ParameterStatus {
     /// The name for `lctl get_param`, such as `osc.scratch-*.max_dirty_mb`.
     pub name: String,
@@ -65,7 +66,7 @@ impl ParameterStatus {
 }
 
 /// An entry of the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Description {
     /// For example `osc.max_dirty_mb`.
     pub short_name: String,
@@ -83,7 +84,7 @@ pub struct Description {
 }
 
 /// The kind of node that a parameter applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
     Server,
@@ -93,7 +94,7 @@ pub enum Side {
 }
 
 /// A setting in the MGS logs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Permanent {
     /// The name for `lctl get_param`, even if the setting was made with `conf_param`.
     pub name: String,
@@ -104,7 +105,7 @@ pub struct Permanent {
 }
 
 /// The current value of a parameter on one server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveValue {
     pub host: HostId,
     /// The name without wildcards, such as `mdt.scratch-MDT0000.hsm_control`.
@@ -114,7 +115,7 @@ pub struct LiveValue {
 }
 
 /// An inconsistency between the recorded changes, the MGS logs and the live values.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     pub kind: DifferenceKind,
     /// The affected server, if the difference concerns one.
@@ -124,7 +125,7 @@ pub struct Difference {
 }
 
 /// Kinds of differences.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
     /// A server's value differs from the MGS logs.
