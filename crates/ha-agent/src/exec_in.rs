@@ -14,6 +14,8 @@ use std::process::ExitCode;
 use coordinatool_base::error::{Context, Result};
 use rustix::fs::Mode;
 
+/// The argument that stands in for the path of the pid file if none is to be written.
+pub(crate) const NO_PID_FILE: &str = "-";
 /// Exit code when the program could not be executed. The cause is on standard error, after [`ERROR_PREFIX`].
 pub(crate) const FAILED_CODE: u8 = 125;
 /// Prefix of the error line that goes with [`FAILED_CODE`].
@@ -34,7 +36,7 @@ fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infalli
     ensure_tracked(&arguments.next().ok_or("missing cgroup argument")?)?;
 
     let pid_file = arguments.next().ok_or("missing pid file argument")?;
-    if pid_file != "-" {
+    if pid_file != NO_PID_FILE {
         super::main_processes::write_pid_file(Path::new(&pid_file));
     }
 

@@ -32,14 +32,14 @@ pub(crate) struct Intents {
     file: Option<RecordsFile>,
     boot: BootId,
     /// The records that the next compaction starts from.
-    live: Vec<IntentRecord>,
-    compact_at: u64,
+    relevant_records: Vec<IntentRecord>,
+    compaction_threshold_bytes: u64,
     _lock: File,
 }
 
 impl Intents {
-    /// Opens the intent file in `directory`, creating both if needed, and returns the records that are still
-    /// relevant.
+    /// Locks `directory` and opens the intent file in it, creating both if needed. The file is rewritten with
+    /// only the records that are still relevant in this `boot`, and those are also returned.
     ///
     /// # Errors
     /// Fails if another agent uses the directory, or if the file cannot be read.
@@ -52,34 +52,41 @@ impl Intents {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             bytes => bytes.map_err(|error| with_path(&path, error))?,
         };
-        let read = records::read::<IntentRecord>(&bytes);
+
         // Damage is not an error: the agent starts with the remaining records.
+        let read = records::read::<IntentRecord>(&bytes);
         for place in &read.damaged {
             tracing::error!("{} is damaged at {place}; the record on that line is lost", path.display());
         }
 
-        let live = compact(read.records, boot);
-        let mut intents =
-            Self { path, file: None, boot: boot.clone(), live: live.clone(), compact_at: 0, _lock: lock };
+        let relevant_records = compact(read.records, boot);
+        let mut intents = Self {
+            path,
+            file: None,
+            boot: boot.clone(),
+            relevant_records: relevant_records.clone(),
+            compaction_threshold_bytes: 0,
+            _lock: lock,
+        };
 
         // An agent that exits gets its healthy host fenced. One that cannot store records only refuses new
         // work.
-        if let Err(error) = intents.writable_file() {
+        if let Err(error) = intents.rewrite_once_and_get_file() {
             tracing::error!(
                 "cannot write {}: {error}; no operation can start until that is fixed",
                 intents.path.display()
             );
         }
-        Ok((intents, live))
+        Ok((intents, relevant_records))
     }
 
     /// Rewrites the file before its first use, because it may end with a torn record.
-    fn writable_file(&mut self) -> io::Result<&mut RecordsFile> {
+    fn rewrite_once_and_get_file(&mut self) -> io::Result<&mut RecordsFile> {
         let file = match self.file.take() {
             Some(file) => file,
             None => {
-                let file = RecordsFile::create(&self.path, &lines(&self.live)?)?;
-                self.compact_at = compaction_threshold(&file);
+                let file = RecordsFile::create(&self.path, &lines(&self.relevant_records)?)?;
+                self.compaction_threshold_bytes = compaction_threshold(&file);
                 file
             }
         };
@@ -88,17 +95,17 @@ impl Intents {
 
     /// Appends the records and syncs them. On error, the file keeps its records.
     fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
-        self.writable_file()?.append(&lines(batch)?)?;
-        self.live.extend_from_slice(batch);
+        self.rewrite_once_and_get_file()?.append(&lines(batch)?)?;
+        self.relevant_records.extend_from_slice(batch);
 
         if let Some(file) = &mut self.file
-            && file.length() > self.compact_at
+            && file.length() > self.compaction_threshold_bytes
         {
-            self.live = compact(std::mem::take(&mut self.live), &self.boot);
-            if let Err(error) = lines(&self.live).and_then(|bytes| file.replace(&bytes)) {
+            self.relevant_records = compact(std::mem::take(&mut self.relevant_records), &self.boot);
+            if let Err(error) = lines(&self.relevant_records).and_then(|bytes| file.replace(&bytes)) {
                 tracing::warn!("cannot compact {}: {error}", self.path.display());
             }
-            self.compact_at = compaction_threshold(file);
+            self.compaction_threshold_bytes = compaction_threshold(file);
         }
         Ok(())
     }
@@ -165,8 +172,8 @@ fn compaction_threshold(compacted: &RecordsFile) -> u64 {
     MIN_COMPACTION_BYTES.max(2 * compacted.length())
 }
 
-/// Keeps the highest registered epoch (`Sealed`), and the operations of this boot that are not marked as
-/// `Forgotten`, in their original order.
+/// Returns the records that a restarted agent needs: the registration of the highest epoch, so that it keeps
+/// rejecting older managers, and the operations of this boot that it still tracks, in their original order.
 fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
     let mut registration: Option<(Epoch, IntentRecord)> = None;
     let mut operations: BTreeMap<OperationId, Vec<IntentRecord>> = BTreeMap::new();
@@ -174,7 +181,8 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
 
     for record in all {
         match &record {
-            // Of two registrations with the same epoch, the first one counts.
+            // `Sealed` records that a manager has registered its epoch. Of two registrations with the same
+            // epoch, the first one counts.
             IntentRecord::Sealed { epoch, .. } => {
                 if registration.as_ref().is_none_or(|(highest, _)| highest < epoch) {
                     registration = Some((*epoch, record));
@@ -186,20 +194,21 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
                 arrival_order.push(intent.order);
                 operations.insert(intent.order, vec![record]);
             }
-            IntentRecord::Over { order, .. } => {
-                if let Some(records) = operations.get_mut(order) {
+            // The result of a finished operation stays with its intent, until the operation is forgotten.
+            IntentRecord::Over { order: operation_id, .. } => {
+                if let Some(records) = operations.get_mut(operation_id) {
                     records.push(record);
                 }
             }
-            IntentRecord::Forgotten { order } => {
-                operations.remove(order);
+            IntentRecord::Forgotten { order: operation_id } => {
+                operations.remove(operation_id);
             }
         }
     }
 
     let mut kept = Vec::from_iter(registration.map(|(_, record)| record));
-    for order in arrival_order {
-        kept.extend(operations.remove(&order).unwrap_or_default());
+    for operation_id in arrival_order {
+        kept.extend(operations.remove(&operation_id).unwrap_or_default());
     }
     kept
 }
@@ -223,14 +232,14 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OperationId {
+    fn operation_id(number: u64) -> OperationId {
         OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
     fn intent(number: u64, boot: &str) -> IntentRecord {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: Default::default() };
         let operation = Operation { resource, action: Action::Start, timeout_ms: None };
-        IntentRecord::Intent(Intent { order: order(number), boot: boot.into(), operation })
+        IntentRecord::Intent(Intent { order: operation_id(number), boot: boot.into(), operation })
     }
 
     fn registration(epoch: u64) -> IntentRecord {
@@ -242,8 +251,9 @@ mod tests {
 
     #[test]
     fn compaction_keeps_highest_epoch_and_unacknowledged_operations() {
-        let over = |number| IntentRecord::Over { order: order(number), outcome: Some(Outcome::Exited(0)) };
-        let forgotten = |number| IntentRecord::Forgotten { order: order(number) };
+        let over =
+            |number| IntentRecord::Over { order: operation_id(number), outcome: Some(Outcome::Exited(0)) };
+        let forgotten = |number| IntentRecord::Forgotten { order: operation_id(number) };
         let all = vec![
             registration(3),
             intent(1, "old"),
@@ -267,8 +277,8 @@ mod tests {
     fn intents_survive_reopening_and_the_directory_is_locked() {
         let directory = tempfile::tempdir().unwrap();
         let boot = "now".into();
-        let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
-        assert!(live.is_empty());
+        let (mut intents, relevant_records) = Intents::open(directory.path(), &boot).unwrap();
+        assert!(relevant_records.is_empty());
         intents.append(&[registration(1), intent(1, "now")]).unwrap();
         assert_eq!(Intents::open(directory.path(), &boot).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         drop(intents);
@@ -276,10 +286,10 @@ mod tests {
         let mut bytes = fs::read(&path).unwrap();
         bytes.extend(b"torn");
         fs::write(&path, bytes).unwrap();
-        let (mut intents, live) = Intents::open(directory.path(), &boot).unwrap();
-        assert_eq!(live, [registration(1), intent(1, "now")]);
-        intents.compact_at = 1;
-        intents.append(&[IntentRecord::Forgotten { order: order(1) }]).unwrap();
+        let (mut intents, relevant_records) = Intents::open(directory.path(), &boot).unwrap();
+        assert_eq!(relevant_records, [registration(1), intent(1, "now")]);
+        intents.compaction_threshold_bytes = 1;
+        intents.append(&[IntentRecord::Forgotten { order: operation_id(1) }]).unwrap();
         intents.append(&[intent(2, "now")]).unwrap();
         drop(intents);
         assert_eq!(Intents::open(directory.path(), &boot).unwrap().1, [registration(1), intent(2, "now")]);
@@ -292,9 +302,10 @@ mod tests {
         let sample = include_bytes!("../../../tests/data/formats/agent-intents");
         fs::write(directory.path().join("intents"), sample).unwrap();
         let boot = "00004eea-0000-4000-8000-000000000000".into();
-        let (_, live) = Intents::open(directory.path(), &boot).unwrap();
-        let [IntentRecord::Sealed { epoch, cluster, .. }, IntentRecord::Intent(stop)] = &live[..] else {
-            panic!("{live:?}")
+        let (_, relevant_records) = Intents::open(directory.path(), &boot).unwrap();
+        let [IntentRecord::Sealed { epoch, cluster, .. }, IntentRecord::Intent(stop)] = &relevant_records[..]
+        else {
+            panic!("{relevant_records:?}")
         };
         assert_eq!((epoch.0, cluster.as_str(), &stop.boot), (1, "lustre", &boot));
         assert_eq!((stop.order.number, stop.operation.resource.id.as_str()), (102, "g1"));

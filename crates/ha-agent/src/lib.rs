@@ -11,7 +11,7 @@
 //!                         └── results from runner, orphans and intents
 //! ```
 //!
-//! The protocol and the code call an operation together with its unique id an *order*.
+//! In released messages and records, the field `order` holds the id of an operation.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
@@ -202,6 +202,7 @@ fn run(options: &Options) -> Result<(), Failure> {
     };
     let state = RecoveredState::open(options, &host, &boot).map_err(transient_failure)?;
 
+    // Managers receive these facts when they connect.
     let identity = Identity {
         host: host.as_str().into(),
         boot,
@@ -211,9 +212,12 @@ fn run(options: &Options) -> Result<(), Failure> {
         isolation: state.isolation.kind(),
         watchdog_ms: watchdog.as_ref().map(|watchdog| runner::milliseconds(watchdog.timeout())),
     };
+
+    // Lock the memory: a host whose heartbeats wait for paging would be fenced.
     coordinatool_system::stay_in_memory();
     let runner = operation_runner(options, &identity, &state).map_err(transient_failure)?;
 
+    // The shell spawns tasks, so it must be created inside the runtime.
     let serving = async {
         let (mut shell, events) = start_shell(Agent::new(identity), runner, state, watchdog)?;
         serve(options, &host, network, &mut shell, events).await

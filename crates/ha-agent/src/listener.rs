@@ -103,10 +103,10 @@ async fn accept(
     inputs: mpsc::Sender<Input>,
 ) {
     let mut incoming = Incoming::new(listener, "cannot accept a connection").max_connections(MAX_HANDSHAKES);
-    let mut sources = AddressLimit::new(MAX_HANDSHAKES_PER_ADDRESS);
+    let mut handshakes_per_address = AddressLimit::new(MAX_HANDSHAKES_PER_ADDRESS);
     loop {
         let (stream, from, handshake_permit) = incoming.accept().await;
-        let Some(source_permit) = sources.admit(from.ip()) else {
+        let Some(address_permit) = handshakes_per_address.admit(from.ip()) else {
             tracing::debug!(
                 %from,
                 "connection refused: this address already has {MAX_HANDSHAKES_PER_ADDRESS} unfinished \
@@ -123,8 +123,9 @@ async fn accept(
         let links = Rc::clone(&links);
         let inputs = inputs.clone();
         tokio::task::spawn_local(async move {
+            // The two permits limit only the handshakes, so they are released as soon as this one ends.
             let stream = authenticate(endpoint, stream, from).await;
-            drop((handshake_permit, source_permit));
+            drop((handshake_permit, address_permit));
             let Some(stream) = stream else { return };
 
             // Only authenticated peers count against this limit, so that strangers cannot use it up.
@@ -181,8 +182,10 @@ async fn authenticate(
 async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: mpsc::Sender<Input>) {
     let (reader, writer) = tokio::io::split(stream);
     let (outgoing, frames) = mpsc::channel(MAX_QUEUED_MESSAGES);
-    let closed = Rc::new(tokio::sync::Notify::new());
-    if inputs.send(Input::Connected { link, outgoing, closed: Rc::clone(&closed) }).await.is_err() {
+    let close_requested = Rc::new(tokio::sync::Notify::new());
+    let connected = Input::Connected { link, outgoing, close_requested: Rc::clone(&close_requested) };
+    if inputs.send(connected).await.is_err() {
+        // The event loop has ended.
         return;
     }
 
@@ -190,6 +193,7 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
     let has_received = Cell::new(false);
     let read = framed::read(reader, async |message: ToAgent| {
         has_received.set(true);
+        // Reading continues for as long as the event loop takes the messages.
         inputs.send(Input::Event(link, Event::Received { link, message })).await.is_ok()
     });
 
@@ -206,8 +210,8 @@ async fn serve(stream: Box<dyn Stream>, from: SocketAddr, link: LinkId, inputs: 
         result = read => result,
         result = &mut write => result,
         () = first_message_timeout => Err(io::ErrorKind::TimedOut.into()),
-        // Flush the queued messages, but stop reading.
-        () = closed.notified() => write.await,
+        // The event loop has closed the connection. Flush the queued messages, but stop reading.
+        () = close_requested.notified() => write.await,
     };
 
     tracing::debug!(%from, %link, ended = ?result, "connection closed");

@@ -35,8 +35,8 @@ impl MainProcesses {
     }
 
     /// Returns the main process of an operation, or `None` if its pid file is missing or incomplete.
-    pub(crate) fn read(&self, order: OperationId) -> Option<MainProcess> {
-        let text = fs::read_to_string(self.path(order)).ok()?;
+    pub(crate) fn read(&self, operation_id: OperationId) -> Option<MainProcess> {
+        let text = fs::read_to_string(self.path(operation_id)).ok()?;
         let (pid, start) = text.trim_end().split_once(' ')?;
         Some(MainProcess { pid: pid.parse().ok()?, start_ticks: start.parse().ok()? })
     }
@@ -49,8 +49,8 @@ impl MainProcesses {
         let Self { directory } = Self::at(state);
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
         for entry in fs::read_dir(&directory)?.flatten() {
-            let order = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            if !order.is_some_and(|order| alive.contains(&order)) {
+            let operation_id = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            if !operation_id.is_some_and(|operation_id| alive.contains(&operation_id)) {
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -58,8 +58,8 @@ impl MainProcesses {
     }
 
     /// Returns the path of an operation's pid file.
-    pub(crate) fn path(&self, order: OperationId) -> PathBuf {
-        self.directory.join(order.to_string())
+    pub(crate) fn path(&self, operation_id: OperationId) -> PathBuf {
+        self.directory.join(operation_id.to_string())
     }
 
     /// Filters `alive` down to the operations that are safe to report to the agent's state machine.
@@ -76,16 +76,16 @@ impl MainProcesses {
         let has_registration = records.iter().any(|record| matches!(record, IntentRecord::Sealed { .. }));
 
         let mut reported = Vec::new();
-        for order in alive {
+        for operation_id in alive {
             let has_intent = records
                 .iter()
-                .any(|record| matches!(record, IntentRecord::Intent(intent) if intent.order == order));
-            if has_intent || (has_registration && !self.is_gone(order)) {
-                reported.push(order);
+                .any(|record| matches!(record, IntentRecord::Intent(intent) if intent.order == operation_id));
+            if has_intent || (has_registration && !self.has_exited(operation_id)) {
+                reported.push(operation_id);
             } else {
                 tracing::error!(
-                    "found processes of operation {order}, but its intent record is lost; leaving them \
-                     running"
+                    "found processes of operation {operation_id}, but its intent record is lost; leaving \
+                     them running"
                 );
             }
         }
@@ -93,8 +93,8 @@ impl MainProcesses {
     }
 
     /// Returns whether the operation's main process is known to have exited.
-    pub(crate) fn is_gone(&self, order: OperationId) -> bool {
-        let Some(MainProcess { pid, start_ticks }) = self.read(order) else { return false };
+    pub(crate) fn has_exited(&self, operation_id: OperationId) -> bool {
+        let Some(MainProcess { pid, start_ticks }) = self.read(operation_id) else { return false };
         match fs::read_to_string(format!("/proc/{pid}/stat")) {
             // A different start time means that the pid was reused. A zombie no longer runs.
             Ok(stat) => state_and_start(&stat)
@@ -105,8 +105,8 @@ impl MainProcesses {
     }
 
     /// Removes the pid file of a finished operation.
-    pub(crate) fn forget(&self, order: OperationId) {
-        let _ = fs::remove_file(self.path(order));
+    pub(crate) fn remove_pid_file(&self, operation_id: OperationId) {
+        let _ = fs::remove_file(self.path(operation_id));
     }
 }
 
@@ -138,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OperationId {
+    fn operation_id(number: u64) -> OperationId {
         OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
@@ -146,19 +146,22 @@ mod tests {
     fn reused_pid_is_not_mistaken_for_the_main_process() {
         let directory = tempfile::tempdir().unwrap();
         let main_processes = MainProcesses::open(directory.path(), &[]).unwrap();
-        assert!(!main_processes.is_gone(order(1)), "without a pid file, the state is unknown");
-        write_pid_file(&main_processes.path(order(1)));
-        assert!(!main_processes.is_gone(order(1)));
-        fs::write(main_processes.path(order(2)), format!("{} 1\n", std::process::id())).unwrap();
-        assert!(main_processes.is_gone(order(2)), "a different start time means that the pid was reused");
-        fs::write(main_processes.path(order(3)), "torn").unwrap();
-        assert!(!main_processes.is_gone(order(3)), "with a torn pid file, the state is unknown");
+        assert!(!main_processes.has_exited(operation_id(1)), "without a pid file, the state is unknown");
+        write_pid_file(&main_processes.path(operation_id(1)));
+        assert!(!main_processes.has_exited(operation_id(1)));
+        fs::write(main_processes.path(operation_id(2)), format!("{} 1\n", std::process::id())).unwrap();
+        assert!(
+            main_processes.has_exited(operation_id(2)),
+            "a different start time means that the pid was reused"
+        );
+        fs::write(main_processes.path(operation_id(3)), "torn").unwrap();
+        assert!(!main_processes.has_exited(operation_id(3)), "with a torn pid file, the state is unknown");
         // No process can have a pid this high.
-        fs::write(main_processes.path(order(3)), "999999999 5\n").unwrap();
-        assert!(main_processes.is_gone(order(3)));
-        let again = MainProcesses::open(directory.path(), &[order(1)]).unwrap();
-        assert!(!again.is_gone(order(1)) && again.path(order(1)).exists());
-        assert!(!again.path(order(2)).exists());
+        fs::write(main_processes.path(operation_id(3)), "999999999 5\n").unwrap();
+        assert!(main_processes.has_exited(operation_id(3)));
+        let again = MainProcesses::open(directory.path(), &[operation_id(1)]).unwrap();
+        assert!(!again.has_exited(operation_id(1)) && again.path(operation_id(1)).exists());
+        assert!(!again.path(operation_id(2)).exists());
     }
 
     #[test]

@@ -38,8 +38,8 @@ pub(crate) async fn supervise(
             biased;
             _ = interval.tick(), if !orphans.tracked.is_empty() => orphans.poll_all().await,
             request = requests.recv() => {
-                let Some((order, action)) = request else { return };
-                orphans.track(order, action).await;
+                let Some((operation_id, action)) = request else { return };
+                orphans.track(operation_id, action).await;
             }
         }
     }
@@ -56,43 +56,46 @@ struct Orphans {
 
 impl Orphans {
     /// Starts to watch or kill an operation's processes.
-    async fn track(&mut self, order: OperationId, requested: OrphanAction) {
+    async fn track(&mut self, operation_id: OperationId, requested: OrphanAction) {
         // A later watch request does not cancel a kill request.
-        let is_being_killed = self.tracked.get(&order) == Some(&OrphanAction::Kill);
+        let is_being_killed = self.tracked.get(&operation_id) == Some(&OrphanAction::Kill);
         let action = if is_being_killed { OrphanAction::Kill } else { requested };
 
-        self.tracked.insert(order, action);
-        self.poll(order, action).await;
+        self.tracked.insert(operation_id, action);
+        self.poll(operation_id, action).await;
     }
 
     async fn poll_all(&mut self) {
-        for (order, action) in self.tracked.clone() {
-            self.poll(order, action).await;
+        for (operation_id, action) in self.tracked.clone() {
+            self.poll(operation_id, action).await;
         }
     }
 
     /// Checks an operation's processes once. If none is left, reports that and stops tracking the operation.
     /// Otherwise `Kill` kills them, and a later call reports their end. `Watch` reports a lost outcome and
     /// stops tracking once the main process has exited.
-    async fn poll(&mut self, order: OperationId, action: OrphanAction) {
+    async fn poll(&mut self, operation_id: OperationId, action: OrphanAction) {
         // Removing the cgroup fails if a process has joined it since the check.
-        if !self.isolation.is_populated(order).await && self.isolation.remove(order) {
-            self.main_processes.forget(order);
-            self.tracked.remove(&order);
-            let _ = self.events.send(Event::Emptied { order });
+        if !self.isolation.has_processes(operation_id).await && self.isolation.try_remove_cgroup(operation_id)
+        {
+            self.main_processes.remove_pid_file(operation_id);
+            self.tracked.remove(&operation_id);
+            let _ = self.events.send(Event::Emptied { order: operation_id });
             return;
         }
 
         if action == OrphanAction::Kill {
-            self.isolation.kill(order).await;
+            self.isolation.kill(operation_id).await;
             return;
         }
 
-        // Check the processes again: the main process may have been the last one.
-        if self.main_processes.is_gone(order) && self.isolation.is_populated(order).await {
-            self.tracked.remove(&order);
+        // Only the operations of an earlier agent process are watched. This process is not the parent of
+        // their main process, and cannot get its exit status. Check the processes again, because the main
+        // process may have been the last one.
+        if self.main_processes.has_exited(operation_id) && self.isolation.has_processes(operation_id).await {
+            self.tracked.remove(&operation_id);
             let _ = self.events.send(Event::Exited {
-                order,
+                order: operation_id,
                 outcome: Outcome::Lost,
                 reason: "the agent was restarted while the operation was running".to_owned(),
                 took_ms: 0,

@@ -60,7 +60,7 @@ pub(crate) fn hostid(root: &Root) -> io::Result<Option<u32>> {
 }
 
 /// Waits until an operation on a pool or dataset has timed out.
-pub(crate) async fn expire(root: &Root, timeout: Duration) {
+pub(crate) async fn timeout_excluding_imports(root: &Root, timeout: Duration) {
     let start = Instant::now();
     let mut timeout = ImportAwareTimeout::new(timeout);
     loop {

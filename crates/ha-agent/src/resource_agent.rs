@@ -25,6 +25,8 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Mounting a target waits for recovery. `lustre/conf/resource/Lustre` recommends this value too.
 const LUSTRE_TIMEOUT: Duration = Duration::from_secs(300);
+const ANY_EXECUTE_BIT: u32 = 0o111;
+const WORLD_WRITABLE_BIT: u32 = 0o002;
 
 /// A resource agent that has passed the checks of [`find`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -70,7 +72,9 @@ impl ResourceAgent {
 /// Fails if the file is outside `resource.d`, is not executable, is world-writable, or is owned by neither
 /// root nor the current user.
 pub(crate) fn find(root: &Path, resource: &ResourceSpec) -> Result<ResourceAgent, FindError> {
-    // A task gets its parameters on standard input, so the limits on environment variables do not apply.
+    // This program is the resource agent of tasks (job steps and queries) and of a group's processes. A task
+    // gets its parameters on standard input, so it is exempt from the limits on environment variables, which
+    // `resource_agent_path` checks.
     if resource.kind == task::KIND {
         return Ok(ResourceAgent::built_in());
     }
@@ -93,12 +97,13 @@ pub(crate) fn find(root: &Path, resource: &ResourceSpec) -> Result<ResourceAgent
     let file =
         resolved.metadata().map_err(|source| FindError::Inaccessible { path: path.clone(), source })?;
     let mode = file.permissions().mode();
-    if !file.is_file() || mode & 0o111 == 0 {
+    if !file.is_file() || mode & ANY_EXECUTE_BIT == 0 {
         return Err(FindError::NotExecutable { path });
     }
 
+    // A user who can change the file could run commands as root.
     let has_trusted_owner = file.uid() == 0 || file.uid() == rustix::process::geteuid().as_raw();
-    if !has_trusted_owner || mode & 0o002 != 0 {
+    if !has_trusted_owner || mode & WORLD_WRITABLE_BIT != 0 {
         return Err(FindError::WritableByOthers { path });
     }
     Ok(ResourceAgent { path: resolved, modified: file.modified().ok() })
@@ -139,7 +144,11 @@ impl MetadataCache {
 
     /// For a probe, returns the parameters that the metadata marks as unique. [`Self::timeout_and_interval`]
     /// has already cached the metadata.
-    pub(crate) async fn unique(&self, agent: &ResourceAgent, operation: &Operation) -> Vec<String> {
+    pub(crate) async fn unique_parameters(
+        &self,
+        agent: &ResourceAgent,
+        operation: &Operation,
+    ) -> Vec<String> {
         if operation.action != Action::Probe {
             return Vec::new();
         }

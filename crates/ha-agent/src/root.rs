@@ -82,7 +82,7 @@ impl Root {
     }
 
     /// Blocks for up to `limit` until the device exists. Does not wait unless the server has just booted.
-    pub(crate) fn await_device(&self, path: &str, limit: Duration) {
+    pub(crate) fn wait_for_device_after_boot(&self, path: &str, limit: Duration) {
         if !path.starts_with("/dev/") {
             return;
         }
@@ -138,14 +138,14 @@ mod tests {
         let root = Root(directory.path().to_owned());
         ["proc", "dev"].iter().for_each(|name| fs::create_dir(root.path(name)).unwrap());
         fs::write(root.path("/proc/uptime"), "86400.12 9.00\n").unwrap();
-        root.await_device("/dev/late", Duration::MAX);
+        root.wait_for_device_after_boot("/dev/late", Duration::MAX);
 
         fs::write(root.path("/proc/uptime"), "12.50 9.00\n").unwrap();
         let began = Instant::now();
         let limit = Duration::from_millis(150);
-        root.await_device("/dev/late", limit);
+        root.wait_for_device_after_boot("/dev/late", limit);
         assert!(began.elapsed() >= limit);
         fs::write(root.path("/dev/late"), "").unwrap();
-        root.await_device("/dev/late", Duration::MAX);
+        root.wait_for_device_after_boot("/dev/late", Duration::MAX);
     }
 }

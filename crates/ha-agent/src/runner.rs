@@ -39,7 +39,9 @@ const SIGTERM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A process that is still alive this long after SIGKILL is logged as stuck.
 const SIGKILL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The signal number reported for an operation that was cancelled before it started.
-const KILL: i32 = Signal::KILL.as_raw();
+const SIGKILL_NUMBER: i32 = Signal::KILL.as_raw();
+/// The outcome of a failure that the agent detects itself: `OCF_ERR_GENERIC`.
+const GENERIC_FAILURE: Outcome = Outcome::Exited(1);
 /// Only this many bytes from the end of standard error are kept.
 const MAX_STDERR_BYTES: usize = 16 * 1024;
 /// Time for short-lived background children, such as `logger &`, to exit before they count as left behind.
@@ -86,7 +88,7 @@ struct Prepared {
     resource_agent: ResourceAgent,
     timeout: Duration,
     advised_interval: Option<Duration>,
-    disk: Option<DiskBeforeStart>,
+    disk_before_start: Option<DiskBeforeStart>,
 }
 
 /// The reason why an operation is not run.
@@ -118,75 +120,101 @@ pub(crate) fn environment() -> impl Iterator<Item = (&'static str, OsString)> {
 
 impl OperationRunner {
     /// Registers an operation that is about to run, so that [`Self::cancel_pending`] can cancel it.
-    pub(crate) fn register(&self, order: OperationId) {
-        self.pending.borrow_mut().insert(order, Pending::Preparing);
+    pub(crate) fn register(&self, operation_id: OperationId) {
+        self.pending.borrow_mut().insert(operation_id, Pending::Preparing);
     }
 
     /// Cancels an operation that has not started yet. Returns false if it has already started.
-    pub(crate) fn cancel_pending(&self, order: OperationId) -> bool {
+    pub(crate) fn cancel_pending(&self, operation_id: OperationId) -> bool {
         let mut pending = self.pending.borrow_mut();
-        let Some(state) = pending.get_mut(&order) else { return false };
+        let Some(state) = pending.get_mut(&operation_id) else { return false };
         *state = Pending::Cancelled;
         true
     }
 
     /// Runs an operation and returns its `Exited` event. The operation must have been registered. This
-    /// returns after the main process has exited or timed out, even if other processes remain. If the
-    /// resource agent reports "not running" although the storage is in use on this host, the outcome becomes
-    /// a failure.
-    pub(crate) async fn run(self: Rc<Self>, order: OperationId, operation: Operation) -> Event {
+    /// returns after the main process has exited or timed out, even if other processes remain.
+    pub(crate) async fn run(self: Rc<Self>, operation_id: OperationId, operation: Operation) -> Event {
         let start = Instant::now();
         let prepared = tokio::time::timeout(PREPARATION_TIMEOUT, self.prepare(&operation))
             .await
             .unwrap_or_else(|_| Err(PrepareError::TimedOut { kind: operation.resource.kind.clone() }));
 
         // This is the last point at which a cancellation prevents the start.
-        let is_cancelled = self.pending.borrow_mut().remove(&order) == Some(Pending::Cancelled);
+        let is_cancelled = self.pending.borrow_mut().remove(&operation_id) == Some(Pending::Cancelled);
 
-        let mut unique = Vec::new();
+        // The event also passes two facts from the resource agent's metadata on to the manager.
+        let mut unique_parameters = Vec::new();
         let mut advised_interval_ms = None;
         let (outcome, reason) = match prepared {
-            _ if is_cancelled => (Outcome::Signaled(KILL), "cancelled before it started".to_owned()),
+            _ if is_cancelled => {
+                (Outcome::Signaled(SIGKILL_NUMBER), "cancelled before it started".to_owned())
+            }
             Err(error) => not_run(&error),
             Ok(prepared) => {
-                // For a mounted Lustre target, pass the device name that the mount table has.
-                let adjusted = with_kernel_device_name(&self.paths, &operation).await;
-                let (outcome, reason) =
-                    self.execute(order, adjusted.as_ref().unwrap_or(&operation), &prepared).await;
-                let checked = override_if_storage_in_use(&self.paths.root, &operation, outcome, reason).await;
-                unique = self.metadata.unique(&prepared.resource_agent, &operation).await;
+                let result = self.execute_and_verify(operation_id, &operation, &prepared).await;
+                unique_parameters =
+                    self.metadata.unique_parameters(&prepared.resource_agent, &operation).await;
                 advised_interval_ms = prepared.advised_interval.map(milliseconds);
-                checked
+                result
             }
         };
 
-        // Removing the cgroup fails if a process has just joined it.
-        let left_behind = self.has_processes_after_exit(order, operation.action, &outcome).await
-            || !self.isolation.remove(order);
+        // Removing the cgroup fails if a process has just joined it. The pid file stays while processes do,
+        // because a restarted agent needs it to tell them from the main process.
+        let left_behind = self.has_processes_after_exit(operation_id, operation.action, &outcome).await
+            || !self.isolation.try_remove_cgroup(operation_id);
         if !left_behind {
-            self.main_processes.forget(order);
+            self.main_processes.remove_pid_file(operation_id);
         }
 
         let took_ms = milliseconds(start.elapsed());
-        log_result(order, &operation, &outcome, &reason, took_ms);
-        Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique }
+        log_result(operation_id, &operation, &outcome, &reason, took_ms);
+        Event::Exited {
+            order: operation_id,
+            outcome,
+            reason,
+            took_ms,
+            left_behind,
+            advised_interval_ms,
+            unique: unique_parameters,
+        }
+    }
+
+    /// Runs the resource agent, and does not take its word that the resource is stopped: if the storage is in
+    /// use on this host, "not running" becomes a failure.
+    async fn execute_and_verify(
+        &self,
+        operation_id: OperationId,
+        operation: &Operation,
+        prepared: &Prepared,
+    ) -> (Outcome, String) {
+        let adjusted = with_kernel_device_name(&self.paths, operation).await;
+        let (outcome, reason) =
+            self.execute(operation_id, adjusted.as_ref().unwrap_or(operation), prepared).await;
+        override_if_storage_in_use(&self.paths.root, operation, outcome, reason).await
     }
 
     /// Returns whether an operation has left processes behind. Short-lived children get a moment to exit.
-    async fn has_processes_after_exit(&self, order: OperationId, action: Action, outcome: &Outcome) -> bool {
-        let mut is_populated = self.isolation.is_populated(order).await;
+    async fn has_processes_after_exit(
+        &self,
+        operation_id: OperationId,
+        action: Action,
+        outcome: &Outcome,
+    ) -> bool {
+        let mut has_processes = self.isolation.has_processes(operation_id).await;
 
         // The processes of a successful start are the resource, and those of a timeout have had their time.
         if (action == Action::Start && outcome.succeeded()) || *outcome == Outcome::TimedOut {
-            return is_populated;
+            return has_processes;
         }
 
         let deadline = Instant::now() + CHILD_EXIT_TIMEOUT;
-        while is_populated && Instant::now() < deadline {
+        while has_processes && Instant::now() < deadline {
             tokio::time::sleep(CHILD_EXIT_TIMEOUT / 10).await;
-            is_populated = self.isolation.is_populated(order).await;
+            has_processes = self.isolation.has_processes(operation_id).await;
         }
-        is_populated
+        has_processes
     }
 
     async fn prepare(&self, operation: &Operation) -> Result<Prepared, PrepareError> {
@@ -206,52 +234,50 @@ impl OperationRunner {
 
         let (timeout, advised_interval) =
             self.metadata.timeout_and_interval(&resource_agent, operation).await;
-        let disk = DiskBeforeStart::read(&self.paths.root, operation).await;
-        Ok(Prepared { resource_agent, timeout, advised_interval, disk })
+        let disk_before_start = DiskBeforeStart::read(&self.paths.root, operation).await;
+        Ok(Prepared { resource_agent, timeout, advised_interval, disk_before_start })
     }
 
     /// Runs the resource agent. Returns the outcome and its reason, which for a query is the result. A stop
     /// on a suspended ZFS pool fails at once, without running the resource agent.
     async fn execute(
         &self,
-        order: OperationId,
+        operation_id: OperationId,
         operation: &Operation,
         prepared: &Prepared,
     ) -> (Outcome, String) {
         if let Some(reason) = why_stop_would_hang(&self.paths.root, operation) {
-            return (Outcome::Exited(1), reason);
+            return (GENERIC_FAILURE, reason);
         }
 
-        let mut spawned = match self.spawn(order, operation, prepared) {
+        let mut spawned = match self.spawn(operation_id, operation, prepared) {
             Ok(spawned) => spawned,
             Err(error) => return not_run(&error),
         };
-        let (outcome, stderr) = self.wait(order, &operation.resource, &mut spawned, prepared.timeout).await;
+        let (outcome, stderr) =
+            self.wait(operation_id, &operation.resource, &mut spawned, prepared.timeout).await;
 
-        // A resource agent can exit with the same code as `exec-in`, so the prefix must be there too.
-        if outcome == Outcome::Exited(i32::from(exec_in::FAILED_CODE))
-            && let Some(cause) =
-                stderr.lines().last().and_then(|line| line.strip_prefix(exec_in::ERROR_PREFIX))
-        {
+        if let Some(cause) = exec_in_error(&outcome, &stderr) {
             return not_run(&cause);
         }
 
-        // Resource agents report a refusal by the disk like any other failure. `disk` is set only for a
-        // start. The refusal comes from the disk's multi-mount protection.
+        // A start fails if the disk's multi-mount protection finds that another host is using it. Resource
+        // agents report that like any other failure, but the manager must not try the next host.
         if !outcome.succeeded()
-            && let Some(disk) = &prepared.disk
-            && let Some(user) = disk.describe_other_user(&self.paths.root, &stderr).await
+            && let Some(disk) = &prepared.disk_before_start
+            && let Some(other_user) = disk.describe_other_user(&self.paths.root, &stderr).await
         {
-            return (Outcome::DISK_IN_USE, user);
+            return (Outcome::DISK_IN_USE, other_user);
         }
 
+        // A query returns its result in place of the reason.
         if outcome.succeeded()
             && let Some(file) = spawned.query_result
         {
             return match file.read() {
                 Ok(result) => (outcome, result),
                 Err(error) => (
-                    Outcome::Exited(1),
+                    GENERIC_FAILURE,
                     format!("cannot read the result of a query that the manager sent to this host: {error}"),
                 ),
             };
@@ -263,81 +289,72 @@ impl OperationRunner {
     /// error. For a resource on a ZFS pool, the timeout is postponed while ZFS is importing pools.
     async fn wait(
         &self,
-        order: OperationId,
+        operation_id: OperationId,
         resource: &ResourceSpec,
         Spawned { child, stderr, .. }: &mut Spawned,
         timeout: Duration,
     ) -> (Outcome, String) {
-        let mut tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
+        // Read standard error while waiting, because the process would block on a full pipe.
+        let mut stderr_tail = Output::new(Keep::Last(MAX_STDERR_BYTES));
         let exit = async {
             tokio::select! {
                 status = child.wait() => return status,
                 // Standard error may be closed long before the process exits.
-                () = read_all(stderr, &mut tail) => {}
+                () = read_all(stderr, &mut stderr_tail) => {}
             }
             child.wait().await
         };
-        let status = tokio::select! {
+
+        // If both happen at once, the exit counts.
+        let status_in_time = tokio::select! {
             biased;
             status = exit => Some(status),
-            () = expire(&self.paths.root, resource, timeout) => None,
+            () = wait_for_timeout(&self.paths.root, resource, timeout) => None,
         };
 
-        let outcome = match status {
+        let outcome = match status_in_time {
             Some(Ok(status)) => outcome(status),
             Some(Err(error)) => Outcome::NotRun(error.to_string()),
             None => {
-                self.terminate(order, child).await;
+                self.terminate(operation_id, child).await;
                 Outcome::TimedOut
             }
         };
 
         // Do not wait for the end of the file, because a leftover child may keep the pipe open.
-        read_available(stderr, &mut tail);
-        (outcome, tail.text())
+        read_available(stderr, &mut stderr_tail);
+        (outcome, stderr_tail.text())
     }
 
     /// Starts an operation's main process, with a cleared environment. The child is this program as
     /// `exec-in`, which joins the operation's cgroup, if any, and then executes the resource agent.
     fn spawn(
         &self,
-        order: OperationId,
+        operation_id: OperationId,
         operation: &Operation,
         prepared: &Prepared,
     ) -> std::io::Result<Spawned> {
-        let cgroup = self.isolation.prepare(order)?;
+        let cgroup = self.isolation.create_cgroup(operation_id)?;
         let (stderr_reader, stderr_writer) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
 
-        // A restarted agent only waits for operations that change something, so only those need a pid file.
+        // A restarted agent kills leftover monitors and queries. It waits only for operations that change
+        // something, such as a start, so only those need a pid file.
         let pid_file = if operation.action.changes() {
-            self.main_processes.path(order).into_os_string()
+            self.main_processes.path(operation_id).into_os_string()
         } else {
-            "-".into()
+            exec_in::NO_PID_FILE.into()
         };
         let mut command = Command::new("/proc/self/exe");
         command.arg("exec-in").arg(cgroup).arg(pid_file).arg(&prepared.resource_agent.path);
         command.env_clear().envs(environment()).current_dir("/");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::from(stderr_writer));
 
-        // A task reads its parameters from standard input, and every other resource agent from its
-        // environment.
-        let mut query_result = None;
-        if operation.resource.kind == jobs::task::KIND {
-            query_result = task::configure_command(&mut command, &self.paths, order, operation)?;
-        } else {
-            if operation.resource.kind == process::KIND {
-                command.arg(super::process::SUBCOMMAND).arg(&self.processes);
-            }
-            command.envs(ocf::variables(
-                &self.ocf_root,
-                &self.host,
-                operation,
-                milliseconds(prepared.timeout),
-            ));
-        }
-
+        let query_result = self.pass_parameters(&mut command, operation_id, operation, prepared.timeout)?;
         command.arg(ocf::argument(operation.action));
-        command.envs(self.isolation.variables(order)).env("PATH", self.search_path(&operation.resource));
+        command
+            .envs(self.isolation.variables(operation_id))
+            .env("PATH", self.search_path(&operation.resource));
+        // The mock resource agents of HALO's test suite need this variable.
         if let Some(id) = &self.test_id {
             command.env("HALO_TEST_ID", id);
         }
@@ -345,6 +362,27 @@ impl OperationRunner {
         // Children must survive a restart of the agent.
         let child = command.kill_on_drop(false).spawn()?;
         Ok(Spawned { child, stderr: pipe::Receiver::from_owned_fd(stderr_reader)?, query_result })
+    }
+
+    /// Passes the parameters of an operation: on standard input for a task (a job step or a query), and in
+    /// the environment for every other resource agent. For a query, returns the file that receives its
+    /// result.
+    fn pass_parameters(
+        &self,
+        command: &mut Command,
+        operation_id: OperationId,
+        operation: &Operation,
+        timeout: Duration,
+    ) -> std::io::Result<Option<QueryResultFile>> {
+        if operation.resource.kind == jobs::task::KIND {
+            return task::configure_command(command, &self.paths, operation_id, operation);
+        }
+
+        if operation.resource.kind == process::KIND {
+            command.arg(super::process::SUBCOMMAND).arg(&self.processes);
+        }
+        command.envs(ocf::variables(&self.ocf_root, &self.host, operation, milliseconds(timeout)));
+        Ok(None)
     }
 
     fn search_path(&self, resource: &ResourceSpec) -> String {
@@ -359,7 +397,7 @@ impl OperationRunner {
     }
 
     /// Terminates an operation that has timed out: SIGTERM first, then SIGKILL.
-    async fn terminate(&self, order: OperationId, child: &mut Child) {
+    async fn terminate(&self, operation_id: OperationId, child: &mut Child) {
         let pid = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         if let Some(pid) = pid {
             // `exec-in` made the child the leader of its own process group.
@@ -369,11 +407,11 @@ impl OperationRunner {
             return;
         }
 
-        self.isolation.kill(order).await;
+        self.isolation.kill(operation_id).await;
         let _ = child.start_kill();
         if tokio::time::timeout(SIGKILL_TIMEOUT, child.wait()).await.is_err() {
             tracing::warn!(
-                %order,
+                order = %operation_id,
                 "the operation's process is still alive after SIGKILL; it is stuck in the kernel"
             );
         }
@@ -381,9 +419,9 @@ impl OperationRunner {
 }
 
 /// Waits until an operation on `resource` has timed out.
-async fn expire(root: &Root, resource: &ResourceSpec, timeout: Duration) {
+async fn wait_for_timeout(root: &Root, resource: &ResourceSpec, timeout: Duration) {
     match Disk::of(resource) {
-        Some(Disk::Pool(_)) => pools::expire(root, timeout).await,
+        Some(Disk::Pool(_)) => pools::timeout_excluding_imports(root, timeout).await,
         Some(Disk::Device(_)) | None => tokio::time::sleep(timeout).await,
     }
 }
@@ -411,7 +449,7 @@ fn prepare_target(root: &Root, resource: &ResourceSpec) -> Result<(), Mountpoint
     }
 
     if let Some(device) = resource.parameters.get("target") {
-        root.await_device(device, PREPARATION_TIMEOUT * 2 / 3);
+        root.wait_for_device_after_boot(device, PREPARATION_TIMEOUT * 2 / 3);
     }
     if let Some(mountpoint) = resource.parameters.get("mountpoint") {
         root.make_mountpoint(mountpoint)?;
@@ -463,17 +501,32 @@ async fn override_if_storage_in_use(
     match in_use::in_use(root, &operation.resource).await {
         Some(how) => {
             let reason = format!("{} reports {outcome}, but {how}", operation.resource.kind);
-            (Outcome::Exited(1), reason)
+            (GENERIC_FAILURE, reason)
         }
         None => (outcome, reason),
     }
+}
+
+/// Returns the error of the helper `exec-in`, if it could not execute the resource agent. A resource agent
+/// can exit with the same code as the helper, so the helper's prefix must be there too.
+fn exec_in_error<'a>(outcome: &Outcome, stderr: &'a str) -> Option<&'a str> {
+    if *outcome != Outcome::Exited(i32::from(exec_in::FAILED_CODE)) {
+        return None;
+    }
+    stderr.lines().last()?.strip_prefix(exec_in::ERROR_PREFIX)
 }
 
 fn not_run(cause: &impl ToString) -> (Outcome, String) {
     (Outcome::NotRun(cause.to_string()), cause.to_string())
 }
 
-fn log_result(order: OperationId, operation: &Operation, outcome: &Outcome, reason: &str, took_ms: u64) {
+fn log_result(
+    operation_id: OperationId,
+    operation: &Operation,
+    outcome: &Outcome,
+    reason: &str,
+    took_ms: u64,
+) {
     let Operation { action, resource, .. } = operation;
     if action.changes() && !outcome.succeeded() {
         tracing::warn!("{action:?} of {} failed: {outcome}: {reason}", resource.id);
@@ -481,7 +534,7 @@ fn log_result(order: OperationId, operation: &Operation, outcome: &Outcome, reas
 
     // The reason of a successful query is its whole result.
     let reason = if *action == Action::Query && outcome.succeeded() { "" } else { reason };
-    tracing::info!(%order, resource = %resource.id, ?action, %outcome, took_ms, reason);
+    tracing::info!(order = %operation_id, resource = %resource.id, ?action, %outcome, took_ms, reason);
 }
 
 pub(crate) fn milliseconds(time: Duration) -> u64 {

@@ -26,7 +26,7 @@ pub(crate) enum Input {
         /// Queue of frames to send. Dropping it closes the connection.
         outgoing: mpsc::Sender<Vec<u8>>,
         /// Notified when the connection must stop reading.
-        closed: Rc<Notify>,
+        close_requested: Rc<Notify>,
     },
     /// A message arrived from a manager, or its connection was closed.
     Event(LinkId, Event),
@@ -78,17 +78,19 @@ impl Shell {
     pub(crate) async fn run(
         &mut self,
         mut messages: Receiver<Input>,
-        mut events: UnboundedReceiver<Event>,
+        mut results: UnboundedReceiver<Event>,
         stop: impl Future<Output = &'static str>,
     ) {
         tokio::pin!(stop);
-        let mut is_leaving = false;
+        let mut is_machine_shutting_down = false;
 
         while !self.should_exit {
             let deadline = self.clock.sleep_until(self.next_deadline());
+
+            // In order of priority. Timers come before messages, so that heartbeats are not delayed.
             tokio::select! {
                 biased;
-                signal = &mut stop, if !is_leaving => {
+                signal = &mut stop, if !is_machine_shutting_down => {
                     // A restart of the agent alone must not disturb the resources.
                     if !super::host::is_shutting_down().await {
                         tracing::info!("received {signal}, exiting; resources and operations keep running");
@@ -99,11 +101,12 @@ impl Shell {
                         target: NOTICE,
                         "this machine is shutting down; waiting for the manager to stop its resources"
                     );
-                    is_leaving = true;
+                    is_machine_shutting_down = true;
+                    // The state machine tells the manager, and requests the exit when it may.
                     self.handle(Event::Leave);
                 }
                 () = deadline => self.handle(Event::Tick),
-                Some(event) = events.recv() => self.handle(event),
+                Some(event) = results.recv() => self.handle(event),
                 Some(input) = messages.recv() => self.handle_input(input),
             }
         }
@@ -116,8 +119,8 @@ impl Shell {
 
     fn handle_input(&mut self, input: Input) {
         match input {
-            Input::Connected { link, outgoing, closed } => {
-                self.links.insert(link, (outgoing, closed));
+            Input::Connected { link, outgoing, close_requested } => {
+                self.links.insert(link, (outgoing, close_requested));
                 self.handle(Event::Connected { link });
             }
             // Ignore input from a connection that is being closed.
@@ -158,9 +161,11 @@ impl Shell {
             Effect::Store(record) => _ = self.outputs.intents.send(record),
             Effect::Send { link, message } => self.send(link, &message),
             Effect::Close { link } => self.close(link),
-            Effect::Run { order, operation } => self.start_operation(order, operation),
-            Effect::Kill { order } => self.kill_operation(order),
-            Effect::Watch { order } => _ = self.outputs.orphans.send((order, OrphanAction::Watch)),
+            Effect::Run { order: operation_id, operation } => self.start_operation(operation_id, operation),
+            Effect::Kill { order: operation_id } => self.kill_operation(operation_id),
+            Effect::Watch { order: operation_id } => {
+                _ = self.outputs.orphans.send((operation_id, OrphanAction::Watch))
+            }
             Effect::FeedWatchdogUntil(until) => self.feed_watchdog(now, until),
             Effect::ReleaseWatchdog => {
                 if let Some(watchdog) = &mut self.outputs.watchdog {
@@ -171,21 +176,21 @@ impl Shell {
         }
     }
 
-    fn start_operation(&self, order: OperationId, operation: Operation) {
+    fn start_operation(&self, operation_id: OperationId, operation: Operation) {
         let runner = Rc::clone(&self.outputs.runner);
         let events = self.outputs.events.clone();
 
         // Register before spawning, so that an immediate `Kill` finds the operation.
-        runner.register(order);
+        runner.register(operation_id);
         tokio::task::spawn_local(async move {
-            let _ = events.send(runner.run(order, operation).await);
+            let _ = events.send(runner.run(operation_id, operation).await);
         });
     }
 
-    fn kill_operation(&self, order: OperationId) {
-        let is_cancelled = self.outputs.runner.cancel_pending(order);
+    fn kill_operation(&self, operation_id: OperationId) {
+        let is_cancelled = self.outputs.runner.cancel_pending(operation_id);
         if !is_cancelled {
-            let _ = self.outputs.orphans.send((order, OrphanAction::Kill));
+            let _ = self.outputs.orphans.send((operation_id, OrphanAction::Kill));
         }
     }
 
@@ -211,8 +216,8 @@ impl Shell {
     }
 
     fn close(&mut self, link: LinkId) {
-        if let Some((_, closed)) = self.links.remove(&link) {
-            closed.notify_one();
+        if let Some((_, close_requested)) = self.links.remove(&link) {
+            close_requested.notify_one();
         }
     }
 }

@@ -114,6 +114,7 @@ impl Watchdog {
 
         if now.mono >= self.lease_until {
             tracing::error!(
+                event = "watchdog_lapsed",
                 "the manager's lease has expired: no longer feeding the watchdog {}, so this machine \
                  will reset",
                 self.device.display()

@@ -34,8 +34,8 @@ struct Base {
 }
 
 impl Base {
-    fn path(&self, order: OperationId) -> PathBuf {
-        self.directory.join(order.to_string())
+    fn path(&self, operation_id: OperationId) -> PathBuf {
+        self.directory.join(operation_id.to_string())
     }
 }
 
@@ -79,6 +79,11 @@ impl Cgroups {
         format!("{} (version {version})", self.base.directory.display())
     }
 
+    /// Returns the directory in which new operations get their cgroups.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.base.directory
+    }
+
     /// Returns whether new operations get version 2 cgroups.
     pub(crate) fn is_unified(&self) -> bool {
         self.base.unified
@@ -92,21 +97,21 @@ impl Cgroups {
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
-    pub(crate) fn create(&self, order: OperationId) -> io::Result<PathBuf> {
-        let path = self.base.path(order);
+    pub(crate) fn create(&self, operation_id: OperationId) -> io::Result<PathBuf> {
+        let path = self.base.path(operation_id);
         create(&path).map(|()| path.join("cgroup.procs"))
     }
 
     /// Returns whether the operation's cgroup or a nested one has a process. An unreadable cgroup counts as
     /// populated.
-    pub(crate) fn is_populated(&self, order: OperationId) -> bool {
-        self.bases().any(|base| populated(&base.path(order), base.unified, 0))
+    pub(crate) fn has_processes(&self, operation_id: OperationId) -> bool {
+        self.bases().any(|base| populated(&base.path(operation_id), base.unified, 0))
     }
 
     /// Kills all processes in the operation's cgroup.
-    pub(crate) fn kill(&self, order: OperationId) {
+    pub(crate) fn kill(&self, operation_id: OperationId) {
         for base in self.bases() {
-            let path = base.path(order);
+            let path = base.path(operation_id);
             if !base.unified || fs::write(path.join("cgroup.kill"), "1").is_err() {
                 kill(&path, 0);
             }
@@ -115,9 +120,9 @@ impl Cgroups {
 
     /// Removes the operation's cgroup and nested ones, so that no process can join. Returns false if the
     /// cgroup still exists because a process has just joined it.
-    pub(crate) fn remove(&self, order: OperationId) -> bool {
+    pub(crate) fn remove(&self, operation_id: OperationId) -> bool {
         self.bases().all(|base| {
-            let path = base.path(order);
+            let path = base.path(operation_id);
             remove(&path, 0);
             match fs::symlink_metadata(&path) {
                 Err(error) => error.kind() == io::ErrorKind::NotFound,
@@ -134,9 +139,11 @@ impl Cgroups {
         let mut found = Vec::new();
         for path in self.bases().flat_map(|base| directories(&base.directory)) {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let Ok(order) = name.parse() else { continue };
-            if !found.contains(&order) && (self.is_populated(order) || !self.remove(order)) {
-                found.push(order);
+            let Ok(operation_id) = name.parse() else { continue };
+            if !found.contains(&operation_id)
+                && (self.has_processes(operation_id) || !self.remove(operation_id))
+            {
+                found.push(operation_id);
             }
         }
         found
@@ -239,15 +246,15 @@ mod tests {
     fn cgroup_that_a_process_just_joined_is_not_removed() {
         let directory = tempfile::tempdir().unwrap();
         let cgroups = Cgroups::open_in("a", vec![(directory.path().to_owned(), true)]).unwrap();
-        let order: OperationId = "1-0000000000000001-1".parse().unwrap();
-        assert!(cgroups.remove(order), "a missing cgroup counts as removed");
-        let file = cgroups.create(order).unwrap();
-        fs::write(cgroups.base.path(order).join("cgroup.events"), "populated 0\n").unwrap();
+        let operation_id: OperationId = "1-0000000000000001-1".parse().unwrap();
+        assert!(cgroups.remove(operation_id), "a missing cgroup counts as removed");
+        let file = cgroups.create(operation_id).unwrap();
+        fs::write(cgroups.base.path(operation_id).join("cgroup.events"), "populated 0\n").unwrap();
         // The file makes `rmdir` fail, as it does for a cgroup that has a process.
         fs::write(&file, "17\n").unwrap();
-        assert!(!cgroups.is_populated(order));
-        assert!(!cgroups.remove(order));
-        assert_eq!(cgroups.populated(), [order]);
+        assert!(!cgroups.has_processes(operation_id));
+        assert!(!cgroups.remove(operation_id));
+        assert_eq!(cgroups.populated(), [operation_id]);
     }
 
     #[test]
@@ -256,13 +263,13 @@ mod tests {
         let pids = tempfile::tempdir().unwrap();
         let freezer = (freezer.path().to_owned(), false);
         let pids = (pids.path().to_owned(), false);
-        let order: OperationId = "1-0000000000000001-1".parse().unwrap();
+        let operation_id: OperationId = "1-0000000000000001-1".parse().unwrap();
         let before = Cgroups::open_in("a", vec![pids.clone()]).unwrap();
-        fs::write(before.create(order).unwrap(), "17\n").unwrap();
+        fs::write(before.create(operation_id).unwrap(), "17\n").unwrap();
         let after = Cgroups::open_in("a", vec![freezer.clone(), pids]).unwrap();
         assert!(after.base.directory.starts_with(freezer.0));
-        assert!(after.is_populated(order));
-        assert_eq!(after.populated(), [order]);
+        assert!(after.has_processes(operation_id));
+        assert_eq!(after.populated(), [operation_id]);
     }
 
     #[test]

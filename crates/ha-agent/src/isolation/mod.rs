@@ -36,7 +36,7 @@ impl Isolation {
     pub(crate) fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
         match cgroup::Cgroups::open(agent, root) {
             Ok(cgroups) => {
-                tracing::info!("each operation runs in its own cgroup under {}", cgroups.describe());
+                tracing::info!(cgroup = %cgroups.directory().display(), "each operation runs in its own cgroup under {}", cgroups.describe());
                 let scan = Scan { agent: agent.to_owned() };
                 let strays = Strays { scan, main_processes, own_session_only: cgroups.is_unified() };
                 Self::Cgroups(cgroups, strays)
@@ -68,53 +68,53 @@ impl Isolation {
     ///
     /// # Errors
     /// Fails if the cgroup cannot be created.
-    pub(crate) fn prepare(&self, order: OperationId) -> io::Result<OsString> {
+    pub(crate) fn create_cgroup(&self, operation_id: OperationId) -> io::Result<OsString> {
         match self {
-            Self::Cgroups(cgroups, _) => cgroups.create(order).map(OsString::from),
+            Self::Cgroups(cgroups, _) => cgroups.create(operation_id).map(OsString::from),
             Self::Scan(_) => Ok(format!("-{}", std::process::id()).into()),
         }
     }
 
     /// Returns the environment variables that mark the operation's processes.
-    pub(crate) fn variables(&self, order: OperationId) -> [(&'static str, String); 2] {
+    pub(crate) fn variables(&self, operation_id: OperationId) -> [(&'static str, String); 2] {
         let agent = match self {
             Self::Cgroups(_, Strays { scan, .. }) | Self::Scan(scan) => &scan.agent,
         };
-        [(OPERATION_VARIABLE, order.to_string()), (AGENT_VARIABLE, agent.to_owned())]
+        [(OPERATION_VARIABLE, operation_id.to_string()), (AGENT_VARIABLE, agent.to_owned())]
     }
 
     /// Returns whether the operation has any process left. Returns true if the check fails.
-    pub(crate) async fn is_populated(&self, order: OperationId) -> bool {
+    pub(crate) async fn has_processes(&self, operation_id: OperationId) -> bool {
         match self {
             Self::Cgroups(cgroups, strays) => {
-                cgroups.is_populated(order)
-                    || (strays.tracks(order)
-                        && run_blocking(strays, order, Strays::exist).await.unwrap_or(true))
+                cgroups.has_processes(operation_id)
+                    || (strays.tracks(operation_id)
+                        && run_blocking(strays, operation_id, Strays::exist).await.unwrap_or(true))
             }
-            Self::Scan(scan) => run_blocking(scan, order, Scan::is_populated).await.unwrap_or(true),
+            Self::Scan(scan) => run_blocking(scan, operation_id, Scan::has_processes).await.unwrap_or(true),
         }
     }
 
     /// Sends SIGKILL to every process of an operation. Processes may take time to exit or may have forked, so
-    /// repeat the call while [`Isolation::is_populated`] returns true.
-    pub(crate) async fn kill(&self, order: OperationId) {
+    /// repeat the call while [`Isolation::has_processes`] returns true.
+    pub(crate) async fn kill(&self, operation_id: OperationId) {
         match self {
             Self::Cgroups(cgroups, strays) => {
-                cgroups.kill(order);
-                if strays.tracks(order) {
-                    run_blocking(strays, order, Strays::kill).await.unwrap_or_default();
+                cgroups.kill(operation_id);
+                if strays.tracks(operation_id) {
+                    run_blocking(strays, operation_id, Strays::kill).await.unwrap_or_default();
                 }
             }
-            Self::Scan(scan) => run_blocking(scan, order, Scan::kill).await.unwrap_or_default(),
+            Self::Scan(scan) => run_blocking(scan, operation_id, Scan::kill).await.unwrap_or_default(),
         }
     }
 
     /// Removes the cgroup of an operation without processes, after which no process can join it. Returns
     /// false if a process has joined since the last check.
     #[must_use]
-    pub(crate) fn remove(&self, order: OperationId) -> bool {
+    pub(crate) fn try_remove_cgroup(&self, operation_id: OperationId) -> bool {
         match self {
-            Self::Cgroups(cgroups, _) => cgroups.remove(order),
+            Self::Cgroups(cgroups, _) => cgroups.remove(operation_id),
             Self::Scan(_) => true,
         }
     }
@@ -124,9 +124,9 @@ impl Isolation {
         match self {
             Self::Cgroups(cgroups, strays) => {
                 let mut found = cgroups.populated();
-                for order in strays.main_processes.operations() {
-                    if !found.contains(&order) && strays.exist(order) {
-                        found.push(order);
+                for operation_id in strays.main_processes.operations() {
+                    if !found.contains(&operation_id) && strays.exist(operation_id) {
+                        found.push(operation_id);
                     }
                 }
                 found
@@ -140,9 +140,9 @@ impl Isolation {
 /// process whose memory map is locked in the kernel.
 async fn run_blocking<F: Clone + Send + 'static, T: Send + 'static>(
     finder: &F,
-    order: OperationId,
+    operation_id: OperationId,
     search: fn(&F, OperationId) -> T,
 ) -> Option<T> {
     let finder = finder.clone();
-    tokio::task::spawn_blocking(move || search(&finder, order)).await.ok()
+    tokio::task::spawn_blocking(move || search(&finder, operation_id)).await.ok()
 }

@@ -19,32 +19,32 @@ pub(crate) struct Scan {
 impl Scan {
     /// Returns whether the operation has any process. A process has no environment for a moment during
     /// `exec`, so an empty result is confirmed by a second scan.
-    pub(crate) fn is_populated(&self, order: OperationId) -> bool {
-        !self.processes(order).is_empty() || !self.processes(order).is_empty()
+    pub(crate) fn has_processes(&self, operation_id: OperationId) -> bool {
+        !self.processes(operation_id).is_empty() || !self.processes(operation_id).is_empty()
     }
 
-    fn processes(&self, order: OperationId) -> Vec<Pid> {
-        all_processes().into_iter().filter(|pid| self.operation_of(*pid) == Some(order)).collect()
+    fn processes(&self, operation_id: OperationId) -> Vec<Pid> {
+        all_processes().into_iter().filter(|pid| self.operation_of(*pid) == Some(operation_id)).collect()
     }
 
     /// Kills all processes of an operation.
-    pub(crate) fn kill(&self, order: OperationId) {
-        self.kill_each(order, self.processes(order));
+    pub(crate) fn kill(&self, operation_id: OperationId) {
+        self.kill_each(operation_id, self.processes(operation_id));
     }
 
     /// Kills these processes if they still belong to the operation.
-    pub(super) fn kill_each(&self, order: OperationId, processes: Vec<Pid>) {
+    pub(super) fn kill_each(&self, operation_id: OperationId, processes: Vec<Pid>) {
         for pid in processes {
-            self.kill_one(order, pid, pidfd_open(pid, PidfdFlags::empty()).ok());
+            self.kill_one(operation_id, pid, pidfd_open(pid, PidfdFlags::empty()).ok());
         }
     }
 
     /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely
     /// than the lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is
     /// free.
-    fn kill_one(&self, order: OperationId, pid: Pid, pidfd: Option<OwnedFd>) {
+    fn kill_one(&self, operation_id: OperationId, pid: Pid, pidfd: Option<OwnedFd>) {
         // Check again, because the pid may have been reused since the scan.
-        if self.operation_of(pid) != Some(order) {
+        if self.operation_of(pid) != Some(operation_id) {
             return;
         }
 
@@ -57,7 +57,7 @@ impl Scan {
 
     /// Returns all operations that have processes.
     pub(crate) fn populated(&self) -> Vec<OperationId> {
-        // Scan twice, for the same reason as in `is_populated`.
+        // Scan twice, for the same reason as in `has_processes`.
         let orders: BTreeSet<OperationId> = all_processes()
             .into_iter()
             .chain(all_processes())
@@ -103,11 +103,11 @@ mod tests {
         let [own, other] = ["7-00000000000000ff-3", "7-00000000000000ff-4"];
         let scan = Scan { agent: format!("test-{}", std::process::id()) };
 
-        for (order, signal) in [(own, Some(libc::SIGKILL)), (other, None)] {
+        for (operation_id, signal) in [(own, Some(libc::SIGKILL)), (other, None)] {
             let mut command = Command::new("cat");
             let mut child = command
                 .env(AGENT_VARIABLE, &scan.agent)
-                .env(OPERATION_VARIABLE, order)
+                .env(OPERATION_VARIABLE, operation_id)
                 .stdin(Stdio::piped())
                 .spawn()
                 .unwrap();

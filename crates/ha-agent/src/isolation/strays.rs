@@ -27,24 +27,24 @@ pub(crate) struct Strays {
 impl Strays {
     /// Returns whether strays are tracked for an operation. Probes and monitors change nothing, so they are
     /// not tracked.
-    pub(crate) fn tracks(&self, order: OperationId) -> bool {
-        self.main_processes.path(order).exists()
+    pub(crate) fn tracks(&self, operation_id: OperationId) -> bool {
+        self.main_processes.path(operation_id).exists()
     }
 
-    /// Returns whether an operation has stray processes. Scans twice, like [`Scan::is_populated`].
-    pub(crate) fn exist(&self, order: OperationId) -> bool {
-        !self.processes(order).is_empty() || !self.processes(order).is_empty()
+    /// Returns whether an operation has stray processes. Scans twice, like [`Scan::has_processes`].
+    pub(crate) fn exist(&self, operation_id: OperationId) -> bool {
+        !self.processes(operation_id).is_empty() || !self.processes(operation_id).is_empty()
     }
 
     /// Sends SIGKILL to the operation's stray processes.
-    pub(crate) fn kill(&self, order: OperationId) {
-        self.scan.kill_each(order, self.processes(order));
+    pub(crate) fn kill(&self, operation_id: OperationId) {
+        self.scan.kill_each(operation_id, self.processes(operation_id));
     }
 
-    fn processes(&self, order: OperationId) -> Vec<Pid> {
-        let Some(main) = self.main_processes.read(order) else { return Vec::new() };
+    fn processes(&self, operation_id: OperationId) -> Vec<Pid> {
+        let Some(main) = self.main_processes.read(operation_id) else { return Vec::new() };
         let candidates = scan::all_processes().into_iter().filter(|pid| self.is_candidate(*pid, main));
-        candidates.filter(|pid| self.scan.operation_of(*pid) == Some(order)).collect()
+        candidates.filter(|pid| self.scan.operation_of(*pid) == Some(operation_id)).collect()
     }
 
     fn is_candidate(&self, pid: Pid, main: MainProcess) -> bool {

@@ -100,6 +100,16 @@ fn parameters_from_environment() -> BTreeMap<String, String> {
     parameters
 }
 
+/// Runs a shell command, and keeps the end of its standard output and standard error as one text.
+async fn run_with_captured_output(line: &str) -> io::Result<program::Run> {
+    let mut shell = program::command("sh");
+    shell.args(["-c", &format!("exec 2>&1\n{line}")]);
+
+    // No timeout here: the agent enforces the operation's timeout.
+    let keep = Keep::Last(MAX_CHECK_OUTPUT_BYTES);
+    program::run(&mut shell, b"", keep, Duration::MAX).await.map_err(io::Error::other)
+}
+
 fn usage_error() -> io::Error {
     io::Error::other("this resource agent is only for the `processes` and `test` keys of a resource group")
 }
@@ -112,6 +122,11 @@ struct Process<'a> {
 impl Process<'_> {
     fn file(&self, extension: &str) -> PathBuf {
         self.directory.join(format!("{}.{extension}", self.name))
+    }
+
+    /// Makes the monitor report the process as degraded, with this reason.
+    fn mark_degraded(&self, reason: &str) -> io::Result<()> {
+        fs::write(self.file("started"), reason)
     }
 
     fn start(&self, task: &Task) -> io::Result<()> {
@@ -158,33 +173,30 @@ impl Process<'_> {
         // Remove the marker first. If a command of the `stop` level hangs and is killed, the next stop then
         // succeeds and the host is not fenced.
         fs::remove_file(self.file("started"))?;
-        if let Task::Root(lines) = task { self.run_all(lines) } else { Ok(()) }
+        if let Task::Root(lines) = task { self.run_ignoring_exit_codes(lines) } else { Ok(()) }
     }
 
-    fn run_all(&self, lines: &[String]) -> io::Result<()> {
+    fn run_ignoring_exit_codes(&self, lines: &[String]) -> io::Result<()> {
         lines.iter().try_for_each(|line| self.command(line)?.status().map(drop))
     }
 
-    /// Runs the eligibility checks. If a required check fails, runs `cleanup` and returns the check's last
-    /// output line as the reason. The exit codes of optional checks and of `cleanup` are ignored.
+    /// Runs the commands in a group's `test`, which decide whether this host may run the group. If a required
+    /// check fails, runs `cleanup` and returns the check's last output line as the reason.
     fn check_eligibility(&self, checks: &[Check], cleanup: &[String]) -> io::Result<OcfResult> {
+        // The log file of the commands is in this directory.
         fs::create_dir_all(&self.directory)?;
         let runtime = coordinatool_system::runtime()?;
 
         for Check { command, counts: is_required } in checks {
+            // An optional check runs only for its side effects, so its exit code is ignored.
             if !is_required {
                 self.command(command)?.status()?;
                 continue;
             }
 
-            // No timeout here: the agent enforces the operation's timeout.
-            let mut shell = program::command("sh");
-            shell.args(["-c", &format!("exec 2>&1\n{command}")]);
-            let run = program::run(&mut shell, b"", Keep::Last(MAX_CHECK_OUTPUT_BYTES), Duration::MAX);
-            let run = runtime.block_on(run).map_err(io::Error::other)?;
-
+            let run = runtime.block_on(run_with_captured_output(command))?;
             if !run.status.success() {
-                self.run_all(cleanup)?;
+                self.run_ignoring_exit_codes(cleanup)?;
                 let output = run.output.text();
                 let last_line =
                     output.trim().lines().last().map_or_else(|| run.status.to_string(), str::to_owned);

@@ -74,13 +74,14 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
     let stop = service::stop()?;
     tokio::pin!(stop);
     let clock = Clock::new();
-    let mut limit = RespawnLimit::default();
+    let mut respawn_limit = RespawnLimit::default();
 
-    // `start` waits for this line.
-    let mut child = spawn(process, line)?;
+    // The process that has launched this supervisor waits for an empty line, which reports the first start.
+    let mut child = mark_started_and_spawn(process, line)?;
     writeln!(io::stdout())?;
 
     loop {
+        // The command leads its own process group, so the group's id is its pid.
         let group =
             child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).ok_or(io::ErrorKind::NotFound)?;
         let status = tokio::select! {
@@ -90,8 +91,7 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
 
         if mode != Mode::Respawn {
             if !status.success() {
-                // The monitor then reports the process as degraded, with this reason.
-                fs::write(process.file("started"), format!("the command failed ({status})"))?;
+                process.mark_degraded(&format!("the command failed ({status})"))?;
             }
             return Ok(());
         }
@@ -99,23 +99,24 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
         // Children of the exited process must not run next to the new one.
         let _ = kill_process_group(group, Signal::KILL);
 
-        let pause = limit.pause(clock.now().mono);
+        // Count this exit. After too many in a short time, the next start is delayed.
+        let pause = respawn_limit.pause(clock.now().mono);
         if !pause.is_zero() {
             let reason = format!("respawning too rapidly ({status}): sleeping {} seconds", pause.as_secs());
             // Ignore the error: a full disk must not stop the respawning.
-            let _ = fs::write(process.file("started"), reason);
+            let _ = process.mark_degraded(&reason);
         }
         let is_stopping = tokio::time::timeout(pause, &mut stop).await.is_ok();
         if is_stopping {
             return Ok(());
         }
 
-        child = spawn(process, line)?;
+        child = mark_started_and_spawn(process, line)?;
     }
 }
 
 /// Marks the process as started without an error, and runs it in its own process group.
-fn spawn(process: &Process<'_>, line: &str) -> io::Result<tokio::process::Child> {
+fn mark_started_and_spawn(process: &Process<'_>, line: &str) -> io::Result<tokio::process::Child> {
     fs::write(process.file("started"), "")?;
     tokio::process::Command::from(process.command(line)?).process_group(0).spawn()
 }

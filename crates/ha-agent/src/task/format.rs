@@ -10,7 +10,7 @@ use coordinatool_ha_model::file_system::format::{
 };
 use coordinatool_ha_model::file_system::zfs::dataset;
 
-use super::devices::Devices;
+use super::devices::{Devices, PoolDisk};
 use super::signature::Inspection;
 use super::step::{Step, StepError};
 use super::{TaskPaths, capture, zfs};
@@ -55,42 +55,47 @@ async fn inspect(
         return zfs::dataset::inspect(root, wanted).await.map_err(InspectError::ZfsUnavailable);
     }
 
-    root.await_device(&wanted.device.path, Duration::MAX);
-    let in_pools =
-        zfs::disks_in_pools(root).await.map_err(|error| InspectError::ZfsUnavailable(error.into()))?;
-    inspect_block_device(paths, wanted, &in_pools).await.map_err(InspectError::Unusable)
+    root.wait_for_device_after_boot(&wanted.device.path, Duration::MAX);
+    let pool_disks = zfs::disks_of_imported_pools(root)
+        .await
+        .map_err(|error| InspectError::ZfsUnavailable(error.into()))?;
+    inspect_block_device(paths, wanted, &pool_disks).await.map_err(InspectError::Unusable)
 }
 
-/// Reads the content, the use and the intent of a block device. Fails if any of them is uncertain. `in_pools`
-/// lists the disks of imported ZFS pools, as pairs of a pool and a path. Also fails if the device is
-/// read-only, or if a program that formatting needs is missing.
+/// Collects the facts that decide whether a block device may be formatted: its content, its use on this host,
+/// and the intent that this agent has stored if it began to format the device earlier. Fails if any of them
+/// is uncertain, or if formatting could not succeed.
 async fn inspect_block_device(
     paths: &TaskPaths,
     wanted: &Format,
-    in_pools: &[(String, String)],
+    pool_disks: &[PoolDisk],
 ) -> Result<(Content, Option<FormatIntent>)> {
     let root = &paths.root;
     let path = &wanted.device.path;
-    let devices = Devices::read(root)?.with_pools(in_pools);
+    let devices = Devices::read(root)?.with_pools(pool_disks);
     let block = devices.find(&wanted.device)?;
     if block.is_read_only {
         return Err(format!("{path} is read-only").into());
     }
+
+    // Find out now, and not halfway through, that a program is not installed.
     for program in REQUIRED_PROGRAMS {
         root.program(program)?;
     }
 
-    // Another server may have written to the device, so the page cache is dropped unless this host uses it.
     let intent = format_intents::load(&paths.state, &wanted.device.serial)?;
+
+    // Another server may have written to the device, so the page cache is dropped unless this host uses it.
     let in_use = devices.in_use(block);
     let Inspection { signature, is_empty } = match in_use {
         Some(_) => signature::inspect(root, path).await?,
-        None => signature::inspect_afresh(root, path).await?,
+        None => signature::inspect_bypassing_cache(root, path).await?,
     };
 
-    // The mount data show whether a format that this agent began has finished.
-    let may_be_ours = signature.is_some() && intent.is_some() && in_use.is_none();
-    let has_mountdata = may_be_ours && has_mountdata(root, path).await?;
+    // `mkfs.lustre` writes the file CONFIGS/mountdata last, so it shows whether a format that this agent
+    // began has finished.
+    let may_be_own_format = signature.is_some() && intent.is_some() && in_use.is_none();
+    let has_mountdata = may_be_own_format && has_mountdata(root, path).await?;
 
     let has_unknown_data = signature.is_none() && !is_empty;
     let is_mounted = devices.is_mounted_on(block, &wanted.mountpoint);
@@ -129,23 +134,27 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
         }
         Condition::Refused(why) => return Err(why.into()),
     };
-    let [before, after] = FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
 
-    // A dataset and its intent are created together. `--reformat` destroys only this dataset.
+    // The intent records how far this agent has come with the device.
+    let [intent_before_mkfs, intent_after_mkfs] =
+        FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
+
+    // A dataset stores its intent in a ZFS property, which `mkfs.lustre` sets when it creates the dataset.
+    // `--reformat` destroys only this dataset.
     if wanted.device.is_dataset() {
-        arguments.extend(dataset::mkfs_arguments(wanted, after.stage));
+        arguments.extend(dataset::mkfs_arguments(wanted, intent_after_mkfs.stage));
         arguments.push(path.clone());
         return Ok(step.run("mkfs.lustre", &arguments).await?);
     }
 
     // Store the intent first. After a crash, only the intent shows that a half-written device is ours.
-    store(step, &before.format, before.stage).await?;
+    store_stage(step, &intent_before_mkfs.format, intent_before_mkfs.stage).await?;
     arguments.extend_from_slice(&wanted.arguments);
     arguments.push(path.clone());
     step.run("mkfs.lustre", &arguments).await?;
 
-    if after != before {
-        store(step, &after.format, after.stage).await?;
+    if intent_after_mkfs != intent_before_mkfs {
+        store_stage(step, &intent_after_mkfs.format, intent_after_mkfs.stage).await?;
     }
     Ok(())
 }
@@ -164,30 +173,33 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
 
     // Store the attempt first, because the MGS may register the target even if this host dies in the mount.
     step.paths.root.make_mountpoint(&wanted.mountpoint)?;
-    store(step, wanted, Stage::Mounting).await?;
-    let mut mounted = mount(step, wanted, None).await;
+    store_stage(step, wanted, Stage::Mounting).await?;
+    let mut mounted = mount(step, wanted, &[]).await;
 
     // The MGS accepts an index that it already has only with `writeconf`, and then rewrites the target's
     // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
     // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
     if was_tried_before && is_index_in_use(&mounted) {
         step.note("the MGS already has this index from an earlier attempt; retrying with writeconf");
-        mounted = mount(step, wanted, Some("writeconf")).await;
+        mounted = mount(step, wanted, &["writeconf"]).await;
     }
 
+    // The stage decides whether a later attempt may format the device again, or use `writeconf`.
     let stage = if mounted.is_ok() {
         Stage::Mounted
     } else {
         let stage_before = intent.map_or(Stage::Formatting, |intent| intent.stage);
         stage_before.after_failed_mount(is_index_in_use(&mounted))
     };
-    let stored = store(step, wanted, stage).await;
-    mounted?;
-    stored
+    let stored = store_stage(step, wanted, stage).await;
+
+    // If both have failed, the error of the mount is the more useful one.
+    mounted.map_err(Error::from).and(stored)
 }
 
-async fn mount(step: &Step<'_>, target: &Format, extra_option: Option<&str>) -> Result<(), StepError> {
-    let options: Vec<&str> = target.mount_options.iter().map(String::as_str).chain(extra_option).collect();
+async fn mount(step: &Step<'_>, target: &Format, extra_options: &[&str]) -> Result<(), StepError> {
+    let options: Vec<&str> =
+        target.mount_options.iter().map(String::as_str).chain(extra_options.iter().copied()).collect();
     let options = options.join(",");
 
     let mut arguments = vec!["-t", "lustre"];
@@ -202,7 +214,7 @@ fn is_index_in_use(mounted: &Result<(), StepError>) -> bool {
     matches!(mounted, Err(StepError::Exited { code: INDEX_IN_USE, .. }))
 }
 
-async fn store(step: &Step<'_>, format: &Format, stage: Stage) -> Result {
+async fn store_stage(step: &Step<'_>, format: &Format, stage: Stage) -> Result {
     if format.device.is_dataset() {
         return Ok(zfs::dataset::store(step, format, stage).await?);
     }

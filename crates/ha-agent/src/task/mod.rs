@@ -76,7 +76,7 @@ impl QueryResultFile {
 pub(super) fn configure_command(
     command: &mut Command,
     paths: &TaskPaths,
-    order: OperationId,
+    operation_id: OperationId,
     operation: &Operation,
 ) -> io::Result<Option<QueryResultFile>> {
     let mut input = memory_file()?;
@@ -85,7 +85,7 @@ pub(super) fn configure_command(
     command
         .arg(SUBCOMMAND)
         .args([&paths.root.0, &paths.state, &paths.plugins])
-        .arg(order.to_string())
+        .arg(operation_id.to_string())
         .stdin(input);
 
     if operation.action != Action::Query {
@@ -107,31 +107,42 @@ pub(super) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     error.downcast_ref().and_then(StepError::exit_code).map_or(ExitCode::FAILURE, ExitCode::from)
 }
 
+/// The parameters that the agent passes to this helper.
+struct TaskInput {
+    /// The query or job step, as JSON.
+    task: String,
+    secrets: BTreeMap<String, String>,
+}
+
+impl TaskInput {
+    /// Discards serde's error messages, because they may quote a secret.
+    fn read_from_stdin() -> Result<Self> {
+        let mut parameters: BTreeMap<String, String> =
+            serde_json::from_reader(io::stdin().lock()).map_err(|_| USAGE)?;
+        let secrets = match parameters.get(SECRETS) {
+            Some(text) => serde_json::from_str(text)
+                .map_err(|_| "the task's secrets are not a JSON object of strings")?,
+            None => BTreeMap::new(),
+        };
+        Ok(Self { task: parameters.remove(TASK).ok_or(USAGE)?, secrets })
+    }
+}
+
 /// Runs one query or job step. `arguments` are those after `task`, and the task itself is read from standard
 /// input. A query prints its result as JSON. A job step writes its output to a file in the state directory.
 fn run_action(arguments: &[OsString]) -> Result {
-    let [root, state, plugins, order, action] = arguments else { return Err(USAGE.into()) };
+    let [root, state, plugins, operation_id, action] = arguments else { return Err(USAGE.into()) };
     let paths = TaskPaths { root: Root(root.into()), state: state.into(), plugins: plugins.into() };
-    let order = order.to_str().and_then(|order| order.parse().ok()).ok_or(USAGE)?;
-
-    // Discard serde's error messages, because they may quote a secret.
-    let parameters: BTreeMap<String, String> =
-        serde_json::from_reader(io::stdin().lock()).map_err(|_| USAGE)?;
-    let secrets = match parameters.get(SECRETS) {
-        Some(text) => {
-            serde_json::from_str(text).map_err(|_| "the task's secrets are not a JSON object of strings")?
-        }
-        None => BTreeMap::new(),
-    };
-    let task = parameters.get(TASK).ok_or(USAGE)?;
+    let operation_id = operation_id.to_str().and_then(|text| text.parse().ok()).ok_or(USAGE)?;
+    let TaskInput { task, secrets } = TaskInput::read_from_stdin()?;
 
     let runtime = coordinatool_system::runtime()?;
     match action.to_str() {
-        Some("query") => print(&runtime.block_on(run_query(&paths, task))?),
+        Some("query") => print(&runtime.block_on(run_query(&paths, &task))?),
         Some("change") => {
-            let step = Step::begin(&paths, order, secrets)?;
+            let step = Step::begin(&paths, operation_id, secrets)?;
             runtime
-                .block_on(run_change(&step, task))
+                .block_on(run_change(&step, &task))
                 .inspect_err(|error| step.note(&format!("failed: {error}")))
         }
         _ => Err(USAGE.into()),
@@ -162,7 +173,7 @@ async fn run_query(paths: &TaskPaths, task: &str) -> Result<serde_json::Value> {
         Query::Survey { signatures } => json!(survey::survey(&paths.root, signatures).await?),
         Query::Examine(wanted) => json!(format::examine(paths, &wanted).await?),
         Query::Lctl(arguments) => json!(lctl::read(&paths.root, &arguments).await?),
-        Query::Output(order) => json!(output::read(&paths.state, order)?),
+        Query::Output(operation_id) => json!(output::read(&paths.state, operation_id)?),
         Query::Plugin(action) => json!(plugin::plan(&paths.plugins, &action).await?),
     })
 }

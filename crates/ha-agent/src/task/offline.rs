@@ -46,13 +46,13 @@ pub(super) async fn work(step: &Step<'_>, device: &DeviceName, label: &str, work
 
 async fn check_block_device(root: &Root, device: &DeviceName, label: &str) -> Result {
     let path = device.path.as_str();
-    root.await_device(path, Duration::MAX);
+    root.wait_for_device_after_boot(path, Duration::MAX);
     let devices = Devices::read(root)?;
     if let Some(how) = devices.in_use(devices.find(device)?) {
         return Err(format!("{path} is in use: {how}").into());
     }
 
-    match signature::inspect_afresh(root, path).await?.signature {
+    match signature::inspect_bypassing_cache(root, path).await?.signature {
         Some(found) if is_label_of(&found.label, label) => Ok(()),
         Some(found) => Err(format!("{path} contains {found}, not the target {label}").into()),
         None => Err(format!(
@@ -110,7 +110,8 @@ async fn replace_nids(step: &Step<'_>, mgt: &DeviceName, targets: &[(String, Str
         }
     }
 
-    // The lock shows probes and stops that this mount is not a leftover (see `has_left_mounted`).
+    // `lctl replace_nids` needs the MGS to run without any target. A stop unmounts a temporary mount that a
+    // killed step has left behind, unless the lock shows that the step is still running.
     let mountpoint = step.paths.state.join(MOUNTS).join(format_intents::file_name(&mgt.serial));
     let mountpoint = &*mountpoint.to_string_lossy();
     step.paths.root.make_mountpoint(mountpoint)?;

@@ -29,9 +29,9 @@ pub(super) struct OutputFile {
 
 impl OutputFile {
     /// Creates the file, after removing the oldest files if there are too many.
-    pub(crate) fn create(state: &Path, order: OperationId) -> Result<Self> {
+    pub(crate) fn create(state: &Path, operation_id: OperationId) -> Result<Self> {
         let directory = state.join(DIRECTORY);
-        let path = directory.join(order.to_string());
+        let path = directory.join(operation_id.to_string());
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory).and_then(|()| {
             remove_oldest(&directory)?;
             create(&path)
@@ -85,8 +85,8 @@ fn remove_oldest(directory: &Path) -> io::Result<()> {
 }
 
 /// Returns the output that a step has written so far.
-pub(super) fn read(state: &Path, order: OperationId) -> Result<String> {
-    let path = state.join(DIRECTORY).join(order.to_string());
+pub(super) fn read(state: &Path, operation_id: OperationId) -> Result<String> {
+    let path = state.join(DIRECTORY).join(operation_id.to_string());
     let bytes = match File::open(&path).and_then(|file| read_up_to(file, 2 * MAX_RETURNED_BYTES as u64)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(format!(
@@ -112,20 +112,20 @@ mod tests {
 
     use super::*;
 
-    fn order(number: u64) -> OperationId {
+    fn operation_id(number: u64) -> OperationId {
         OperationId { epoch: Epoch(1), run: ManagerRun(1), number }
     }
 
     #[test]
     fn end_of_output_is_kept_and_fits_into_a_query_result() {
         let state = tempfile::tempdir().unwrap();
-        let mut output = OutputFile::create(state.path(), order(1)).unwrap();
+        let mut output = OutputFile::create(state.path(), operation_id(1)).unwrap();
         output.add(b"first\n");
-        assert_eq!(read(state.path(), order(1)).unwrap(), "first\n");
+        assert_eq!(read(state.path(), operation_id(1)).unwrap(), "first\n");
         for round in 0..40 {
             output.add(&[1; 10_000]);
             output.add(format!("round {round}").as_bytes());
-            let returned = read(state.path(), order(1)).unwrap();
+            let returned = read(state.path(), operation_id(1)).unwrap();
             assert!(returned.ends_with(&format!("round {round}")));
             assert_ne!(returned.starts_with("first"), returned.starts_with(TRUNCATION_NOTICE));
             assert!(serde_json::to_string(&returned).unwrap().len() <= MAX_ANSWER);
@@ -137,10 +137,10 @@ mod tests {
     fn oldest_files_are_removed() {
         let state = tempfile::tempdir().unwrap();
         for number in (0..=MAX_FILES as u64).rev() {
-            let output = OutputFile::create(state.path(), order(number)).unwrap();
+            let output = OutputFile::create(state.path(), operation_id(number)).unwrap();
             output.file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(9999 - number)).unwrap();
         }
         assert_eq!(fs::read_dir(state.path().join(DIRECTORY)).unwrap().count(), MAX_FILES);
-        assert!(read(state.path(), order(MAX_FILES as u64)).is_err());
+        assert!(read(state.path(), operation_id(MAX_FILES as u64)).is_err());
     }
 }

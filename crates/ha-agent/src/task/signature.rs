@@ -92,7 +92,7 @@ async fn read_content(root: &Root, path: &str) -> Result<Inspection, ReadError> 
 
 /// Like [`inspect`], before a change to a device that is not in use on this host. Neither the result nor the
 /// program that runs next can see what the device held before another server wrote to it.
-pub(super) async fn inspect_afresh(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
+pub(super) async fn inspect_bypassing_cache(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
     File::open(root.path(path))
         .and_then(|device| drop_cache(&device))
         .map_err(|error| Unreadable { path: path.to_owned(), source: error.into() })?;

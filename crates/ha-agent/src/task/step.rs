@@ -54,10 +54,10 @@ pub(super) struct Step<'a> {
 impl<'a> Step<'a> {
     pub(crate) fn begin(
         paths: &'a TaskPaths,
-        order: OperationId,
+        operation_id: OperationId,
         secrets: BTreeMap<String, String>,
     ) -> Result<Self> {
-        Ok(Self { paths, secrets, output: OutputFile::create(&paths.state, order)?.into() })
+        Ok(Self { paths, secrets, output: OutputFile::create(&paths.state, operation_id)?.into() })
     }
 
     /// Appends a comment line to the output.
@@ -72,25 +72,25 @@ impl<'a> Step<'a> {
         self.execute(&format!("{name} {}", arguments.join(" ")), command.args(arguments), b"").await
     }
 
-    /// Runs a [`program::command`]. `line` is the command line to show in the output. Secrets are redacted in
-    /// the program's output, but not in `line`. There is no timeout. After an unsuccessful exit, the error
-    /// has the last lines of standard error, or else of standard output.
+    /// Runs a [`program::command`] without a timeout, and appends `command_line` and the program's output to
+    /// the step's output. Secrets are redacted in the program's output, but not in `command_line`. After an
+    /// unsuccessful exit, the error has the last lines of standard error, or else of standard output.
     pub(crate) async fn execute(
         &self,
-        line: &str,
+        command_line: &str,
         command: &mut Command,
         input: &[u8],
     ) -> Result<(), StepError> {
-        self.output.borrow_mut().add(format!("$ {line}\n").as_bytes());
-        let name = line.split(' ').next().unwrap_or(line);
+        self.output.borrow_mut().add(format!("$ {command_line}\n").as_bytes());
+        let name = command_line.split(' ').next().unwrap_or(command_line);
 
-        let mut stdout = self.stream();
-        let mut stderr = self.stream();
+        let mut stdout = self.redacting_stream();
+        let mut stderr = self.redacting_stream();
         let status = run_to_exit(command, input, &mut stdout, &mut stderr).await;
 
-        // Flush both streams whatever the result is, because they may hold back the end of the output.
-        let last_output = stdout.into_last_lines();
-        let last_errors = stderr.into_last_lines();
+        // A stream holds back bytes that may be the start of a secret. Flush both, whatever the result is.
+        let last_output = stdout.flush_and_get_last_lines();
+        let last_errors = stderr.flush_and_get_last_lines();
 
         let status = status.map_err(|source| StepError::Run { program: name.to_owned(), source })?;
         if status.success() {
@@ -101,7 +101,7 @@ impl<'a> Step<'a> {
         Err(StepError::Exited { code: exit_code(status), reason })
     }
 
-    fn stream(&self) -> Stream<'_> {
+    fn redacting_stream(&self) -> Stream<'_> {
         let redactor = Redactor::new(self.secrets.values());
         Stream { file: &self.output, redactor, tail: Output::new(Keep::Last(REASON_BYTES)) }
     }
@@ -132,15 +132,15 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    fn add(&mut self, part: &[u8], is_last: bool) {
-        let shown = self.redactor.pass(part, is_last);
+    fn add(&mut self, part: &[u8], position: ChunkPosition) {
+        let shown = self.redactor.redact_chunk(part, position);
         self.file.borrow_mut().add(&shown);
         self.tail.add(&shown);
     }
 
     /// Flushes the stream and returns its last non-empty lines, joined into one.
-    fn into_last_lines(mut self) -> Option<String> {
-        self.add(b"", true);
+    fn flush_and_get_last_lines(mut self) -> Option<String> {
+        self.add(b"", ChunkPosition::Last);
         let text = self.tail.text();
         let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         lines.rchunks(REASON_LINES).next().map(|last| last.join(" | "))
@@ -149,9 +149,15 @@ impl Stream<'_> {
 
 impl Sink for Stream<'_> {
     async fn take(&mut self, part: &[u8]) -> Result<(), RunError> {
-        self.add(part, false);
+        self.add(part, ChunkPosition::MoreFollows);
         Ok(())
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ChunkPosition {
+    MoreFollows,
+    Last,
 }
 
 /// Redacts secrets in a byte stream, even if a secret is split across chunks.
@@ -159,7 +165,7 @@ struct Redactor {
     /// Each secret in three forms: raw, JSON-escaped, and JSON-escaped to ASCII as Python writes it.
     secrets: Vec<Vec<u8>>,
     /// Bytes that are held back because they may be the start of a secret.
-    held: Vec<u8>,
+    held_back: Vec<u8>,
 }
 
 impl Redactor {
@@ -169,21 +175,21 @@ impl Redactor {
                 .filter(|secret| !secret.is_empty())
                 .flat_map(|secret| spellings(secret))
                 .collect(),
-            held: Vec::new(),
+            held_back: Vec::new(),
         }
     }
 
     /// Adds a chunk, and returns the redacted bytes that are safe to output now. An end that may be the start
-    /// of a secret is kept for the next call, unless `is_last` is set.
-    fn pass(&mut self, part: &[u8], is_last: bool) -> Vec<u8> {
-        self.held.extend(part);
+    /// of a secret is kept for the next call, unless this is the last chunk.
+    fn redact_chunk(&mut self, part: &[u8], position: ChunkPosition) -> Vec<u8> {
+        self.held_back.extend(part);
         let mut shown = Vec::new();
-        let mut rest = &self.held[..];
+        let mut rest = &self.held_back[..];
 
         while let Some((first, after)) = rest.split_first() {
             let may_become_secret =
                 self.secrets.iter().any(|secret| secret.len() > rest.len() && secret.starts_with(rest));
-            if may_become_secret && !is_last {
+            if may_become_secret && position == ChunkPosition::MoreFollows {
                 break;
             }
 
@@ -199,7 +205,7 @@ impl Redactor {
             }
         }
 
-        self.held = rest.to_vec();
+        self.held_back = rest.to_vec();
         shown
     }
 }
@@ -229,9 +235,11 @@ mod tests {
         let text = b"\\u00fc\\ud83d\\udd11 aabc abcde abcd x\"\ny {\"k\": \"x\\\"\\ny\"} ab";
         for length in 1..=text.len() {
             let mut redactor = Redactor::new(secrets.iter());
-            let mut shown: Vec<u8> =
-                text.chunks(length).flat_map(|part| redactor.pass(part, false)).collect();
-            shown.extend(redactor.pass(b"", true));
+            let mut shown: Vec<u8> = text
+                .chunks(length)
+                .flat_map(|part| redactor.redact_chunk(part, ChunkPosition::MoreFollows))
+                .collect();
+            shown.extend(redactor.redact_chunk(b"", ChunkPosition::Last));
             assert_eq!(
                 String::from_utf8_lossy(&shown),
                 "*** a*** *** ***d *** {\"k\": \"***\"} ab",

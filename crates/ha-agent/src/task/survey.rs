@@ -17,8 +17,8 @@ const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Surveys this server. Devices are opened only if `signatures` is set.
 pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey> {
-    let in_pools = zfs::disks_in_pools(root).await?;
-    describe(root, Devices::read(root)?.with_pools(&in_pools), signatures).await
+    let pool_disks = zfs::disks_of_imported_pools(root).await?;
+    describe(root, Devices::read(root)?.with_pools(&pool_disks), signatures).await
 }
 
 /// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of

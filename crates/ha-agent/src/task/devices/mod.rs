@@ -14,6 +14,13 @@ use coordinatool_system::block::{SECTOR, entries, text};
 use crate::mounts::{Mount, unescape};
 use crate::root::{MountTableError, Root};
 
+/// A disk of an imported ZFS pool.
+#[derive(Debug)]
+pub(super) struct PoolDisk {
+    pub pool: String,
+    pub path: String,
+}
+
 const SYS_BLOCK: &str = "/sys/block";
 const BY_ID: &str = "/dev/disk/by-id";
 /// Prefixes of the `by-id` links that contain a world wide id. These links are preferred.
@@ -44,15 +51,15 @@ pub(super) struct Block {
     /// `MAJOR:MINOR`.
     number: String,
     /// The result of [`Root::device_number`] for the device file.
-    node: Option<String>,
+    device_file_number: Option<String>,
     pub path: String,
     serial: Option<String>,
     size: u64,
     model: Option<String>,
     pub is_read_only: bool,
     is_multipath: bool,
-    /// See [`is_private`].
-    is_private: bool,
+    /// See [`is_internal_volume`].
+    is_internal_volume: bool,
     /// For a partition, the kernel name of its disk.
     disk: Option<String>,
     /// The kernel names of the devices that are stacked on this one.
@@ -74,24 +81,29 @@ impl Block {
 
         // sysfs writes a `/` in a device's name as `!`.
         let file = format!("/dev/{}", name.replace('!', "/"));
-        let node = root.device_number(Path::new(&file));
-        let links = node.as_ref().and_then(|node| links.get(node)).map_or(&[][..], Vec::as_slice);
+        let device_file_number = root.device_number(Path::new(&file));
 
-        let uuid = text(directory, "dm/uuid").unwrap_or_default();
+        // The device's links in /dev/disk/by-id give it a stable path and a serial number.
+        let links = device_file_number.as_ref().and_then(|number| links.get(number));
+        let links = links.map_or(&[][..], Vec::as_slice);
+
+        // Only a device-mapper device has a UUID. Its prefix names the subsystem that has created it.
+        let mapper_uuid = text(directory, "dm/uuid").unwrap_or_default();
         Some(Self {
             path: stable_path(directory, links).unwrap_or(file),
             serial: serial::of(directory, links),
             size: sectors.saturating_mul(SECTOR),
             model: model(directory),
             is_read_only: text(directory, "ro").as_deref() == Some("1"),
-            is_multipath: uuid.starts_with("mpath-"),
-            is_private: is_private(&uuid),
+            is_multipath: mapper_uuid.starts_with("mpath-"),
+            is_internal_volume: is_internal_volume(&mapper_uuid),
+            // `read_partition` sets this for a partition.
             disk: None,
             holders: entries(&directory.join("holders")),
             backing_file: text(directory, "loop/backing_file"),
             name,
             number,
-            node,
+            device_file_number,
         })
     }
 
@@ -139,7 +151,7 @@ fn model(directory: &Path) -> Option<String> {
 /// Returns whether a mapped device with this UUID is internal to LVM or Stratis, such as a thin pool. Such a
 /// device may have no holder, and `blkid` never reports its content (`sysfs_devno_is_dm_private` in
 /// util-linux).
-fn is_private(uuid: &str) -> bool {
+fn is_internal_volume(uuid: &str) -> bool {
     uuid.strip_prefix("LVM-").is_some_and(|id| id.contains('-')) || uuid.starts_with("stratis-1-private")
 }
 
@@ -156,39 +168,41 @@ pub(super) struct Devices<'a> {
 }
 
 impl<'a> Devices<'a> {
-    /// Takes the snapshot. Fails if the mount table cannot be read.
+    /// Lists the block devices, and finds those that are mounted, swap space or behind a loop device, so that
+    /// none of them is formatted. Fails if the mount table cannot be read.
     pub(crate) fn read(root: &'a Root) -> Result<Self, MountTableError> {
         let mountinfo = root.mountinfo()?;
-        let mut devices = Self { root, blocks: blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
+        let mut devices =
+            Self { root, blocks: read_all_blocks(root), mounts: Vec::new(), other_uses: Vec::new() };
 
-        // A mounted Lustre target has an anonymous device number, so its source is resolved instead.
+        // Find the device of each mount by its number. A mounted Lustre target has an anonymous device
+        // number, so its source path is resolved instead.
         for mount in mountinfo.lines().filter_map(Mount::parse) {
             let by_number = devices.blocks.iter().position(|block| block.number == mount.device);
-            let index = by_number.or_else(|| devices.index_of_dev_path(&mount.source));
+            let index = by_number.or_else(|| devices.index_if_in_dev(&mount.source));
             devices.mounts.push((mount, index));
         }
 
         let swaps = fs::read_to_string(root.path("/proc/swaps")).unwrap_or_default();
         for file in swaps.lines().filter_map(|line| line.split_whitespace().next()) {
-            if let Some(index) = devices.index_of_dev_path(&unescape(file)) {
+            if let Some(index) = devices.index_if_in_dev(&unescape(file)) {
                 devices.other_uses.push((index, "it is swap space".to_owned()));
             }
         }
 
         // A loop device is not listed as a holder of the device that backs it.
         for block in &devices.blocks {
-            if let Some(index) = block.backing_file.as_ref().and_then(|file| devices.index_of_dev_path(file))
-            {
+            if let Some(index) = block.backing_file.as_ref().and_then(|file| devices.index_if_in_dev(file)) {
                 devices.other_uses.push((index, format!("held by {}", block.name)));
             }
         }
         Ok(devices)
     }
 
-    /// Adds the disks of imported ZFS pools, given as pairs of a pool and a path.
-    pub(crate) fn with_pools(mut self, disks: &[(String, String)]) -> Self {
-        for (pool, path) in disks {
-            if let Some(index) = self.index_of_dev_path(path) {
+    /// Adds the disks of imported ZFS pools.
+    pub(crate) fn with_pools(mut self, disks: &[PoolDisk]) -> Self {
+        for PoolDisk { pool, path } in disks {
+            if let Some(index) = self.index_if_in_dev(path) {
                 self.other_uses.push((index, format!("it belongs to the imported pool {pool}")));
             }
         }
@@ -274,7 +288,7 @@ impl<'a> Devices<'a> {
         if let Some(multipath) = self.multipath_above(block) {
             return Some(format!("it belongs to the multipath device {}", multipath.path));
         }
-        if block.is_private {
+        if block.is_internal_volume {
             return Some("it is an internal volume of LVM or Stratis".to_owned());
         }
         None
@@ -332,32 +346,29 @@ impl<'a> Devices<'a> {
 
     /// Like [`Self::index_of`], but ignores a path outside `/dev`, which may be on a hung network file
     /// system.
-    fn index_of_dev_path(&self, path: &str) -> Option<usize> {
+    fn index_if_in_dev(&self, path: &str) -> Option<usize> {
         if path.starts_with("/dev/") { self.index_of(path) } else { None }
     }
 
     fn index_of(&self, path: &str) -> Option<usize> {
         let number = self.root.device_number(Path::new(path))?;
-        self.blocks.iter().position(|block| block.number == number || block.node.as_ref() == Some(&number))
+        self.blocks
+            .iter()
+            .position(|block| block.number == number || block.device_file_number.as_ref() == Some(&number))
     }
 }
 
 /// Reads all block devices, sorted by name. This includes partitions, and leaves out devices that are hidden
 /// or have no size.
-fn blocks(root: &Root) -> Vec<Block> {
+fn read_all_blocks(root: &Root) -> Vec<Block> {
     let links = links_by_device(root);
     let sys_block = root.path(SYS_BLOCK);
     let mut blocks = Vec::new();
 
     for name in entries(&sys_block) {
-        // kpartx creates the partitions of a mapped device. Their UUID is the parent's UUID with a prefix
-        // such as `part1-`.
         let directory = sys_block.join(&name);
-        let uuid = text(&directory, "dm/uuid").unwrap_or_default();
-        if let Some((number, _)) = uuid.strip_prefix("part").and_then(|rest| rest.split_once('-'))
-            && let [disk] = &entries(&directory.join("slaves"))[..]
-        {
-            blocks.extend(Block::read_partition(root, &directory, &links, disk, number));
+        if let Some(MappedPartition { disk, number }) = MappedPartition::read(&directory) {
+            blocks.extend(Block::read_partition(root, &directory, &links, &disk, &number));
         } else {
             blocks.extend(Block::read(root, &directory, &links));
         }
@@ -371,8 +382,27 @@ fn blocks(root: &Root) -> Vec<Block> {
         }
     }
 
+    // `Devices::named` uses a binary search.
     blocks.sort_by(|a, b| a.name.cmp(&b.name));
     blocks
+}
+
+/// A partition that kpartx has created on a mapped device. sysfs lists it like a disk of its own.
+struct MappedPartition {
+    /// The kernel name of the partitioned device.
+    disk: String,
+    number: String,
+}
+
+impl MappedPartition {
+    /// Returns `None` if the device with this sysfs `directory` is not such a partition.
+    fn read(directory: &Path) -> Option<Self> {
+        // The UUID is that of the partitioned device, with a prefix such as `part1-`.
+        let uuid = text(directory, "dm/uuid")?;
+        let (number, _) = uuid.strip_prefix("part")?.split_once('-')?;
+        let [disk] = entries(&directory.join("slaves")).try_into().ok()?;
+        Some(Self { disk, number: number.to_owned() })
+    }
 }
 
 fn links_by_device(root: &Root) -> LinksByDevice {

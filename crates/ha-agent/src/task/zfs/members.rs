@@ -9,7 +9,7 @@ use coordinatool_ha_model::file_system::zfs::creation::{
 };
 use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 
-use super::disks_in_pools;
+use super::disks_of_imported_pools;
 use crate::root::Root;
 use crate::task::devices::Devices;
 use crate::task::signature::Inspection;
@@ -21,20 +21,22 @@ const MAX_CONCURRENT_READS: usize = 16;
 const ZFS_PARTITION_TYPES: [&str; 2] =
     ["6a898cc3-1dd2-11b2-99a6-080020736631", "6a945a3b-1dd2-11b2-99a6-080020736631"];
 
-/// Returns the content and the history of each disk of a pool. The result has the order of `pool.disks`. A
-/// disk that is missing, in use or unreadable is reported as `Unusable`, and does not fail the call.
+/// Examines the disks from which `pool` is to be created. For each, in the order of `pool.disks`, returns its
+/// content and whether this agent has tried to create the pool on it before. A disk that is missing, in use
+/// or unreadable is reported as `Unusable`, and does not fail the call.
 pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>> {
     let root = &paths.root;
     // This waits only while the server has just booted, so it ends even if a disk is missing.
     for disk in &pool.disks {
-        root.await_device(&disk.path, Duration::MAX);
+        root.wait_for_device_after_boot(&disk.path, Duration::MAX);
     }
 
     // The disks of this pool are in use by the pool itself if an earlier attempt has created it.
-    let mut in_pools = disks_in_pools(root).await?;
-    in_pools.retain(|(name, _)| *name != pool.name);
-    let devices = Devices::read(root)?.with_pools(&in_pools);
+    let mut disks_of_other_pools = disks_of_imported_pools(root).await?;
+    disks_of_other_pools.retain(|disk| disk.pool != pool.name);
+    let devices = Devices::read(root)?.with_pools(&disks_of_other_pools);
 
+    // A pool can have many disks, so read them in concurrent batches.
     let mut members = Vec::new();
     for disks in pool.disks.chunks(MAX_CONCURRENT_READS) {
         let mut readings = Vec::new();
@@ -47,14 +49,19 @@ pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Resul
         }
 
         for (disk, reading) in disks.iter().zip(readings) {
-            members.push(member(paths, pool, disk, reading.await?));
+            members.push(with_stored_intent(paths, pool, disk, reading.await?));
         }
     }
     Ok(members)
 }
 
 /// Adds the stored intent to a disk's content. The disk is unusable if either cannot be read.
-fn member(paths: &TaskPaths, pool: &NewPool, disk: &DeviceName, content: Result<MemberContent>) -> Member {
+fn with_stored_intent(
+    paths: &TaskPaths,
+    pool: &NewPool,
+    disk: &DeviceName,
+    content: Result<MemberContent>,
+) -> Member {
     let (intent, content) = match format_intents::load(&paths.state, &disk.serial) {
         Ok(intent) => (intent, content),
         Err(error) => (None, Err(error.into())),
@@ -84,7 +91,7 @@ fn partitions_if_unused(devices: &Devices<'_>, disk: &DeviceName) -> Result<Vec<
 }
 
 async fn content(root: &Root, path: &str, partitions: &[String], pool: &str) -> Result<MemberContent> {
-    let Inspection { signature, is_empty } = signature::inspect_afresh(root, path).await?;
+    let Inspection { signature, is_empty } = signature::inspect_bypassing_cache(root, path).await?;
     let Some(signature) = signature else {
         if !partitions.is_empty() {
             return Err(format!(
@@ -112,7 +119,7 @@ async fn content_of_partitions(
 ) -> Result<MemberContent> {
     let mut content = MemberContent::Prepared;
     for partition in partitions {
-        if let Some(signature) = signature::inspect_afresh(root, partition).await?.signature
+        if let Some(signature) = signature::inspect_bypassing_cache(root, partition).await?.signature
             && content_of_labels(partition, &signature, pool)? == MemberContent::Labelled
         {
             content = MemberContent::Labelled;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
 
+use super::devices::PoolDisk;
 use super::{CaptureError, capture};
 use crate::pools;
 use crate::root::Root;
@@ -37,9 +38,9 @@ pub(super) async fn imports(root: &Root) -> Result<Imports, ZfsError> {
     Ok(Imports { hostid, pools })
 }
 
-/// Returns pairs of an imported pool and the path of one of its disks. The kernel shows neither a mount nor a
-/// holder for such a disk, and `blkid` may not recognize a cache or spare disk.
-pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>, ZfsError> {
+/// Returns the disks of the imported pools. The kernel shows neither a mount nor a holder for such a disk,
+/// and `blkid` may not recognize a cache or spare disk.
+pub(super) async fn disks_of_imported_pools(root: &Root) -> Result<Vec<PoolDisk>, ZfsError> {
     let pools = pools::imported(root);
     if pools.is_empty() {
         return Ok(Vec::new());
@@ -47,7 +48,10 @@ pub(super) async fn disks_in_pools(root: &Root) -> Result<Vec<(String, String)>,
 
     let output = read(root, "zpool", &imports::LIST_DISKS).await?;
     let disks = imports::parse_disks(&output, &pools);
-    Ok(disks.into_iter().map(|(pool, path)| (pool.to_owned(), path.to_owned())).collect())
+    Ok(disks
+        .into_iter()
+        .map(|(pool, path)| PoolDisk { pool: pool.to_owned(), path: path.to_owned() })
+        .collect())
 }
 
 /// Runs a read-only command that must succeed, and returns its output.
