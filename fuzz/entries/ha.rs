@@ -9,7 +9,7 @@ use coordinatool_cli_ha::import::{openmosix, translate_pacemaker};
 use coordinatool_ha_core::election::readiness::Published;
 use coordinatool_ha_core::election::{authentication, gateway};
 use coordinatool_ha_model::config::replication::{
-    Base, Document, FileId, LocalFile, Stamp, UpdateMode, VersionNumber, plan_update,
+    Base, Document, FileId, LocalFile, ModificationTime, UpdateMode, VersionNumber, plan_update,
 };
 use coordinatool_ha_model::config::{check_host, check_mode, difference, halo_state, load};
 use coordinatool_ha_model::file_system::draft::append;
@@ -19,7 +19,7 @@ use coordinatool_ha_model::state::record::State;
 
 /// Checks that a valid file has exactly the wanted content after an update, whatever its layout.
 fn updated_file(text: &str) {
-    let parse = |text: &str| LocalFile::parse(&FileId::Main, text.to_owned(), Stamp(0));
+    let parse = |text: &str| LocalFile::parse(&FileId::Main, text.to_owned(), ModificationTime(0));
     let files = std::collections::BTreeMap::from([(FileId::Main, parse(text).unwrap())]);
     let last_line = text.trim_end().rfind('\n').unwrap_or(0);
     for edited in
@@ -34,7 +34,7 @@ fn updated_file(text: &str) {
             plan_update(&files, &Base::unconfirmed(&files), in_force, UpdateMode::DiscardEdits).unwrap();
         let mut after = files.clone();
         for (id, text) in update.writes {
-            after.insert(id.clone(), LocalFile::parse(&id, text.unwrap(), Stamp(0)).unwrap());
+            after.insert(id.clone(), LocalFile::parse(&id, text.unwrap(), ModificationTime(0)).unwrap());
         }
         assert_eq!(Document::join(after.values().map(|file| &file.content)), wanted);
     }

@@ -24,28 +24,29 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Fails if the connection breaks, with [`io::ErrorKind::UnexpectedEof`] if it is closed in the middle of a
 /// message, and with [`io::ErrorKind::InvalidData`] for a malformed frame.
 pub async fn read<M: DeserializeOwned>(
-    mut from: impl AsyncRead + Unpin,
+    mut connection: impl AsyncRead + Unpin,
     mut on_message: impl AsyncFnMut(M) -> bool,
 ) -> io::Result<()> {
     let mut decoder = Decoder::default();
     // The buffer is small, because a manager has one per server and most messages are short.
     let mut bytes = vec![0; READ_BUFFER_BYTES];
-    let mut is_within_frame = false;
+    let mut has_partial_frame = false;
 
     loop {
-        let read = from.read(&mut bytes).await?;
-        if read == 0 {
-            return if is_within_frame { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
+        let length = connection.read(&mut bytes).await?;
+        let is_closed = length == 0;
+        if is_closed {
+            return if has_partial_frame { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
         }
 
-        decoder.push(&bytes[..read]);
+        decoder.push(&bytes[..length]);
         let invalid_data = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while let Some(message) = decoder.pop().map_err(invalid_data)? {
             if !on_message(message).await {
                 return Ok(());
             }
         }
-        is_within_frame = !decoder.is_empty();
+        has_partial_frame = !decoder.is_empty();
     }
 }
 

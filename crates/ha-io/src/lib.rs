@@ -7,5 +7,3 @@
 
 pub mod config_files;
 pub mod framed;
-
-pub use coordinatool_notify::{process_tree, secret_file};

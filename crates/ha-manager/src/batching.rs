@@ -23,7 +23,7 @@ thread_local! {
 
 /// The runtime's park hook, called when all tasks are idle. It sleeps only once per requested pause, so the
 /// runtime blocks on its sockets as usual if no message has arrived.
-pub(super) fn pause() {
+pub(super) fn sleep_if_requested() {
     std::thread::sleep(NEXT_PAUSE.take());
 }
 
@@ -35,14 +35,14 @@ pub(super) struct Batching {
 
 impl Batching {
     /// Requests a pause if the cluster is large and idle. Call this after the engine has processed an event.
-    pub(crate) fn stepped(&self, now: Mono, agents: usize, heartbeat_interval: Duration) {
+    pub(crate) fn pause_if_large_and_idle(&self, now: Mono, agents: usize, heartbeat_interval: Duration) {
         if agents >= MIN_AGENTS && now >= self.not_before {
             NEXT_PAUSE.set(MAX_PAUSE.min(heartbeat_interval / 50));
         }
     }
 
     /// Suspends batching after a commit or an API request.
-    pub(crate) fn interrupt(&mut self, now: Mono) {
+    pub(crate) fn suspend(&mut self, now: Mono) {
         self.not_before = now + SUSPEND_DURATION;
         NEXT_PAUSE.set(Duration::ZERO);
     }
@@ -64,9 +64,9 @@ mod tests {
             (200, 99, 1000, 0),
         ] {
             let mut batching = Batching::default();
-            batching.stepped(Mono(0), MIN_AGENTS, ms(1000));
-            batching.interrupt(Mono(0));
-            batching.stepped(Mono(0) + ms(since), agents, ms(interval));
+            batching.pause_if_large_and_idle(Mono(0), MIN_AGENTS, ms(1000));
+            batching.suspend(Mono(0));
+            batching.pause_if_large_and_idle(Mono(0) + ms(since), agents, ms(interval));
             assert_eq!(NEXT_PAUSE.take(), ms(pause), "{since} {agents} {interval}");
         }
     }

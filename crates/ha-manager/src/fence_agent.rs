@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use coordinatool_base::error;
-use coordinatool_ha_io::process_tree::{self, ProcessError, Program};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::process_tree::{self, ProcessError, Program};
 use coordinatool_system::program::{Output, Run};
 use input::DeviceParameters;
 
@@ -32,7 +32,9 @@ const MAX_METADATA_BYTES: usize = 1 << 20;
 /// The timeout of the `metadata` action, which never needs to contact the device.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub use ipmitool_wrapper::stand_in_for_ipmitool;
+pub use ipmitool_wrapper::exec_ipmitool_if_called_as_wrapper;
+
+pub use crate::released::stand_in_for_ipmitool;
 
 /// The reason why a fence agent has no exit status.
 #[derive(Debug, thiserror::Error)]
@@ -59,13 +61,13 @@ pub async fn call(
     action: DeviceAction,
     timeout: Duration,
 ) -> DeviceAnswer {
-    call_before(None, path, device, host, action, timeout).await
+    call_within_lease(None, path, device, host, action, timeout).await
 }
 
-/// Like [`call`], but refuses to switch the power at or after `deadline`. The deadline is checked
+/// Like [`call`], but refuses to switch the power at or after `lease_end`. The deadline is checked
 /// just before the fence agent starts, because this process can be stalled until then.
-pub(super) async fn call_before(
-    deadline: Option<Instant>,
+pub(super) async fn call_within_lease(
+    lease_end: Option<Instant>,
     path: &AgentPath,
     device: &FenceDevice,
     host: &HostId,
@@ -73,17 +75,17 @@ pub(super) async fn call_before(
     timeout: Duration,
 ) -> DeviceAnswer {
     let answer =
-        tokio::time::timeout(timeout, call_without_limit(deadline, path, device, host, action, timeout));
+        tokio::time::timeout(timeout, prepare_and_call(lease_end, path, device, host, action, timeout));
     let answer = answer.await.unwrap_or(DeviceAnswer::TimedOut);
     tracing::debug!(device = device.name, %host, ?action, ?answer, "fence device called");
     answer
 }
 
-/// Does the work of `call_before`, which enforces `timeout`. Here, `timeout` is only passed on, mainly as the
-/// limit that applies if the manager is killed. `deadline` is the end of the manager's etcd lease, after
-/// which no power is switched.
-async fn call_without_limit(
-    deadline: Option<Instant>,
+/// Finds the fence agent, reads the device's secrets and runs `action`. The caller must enforce `timeout`,
+/// which here only limits the life of the fence agent if the manager is killed. `lease_end` is the end of the
+/// manager's etcd lease, if it has one. No power is switched after it, because another manager may lead.
+async fn prepare_and_call(
+    lease_end: Option<Instant>,
     path: &AgentPath,
     device: &FenceDevice,
     host: &HostId,
@@ -106,6 +108,7 @@ async fn call_without_limit(
         Err(error) => return DeviceAnswer::Failed(error.to_string()),
     };
 
+    // An IPMI fence agent would put the password on the command line of ipmitool, where every user sees it.
     let wrapper = match ipmitool_wrapper::prepare(path, device, &parameters) {
         Ok(wrapper) => wrapper,
         Err(error) => {
@@ -113,12 +116,12 @@ async fn call_without_limit(
         }
     };
 
-    let agent = FenceAgent { program, parameters, wrapper, host, timeout, deadline };
+    let agent = FenceAgent { program, parameters, wrapper, host, timeout, lease_end };
     match action {
         DeviceAction::Status => agent.status().await,
-        DeviceAction::Off => agent.act("off").await,
-        DeviceAction::On => agent.act("on").await,
-        DeviceAction::Monitor => agent.act("monitor").await,
+        DeviceAction::Off => agent.run_action("off").await,
+        DeviceAction::On => agent.run_action("on").await,
+        DeviceAction::Monitor => agent.run_action("monitor").await,
         DeviceAction::Identify => identify::identify(path, device, &agent.parameters, timeout).await,
         DeviceAction::Unfence => agent.unfence().await,
     }
@@ -137,7 +140,7 @@ struct FenceAgent<'a> {
     parameters: DeviceParameters,
     wrapper: Option<ipmitool_wrapper::IpmitoolWrapper>,
     host: &'a HostId,
-    deadline: Option<Instant>,
+    lease_end: Option<Instant>,
     timeout: Duration,
 }
 
@@ -152,7 +155,7 @@ impl FenceAgent<'_> {
 
         // After the lease, another manager may lead and may have started resources on the host.
         let changes_state = matches!(action, "off" | "on");
-        if changes_state && self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+        if changes_state && self.lease_end.is_some_and(|lease_end| Instant::now() >= lease_end) {
             return Err(CallError::LeaseExpired);
         }
         Ok(self.process(input, MAX_OUTPUT_BYTES, changes_state, environment).await?)
@@ -201,7 +204,7 @@ impl FenceAgent<'_> {
         process_tree::run(program, self.timeout).await
     }
 
-    async fn act(&self, action: &str) -> DeviceAnswer {
+    async fn run_action(&self, action: &str) -> DeviceAnswer {
         match self.run(action).await {
             Ok(run) if run.status.success() => DeviceAnswer::Done,
             run => self.failed(run),
@@ -222,7 +225,7 @@ impl FenceAgent<'_> {
     /// unfencing.
     async fn unfence(&self) -> DeviceAnswer {
         match self.metadata().await.map(|metadata| metadata.unfencing()) {
-            Some(Unfencing::Needed) => self.act("on").await,
+            Some(Unfencing::Needed) => self.run_action("on").await,
             Some(Unfencing::NeededOnTarget) => DeviceAnswer::Failed(
                 "the fence agent must run on the host itself to unfence it, which is not supported"
                     .to_owned(),

@@ -30,7 +30,7 @@ pub(crate) struct Leadership {
     /// The leader according to the last response from etcd.
     pub leader: Option<Member>,
     /// The reason why this standby could not take over at the moment.
-    pub trouble: Option<String>,
+    pub takeover_obstacle: Option<String>,
 }
 
 /// Selects events from the history.

@@ -45,8 +45,11 @@ pub(crate) async fn call(
             let result = tokio::time::timeout(CALL_TIMEOUT, post(&address, path, body, tls))
                 .await
                 .unwrap_or_else(|_| Err(timeout_error()))
-                .and_then(|(status, body)| parse(request, status, &body));
-            result.map_err(|error| (position, error.kind, format!("{address}: {}", error.message)))
+                .and_then(|(status, body)| parse_response(request, status, &body));
+            result.map_err(|HsmError { kind, message }| DaemonFailure {
+                position,
+                error: HsmError { kind, message: format!("{address}: {message}") },
+            })
         });
     }
 
@@ -58,11 +61,21 @@ pub(crate) async fn call(
         }
     }
 
-    // Report the daemons in their configured order, with the kind of error that has precedence.
-    failures.sort();
-    let kind = failures.iter().map(|(_, kind, _)| *kind).max().unwrap_or(HsmErrorKind::Unavailable);
-    let messages: Vec<String> = failures.into_iter().map(|(.., message)| message).collect();
-    Err(HsmError { kind, message: messages.join(", ") })
+    Err(combine_failures(failures))
+}
+
+struct DaemonFailure {
+    /// The daemon's position in the configuration.
+    position: usize,
+    error: HsmError,
+}
+
+/// Lists the daemons' errors in the configured order, under the kind of error that has precedence.
+fn combine_failures(mut failures: Vec<DaemonFailure>) -> HsmError {
+    failures.sort_by_key(|failure| failure.position);
+    let kind = failures.iter().map(|failure| failure.error.kind).max().unwrap_or(HsmErrorKind::Unavailable);
+    let messages: Vec<String> = failures.into_iter().map(|failure| failure.error.message).collect();
+    HsmError { kind, message: messages.join(", ") }
 }
 
 /// Returns the path below `/api/v1/hsm` and the body of a request.
@@ -124,14 +137,16 @@ async fn post(
 
 /// Converts a daemon's HTTP response. Only the body of a successful drain is read; any other success gives an
 /// empty answer.
-fn parse(request: HsmRequest, status: StatusCode, body: &[u8]) -> Result<HsmAnswer, HsmError> {
+fn parse_response(request: HsmRequest, status: StatusCode, body: &[u8]) -> Result<HsmAnswer, HsmError> {
     #[derive(Deserialize)]
     struct Envelope {
         response: Drain,
     }
     #[derive(Deserialize)]
     struct Drain {
+        /// The number of HSM requests that are still running.
         running: u64,
+        /// While any hold exists, the daemon dispatches no requests.
         holds: Vec<Hold>,
     }
     #[derive(Deserialize)]
@@ -145,6 +160,8 @@ fn parse(request: HsmRequest, status: StatusCode, body: &[u8]) -> Result<HsmAnsw
     if request != HsmRequest::Drain {
         return Ok(HsmAnswer::default());
     }
+
+    // The hold `STOP_HOLD` shows that an operator is stopping the whole file system.
     let Envelope { response: Drain { running, holds } } = serde_json::from_slice(body)
         .map_err(|cause| error(HsmErrorKind::Rejected, format!("invalid response: {cause}")))?;
     Ok(HsmAnswer { running, is_held_for_stop: holds.iter().any(|hold| hold.name == STOP_HOLD) })
@@ -195,7 +212,7 @@ mod tests {
             (Reconcile, 202, "", held(0, false)),
             (Reconcile, 409, r#"{"errors": ["x"], "kind": "conflict"}"#, Err(Unsupported)),
         ] {
-            let answer = parse(request, StatusCode::from_u16(status).unwrap(), body.as_bytes());
+            let answer = parse_response(request, StatusCode::from_u16(status).unwrap(), body.as_bytes());
             assert_eq!(answer.map_err(|error| error.kind), expected, "{status} {body}");
         }
     }

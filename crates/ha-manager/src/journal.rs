@@ -50,15 +50,15 @@ pub(crate) enum Report {
     /// The file has grown enough to need a [`Job::Compact`].
     NeedsCompaction,
     /// Records cannot be stored, for this reason. The write is retried until it succeeds.
-    Failing(String),
+    CannotStore(String),
     /// The result of a request to etcd.
-    Answered(Result<etcd::Answer, etcd::Error>),
+    EtcdResponse(Result<etcd::Answer, etcd::Error>),
     /// The current warnings about etcd members.
-    Warnings(Vec<EtcdWarning>),
+    EtcdWarnings(Vec<EtcdWarning>),
     /// The results of the standbys' checks.
-    Standbys(std::collections::BTreeMap<ManagerRun, Readiness>),
+    StandbyReadiness(std::collections::BTreeMap<ManagerRun, Readiness>),
     /// This manager has lost the leadership, for this reason.
-    Deposed(String),
+    LostLeadership(String),
 }
 
 /// The open state file, and the lock on its directory.
@@ -71,22 +71,23 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Creates the directory if necessary, locks it, and reads the state file. A copy of a damaged file is
-    /// saved. If there is no file yet, the state starts with the records that `earlier` returns.
+    /// saved, and the file is rewritten. If there is no file yet, the state starts with `initial_records`.
+    /// The returned [`LostState`] tells the engine whether the file was missing or damaged.
     ///
     /// # Errors
     /// Fails if another manager uses the directory, a newer version wrote the file, an I/O error occurs, or
-    /// `earlier` fails.
+    /// `initial_records` fails.
     pub(crate) fn open(
         directory: &Path,
-        earlier: impl FnOnce() -> io::Result<Vec<Record>>,
+        initial_records: impl FnOnce() -> io::Result<Vec<Record>>,
     ) -> io::Result<(Self, State, LostState)> {
         let lock = lock(directory)?;
         let path = directory.join(FILE);
 
-        let (state, lost) = match fs::metadata(&path) {
+        let (state, lost_state) = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut state = State::default();
-                earlier()?.iter().for_each(|record| state.apply(record));
+                initial_records()?.iter().for_each(|record| state.apply(record));
                 (state, LostState::Absent)
             }
             Err(error) => return Err(with_path(&path, error)),
@@ -103,7 +104,7 @@ impl Journal {
             .map_err(|error| with_path(&path, error))?;
         let compact_at = MIN_COMPACT_BYTES.max(2 * file.length());
         let journal = Self { file, compact_at, _lock: lock };
-        Ok((journal, state, lost))
+        Ok((journal, state, lost_state))
     }
 
     /// Appends the records, retrying until they are durable.
@@ -111,7 +112,7 @@ impl Journal {
         while let Err(error) =
             log::lines(records).map_err(io::Error::from).and_then(|lines| self.file.append(&lines))
         {
-            report(Report::Failing(with_path(self.file.path(), error).to_string()));
+            report(Report::CannotStore(with_path(self.file.path(), error).to_string()));
             std::thread::sleep(RETRY_DELAY);
         }
         report(Report::Durable(commit));
@@ -223,10 +224,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let failed = Journal::open(directory.path(), || Err(io::Error::other("unreadable"))).unwrap_err();
         assert_eq!(failed.to_string(), "unreadable");
-        let (_, first, lost) = Journal::open(directory.path(), || Ok(vec![epoch_record(3)])).unwrap();
-        assert_eq!((first.epoch, lost), (Epoch(3), LostState::Absent));
-        let (_, second, lost) = Journal::open(directory.path(), || Ok(vec![epoch_record(9)])).unwrap();
-        assert_eq!((second, lost), (first, LostState::No));
+        let (_, first, lost_state) = Journal::open(directory.path(), || Ok(vec![epoch_record(3)])).unwrap();
+        assert_eq!((first.epoch, lost_state), (Epoch(3), LostState::Absent));
+        let (_, second, lost_state) = Journal::open(directory.path(), || Ok(vec![epoch_record(9)])).unwrap();
+        assert_eq!((second, lost_state), (first, LostState::No));
     }
 
     fn epoch_record(epoch: u64) -> Record {
@@ -236,8 +237,8 @@ mod tests {
     #[test]
     fn states_survive() {
         let directory = tempfile::tempdir().unwrap();
-        let (mut journal, state, lost) = Journal::open(directory.path(), no_records).unwrap();
-        assert_eq!((state, lost), (State::default(), LostState::Absent));
+        let (mut journal, state, lost_state) = Journal::open(directory.path(), no_records).unwrap();
+        assert_eq!((state, lost_state), (State::default(), LostState::Absent));
         for epoch in 1..20 {
             journal.compact_at = if epoch % 3 == 0 { 1 } else { MIN_COMPACT_BYTES };
             let is_long = std::cell::Cell::new(false);
@@ -257,13 +258,13 @@ mod tests {
         let mut bytes = fs::read(&path).unwrap();
         bytes.extend(b"torn");
         fs::write(&path, &bytes).unwrap();
-        let (journal, state, lost) = Journal::open(directory.path(), no_records).unwrap();
-        assert_eq!((state.epoch, lost), (Epoch(19), LostState::No));
+        let (journal, state, lost_state) = Journal::open(directory.path(), no_records).unwrap();
+        assert_eq!((state.epoch, lost_state), (Epoch(19), LostState::No));
         drop(journal);
         bytes[20] ^= 1;
         fs::write(&path, &bytes).unwrap();
-        let (_, _, lost) = Journal::open(directory.path(), no_records).unwrap();
-        assert!(matches!(lost, LostState::Damaged(_)));
+        let (_, _, lost_state) = Journal::open(directory.path(), no_records).unwrap();
+        assert!(matches!(lost_state, LostState::Damaged(_)));
         assert_eq!(fs::read(directory.path().join("state.damaged.0")).unwrap(), bytes);
     }
 

@@ -74,36 +74,16 @@ impl Link {
     ) -> Self {
         let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
         let closed = Rc::new(Notify::new());
-        let stop = Rc::clone(&closed);
         let expiry = Rc::new(RefCell::new(None));
-        let handle = Self { frames, closed, host: request.host.clone(), expiry: Rc::clone(&expiry) };
+        let handle = Self {
+            frames,
+            closed: Rc::clone(&closed),
+            host: request.host.clone(),
+            expiry: Rc::clone(&expiry),
+        };
 
         tokio::task::spawn_local(async move {
-            let link = request.link;
-            let connection = tokio::select! {
-                () = stop.notified() => return,
-                connected = connect(&request, endpoint.clone()) => match connected {
-                    Ok(connection) => connection,
-                    Err(error) => {
-                        tracing::debug!(host = %request.host, ?error, "cannot connect to the agent");
-                        let _ = events.send(Event::ConnectFailed { link, error }).await;
-                        return;
-                    }
-                },
-            };
-            expiry.replace(connection.expiry);
-            if events.send(Event::Connected { link }).await.is_err() {
-                return;
-            }
-
-            let error = tokio::select! {
-                error = transfer_messages(connection.stream, link, outgoing, &events, &stop) => error,
-                never = follow_renewal(&request, endpoint, &expiry) => match never {},
-            };
-            if let Some(error) = error {
-                tracing::debug!(host = %request.host, ?error, "disconnected");
-                let _ = events.send(Event::Disconnected { link, error }).await;
-            }
+            run_connection(&request, endpoint, outgoing, &events, &closed, &expiry).await;
         });
         handle
     }
@@ -124,6 +104,48 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.closed.notify_one();
+    }
+}
+
+/// Connects to an agent and transfers messages, until the connection ends or `close_requested` is notified.
+/// Reports each stage on `events`, and keeps the expiry of the agent's certificate up to date.
+async fn run_connection(
+    request: &ConnectRequest,
+    endpoint: Option<Endpoint>,
+    outgoing: mpsc::Receiver<Vec<u8>>,
+    events: &mpsc::Sender<Event>,
+    close_requested: &Notify,
+    certificate_expiry: &RefCell<Option<Expiry>>,
+) {
+    let link = request.link;
+    let connected = tokio::select! {
+        () = close_requested.notified() => return,
+        connected = connect(request, endpoint.clone()) => connected,
+    };
+    let connection = match connected {
+        Ok(connection) => connection,
+        Err(error) => {
+            tracing::debug!(host = %request.host, ?error, "cannot connect to the agent");
+            let _ = events.send(Event::ConnectFailed { link, error }).await;
+            return;
+        }
+    };
+
+    certificate_expiry.replace(connection.expiry);
+    if events.send(Event::Connected { link }).await.is_err() {
+        return;
+    }
+
+    // The second branch never ends. It only runs alongside the first.
+    let error = tokio::select! {
+        error = transfer_messages(connection.stream, link, outgoing, events, close_requested) => error,
+        never = follow_renewal(request, endpoint, certificate_expiry) => match never {},
+    };
+
+    // There is no error if the manager has closed the connection itself, and it then needs no event.
+    if let Some(error) = error {
+        tracing::debug!(host = %request.host, ?error, "disconnected");
+        let _ = events.send(Event::Disconnected { link, error }).await;
     }
 }
 
@@ -152,7 +174,7 @@ async fn transfer_messages(
     link: LinkId,
     outgoing: mpsc::Receiver<Vec<u8>>,
     events: &mpsc::Sender<Event>,
-    stop: &Notify,
+    close_requested: &Notify,
 ) -> Option<ConnectError> {
     let (reader, writer) = tokio::io::split(stream);
     let write = framed::write(writer, outgoing);
@@ -164,7 +186,7 @@ async fn transfer_messages(
     let result = tokio::select! {
         result = read => result,
         result = &mut write => result,
-        () = stop.notified() => {
+        () = close_requested.notified() => {
             // Send the queued frames first.
             let _ = write.await;
             return None;
@@ -174,6 +196,7 @@ async fn transfer_messages(
     // An orderly close counts as `Refused`, because it shows that the host's kernel is running.
     Some(match result {
         Ok(()) => ConnectError::Refused("the agent closed the connection".to_owned()),
+        // The peer has sent data that is not valid TLS or not a valid frame.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             ConnectError::Untrusted(error.to_string())
         }
@@ -200,18 +223,19 @@ async fn connect(request: &ConnectRequest, endpoint: Option<Endpoint>) -> Result
     }
 
     // The first connection wins. Returning drops the other attempts.
-    let mut most_telling: Option<ConnectError> = None;
+    let mut most_informative_error: Option<ConnectError> = None;
     while let Some(finished) = attempts.join_next().await {
         let error = match finished {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error,
             Err(error) => ConnectError::Local(error.to_string()),
         };
-        if most_telling.as_ref().is_none_or(|earlier| error_rank(&error) > error_rank(earlier)) {
-            most_telling = Some(error);
+        if most_informative_error.as_ref().is_none_or(|earlier| error_rank(&error) > error_rank(earlier)) {
+            most_informative_error = Some(error);
         }
     }
-    Err(most_telling.unwrap_or_else(|| ConnectError::Local(format!("{} has no address", request.address))))
+    Err(most_informative_error
+        .unwrap_or_else(|| ConnectError::Local(format!("{} has no address", request.address))))
 }
 
 async fn resolve(request: &ConnectRequest, deadline: Instant) -> Result<Vec<SocketAddr>, ConnectError> {

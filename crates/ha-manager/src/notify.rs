@@ -24,18 +24,17 @@ pub(crate) async fn run(manager: Manager) {
 async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallible, Stopping> {
     let clock = Clock::new();
     let mut changes = manager.changes();
-    // `after` is the manager's count of recorded events, not a time.
-    let (_, mut after) = manager.events(events_after(0)).await?;
-    let mut receivers = receivers(&manager, Vec::new()).await?;
+    let (_old_events, mut events_seen) = manager.events(events_after(0)).await?;
+    let mut receivers = configured_receivers(&manager, Vec::new()).await?;
 
     loop {
-        let (events, recorded) = manager.events(events_after(after)).await?;
-        after = recorded;
+        let (events, events_recorded) = manager.events(events_after(events_seen)).await?;
+        events_seen = events_recorded;
         if events.iter().any(|event| event.kind() == EventKind::Reload) {
-            receivers = self::receivers(&manager, receivers).await?;
+            receivers = configured_receivers(&manager, receivers).await?;
         }
 
-        // Only a reload can add a receiver, and a reload is a commit.
+        // Without receivers, only wait for the state to change. The reload that adds one changes it.
         if receivers.is_empty() {
             changes.changed().await.map_err(|_| Stopping)?;
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
@@ -49,19 +48,20 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
                 .await;
         }
 
-        // Poll again after a change or after the timeout, whichever comes first.
+        // Poll again after a change, or after the timeout, because alerts can also come and go without one.
         tokio::time::sleep(MIN_POLL_INTERVAL).await;
         let _ = tokio::time::timeout(MAX_POLL_INTERVAL - MIN_POLL_INTERVAL, changes.changed()).await;
     }
 }
 
-fn events_after(after: u64) -> EventFilter {
-    EventFilter { after: Some(after), limit: usize::MAX, ..EventFilter::default() }
+/// Selects the events after the first `count` that this manager has recorded.
+fn events_after(count: u64) -> EventFilter {
+    EventFilter { after: Some(count), limit: usize::MAX, ..EventFilter::default() }
 }
 
 /// Returns the receivers of the active configuration. Unchanged receivers keep their record of the
 /// notifications already sent.
-async fn receivers(manager: &Manager, mut old: Vec<Receiver>) -> Result<Vec<Receiver>, Stopping> {
+async fn configured_receivers(manager: &Manager, mut old: Vec<Receiver>) -> Result<Vec<Receiver>, Stopping> {
     let config = manager.config().await?;
     let mut receivers = Vec::new();
     for configuration in &config.notify {

@@ -65,6 +65,7 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// Fails if the manager cannot start or cannot continue.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
+    // The manager has one connection to each server, and the passwords of their fence devices in its memory.
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
 
@@ -74,19 +75,20 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         options,
         files: Arc::new(WorkingCopy::new(file.clone(), &options.state_dir, host)),
         file,
-        switch: EtcdSwitch::new(&options.state_dir),
+        etcd_switch: EtcdSwitch::new(&options.state_dir),
         run: ManagerRun(coordinatool_system::random().map_err(start_failure)?),
         clock: Clock::new(),
     };
 
     let runtime = coordinatool_system::runtime_builder()
-        .on_thread_park(batching::pause)
+        .on_thread_park(batching::sleep_if_requested)
         .build()
         .map_err(start_failure)?;
-    // This feeds systemd's watchdog, if the service has one.
-    runtime.spawn(keep_alive());
-    // A manager that uses etcd first restarts itself, and then finds the summary.
-    let exit = match StandbySummary::inherited() {
+    runtime.spawn(feed_systemd_watchdog());
+
+    // Every manager first reads its files. If they configure etcd, it restarts to release the memory that the
+    // reading took, and passes itself a summary of them.
+    let exit = match StandbySummary::passed_across_restart() {
         Some(summary) => runtime.block_on(process.run_with_etcd(summary)),
         None => runtime.block_on(process.run_from_files()),
     };
@@ -96,8 +98,8 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         Exit::Signal(signal) => {
             tracing::info!("got {signal}, exiting; resources keep running on the servers")
         }
-        // `execute` replaces this process with a new manager, and returns only if that fails.
-        Exit::Restart(summary) => return Err(start_failure(restart::execute(summary.as_ref()))),
+        // The call returns only if it fails.
+        Exit::Restart(summary) => return Err(start_failure(restart::replace_this_process(summary.as_ref()))),
     }
     supervisor::stopping();
     let _ = std::fs::remove_file(&options.socket);
@@ -109,7 +111,7 @@ struct Process<'a> {
     options: &'a HaOptions,
     file: PathBuf,
     files: Arc<WorkingCopy>,
-    switch: EtcdSwitch,
+    etcd_switch: EtcdSwitch,
     run: ManagerRun,
     clock: Clock,
 }
@@ -142,10 +144,10 @@ impl Process<'_> {
 
         // A full disk, or the lock of a manager that is still exiting, can be temporary. Report a system
         // failure, so that systemd retries.
-        let (journal, state, lost) =
+        let (journal, state, lost_state) =
             Journal::open(&options.state_dir, || import_halo_state(&options.statefile))
                 .map_err(|error| Failure::System(error.to_string()))?;
-        if let LostState::Damaged(what) = &lost {
+        if let LostState::Damaged(what) = &lost_state {
             tracing::error!(
                 "the stored state was damaged ({what}); querying the agents for the highest epoch"
             );
@@ -153,11 +155,14 @@ impl Process<'_> {
 
         let config = match config.settings.etcd {
             None => config,
-            // A detached manager continues with the configuration that was in force in etcd.
-            Some(_) if self.switch.is_detached() => {
-                self.files.follow();
-                self.active_config(&state, None)?
+            // After `ctool ha etcd detach`, this manager runs alone, with the configuration that was in
+            // force.
+            Some(_) if self.etcd_switch.is_detached() => {
+                self.files.start_following_stored_configuration();
+                let without_etcd = None;
+                self.active_config(&state, without_etcd)?
             }
+            // A standby needs only a summary. The restart releases the memory of the configuration and state.
             Some(etcd) => {
                 let Settings { cluster, etcd_user, .. } = config.settings;
                 let summary = StandbySummary { cluster, etcd, etcd_user, copy: LocalCopy::of(&state) };
@@ -166,11 +171,13 @@ impl Process<'_> {
         };
 
         let listeners = Listeners::bind(options)?;
-        self.until_stopped(async {
+        self.until_signal_or_etcd_switch(async {
             let (report_sender, reports) = mpsc::unbounded_channel();
             let journal =
                 journal.start(move |report| drop(report_sender.send(report))).map_err(start_failure)?;
-            let start = self.engine_start(config, state, lost)?;
+            let start = self.engine_start(config, state, lost_state)?;
+
+            // Without etcd, the engine stops only if its state cannot be stored.
             let reason = self.lead(start, Store::File(journal), reports, endpoint, &listeners).await?;
             Err(Failure::System(reason.to_string()))
         })
@@ -181,18 +188,20 @@ impl Process<'_> {
     /// signal or a detach from etcd also ends the run. The lease is then revoked. A former leader returns
     /// `Exit::Restart`, and becomes a standby again only after that restart.
     async fn run_with_etcd(&self, summary: StandbySummary) -> Result<Exit, Failure> {
-        let StandbySummary { cluster, etcd, etcd_user, copy: local_copy } = summary;
+        let StandbySummary { cluster, etcd, etcd_user, copy: copy_summary } = summary;
         let mut client = Client::new(&cluster, &etcd)
             .and_then(|client| client.with_user(etcd_user))
             .map_err(usage_failure)?;
+
+        // Each manager keeps a local copy of the state in etcd, from which it can continue without etcd.
         let copy = CopyFile::open(&self.options.state_dir).map_err(start_failure)?;
-        self.files.follow();
+        self.files.start_following_stored_configuration();
         let endpoint = tls_endpoint(self.options).map_err(usage_failure)?;
         let listeners = Listeners::bind(self.options)?;
 
         let lease = etcd.lease;
         let member = listeners.member(self.run, self.options);
-        let standby = Standby::new(member.clone(), lease, local_copy);
+        let standby = Standby::new(member.clone(), lease, copy_summary);
         let mut candidate = Candidate {
             cluster,
             etcd,
@@ -203,11 +212,12 @@ impl Process<'_> {
             endpoint,
             listeners: &listeners,
         };
+
         let exit = self
-            .until_stopped(async {
+            .until_signal_or_etcd_switch(async {
                 // The standby's tasks have their own set, so that they end with the election.
-                let stored = LocalSet::new().run_until(self.stand_by(&mut candidate)).await;
-                self.lead_with_etcd(candidate, stored.map_err(start_failure)?).await
+                let stored_state = LocalSet::new().run_until(self.stand_by(&mut candidate)).await;
+                self.lead_with_etcd(candidate, stored_state.map_err(start_failure)?).await
             })
             .await;
 
@@ -219,7 +229,7 @@ impl Process<'_> {
         }
 
         // Delay the restart, so that another manager can win the election first.
-        self.until_stopped(async {
+        self.until_signal_or_etcd_switch(async {
             tokio::time::sleep((lease / 4).min(RESIGN_TIMEOUT)).await;
             exit
         })
@@ -233,7 +243,7 @@ impl Process<'_> {
         listeners.sockets()?.serve_standby(
             leadership,
             endpoint.clone(),
-            self.switch.clone(),
+            self.etcd_switch.clone(),
             self.files.clone(),
         );
         tokio::task::spawn_local(forward_hangup(signal(SignalKind::hangup())?, self.options.socket.clone()));
@@ -247,7 +257,8 @@ impl Process<'_> {
             files: self.files.clone(),
             pause: etcd.lease,
         };
-        etcd::standby::wait(standby, self.clock, client, copy, leadership_sender, check.start()).await
+        etcd::standby::wait_until_elected(standby, self.clock, client, copy, leadership_sender, check.start())
+            .await
     }
 
     /// Leads from the state `stored` in etcd, until the leadership is lost.
@@ -266,13 +277,16 @@ impl Process<'_> {
 
         let start = self.engine_start(self.active_config(&state, Some(etcd))?, state, LostState::No)?;
         let reason = self.lead(start, Store::Etcd(Box::new(store)), reports, endpoint, listeners).await?;
-        tracing::warn!("this manager lost the leadership and is restarting: {reason}");
+        tracing::warn!(
+            event = "leadership_lost",
+            "this manager lost the leadership and is restarting: {reason}"
+        );
         Ok(Exit::Restart(None))
     }
 
     /// Runs `work` until it finishes, a stop signal arrives, or etcd is attached or detached. On return, all
     /// its tasks have been dropped, which also kills all running fence agents.
-    async fn until_stopped(
+    async fn until_signal_or_etcd_switch(
         &self,
         work: impl Future<Output = Result<Exit, Failure>>,
     ) -> Result<Exit, Failure> {
@@ -281,7 +295,7 @@ impl Process<'_> {
         tokio::select! {
             exit = tasks.run_until(work) => exit,
             signal = stop => Ok(Exit::Signal(signal)),
-            () = self.switch.switched() => Ok(Exit::Restart(None)),
+            () = self.etcd_switch.switched() => Ok(Exit::Restart(None)),
         }
     }
 
@@ -311,9 +325,16 @@ impl Process<'_> {
         Ok(config)
     }
 
-    fn engine_start(&self, config: Config, state: State, lost: LostState) -> Result<Start, Failure> {
+    fn engine_start(&self, config: Config, state: State, lost_state: LostState) -> Result<Start, Failure> {
         let new_manager = ManagerId(coordinatool_system::random().map_err(start_failure)?);
-        Ok(Start { config, manage: self.options.manage_resources, state, lost, new_manager, run: self.run })
+        Ok(Start {
+            config,
+            manage: self.options.manage_resources,
+            state,
+            lost: lost_state,
+            new_manager,
+            run: self.run,
+        })
     }
 
     /// Runs the engine and its API, and returns the reason why they had to stop. It also starts the
@@ -331,17 +352,25 @@ impl Process<'_> {
             .map_err(Failure::User)?;
         coordinatool_system::stay_in_memory();
 
-        // Only a configuration with `cluster.etcd` has a source.
-        let switch = if start.config.source.is_some() { Some(self.switch.clone()) } else { None };
-        let is_newly_detached = switch.as_ref().is_some_and(EtcdSwitch::is_detached) && !start.state.detached;
+        // `source` is the text that is stored in etcd, so only a configuration with `cluster.etcd` has one.
+        let is_etcd_configured = start.config.source.is_some();
+        let etcd_switch = if is_etcd_configured { Some(self.etcd_switch.clone()) } else { None };
+        // The operator has detached this manager, and the state does not record that yet.
+        let is_newly_detached = is_etcd_configured && self.etcd_switch.is_detached() && !start.state.detached;
 
-        let agents = AgentPath::from_environment();
-        let (event_loop, manager) =
-            shell::start(shell::Parts { start, endpoint, agents, store, clock: self.clock, reports });
+        let fence_agent_path = AgentPath::from_environment();
+        let (event_loop, manager) = shell::start(shell::Parts {
+            start,
+            endpoint,
+            agents: fence_agent_path,
+            store,
+            clock: self.clock,
+            reports,
+        });
         let manager = manager.with_versions(versions);
 
         let context = crate::api::Context::new(manager.clone(), self.file.clone());
-        listeners.sockets().map_err(start_failure)?.serve_leader(context, switch);
+        listeners.sockets().map_err(start_failure)?.serve_leader(context, etcd_switch);
         tokio::task::spawn_local(notify::run(manager.clone()));
         let hangup = signal(SignalKind::hangup()).map_err(start_failure)?;
         tokio::task::spawn_local(reload_on_hangup(hangup, manager.clone(), self.file.clone()));
@@ -424,7 +453,7 @@ async fn forward_hangup(mut hangup: Signal, socket: PathBuf) {
     }
 }
 
-async fn keep_alive() {
+async fn feed_systemd_watchdog() {
     let Some(interval) = supervisor::watchdog_interval() else { return };
     loop {
         supervisor::alive();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use coordinatool_ha_model::command::{Accepted, Denied};
 
+pub use crate::fence_agent::exec_ipmitool_if_called_as_wrapper as stand_in_for_ipmitool;
 use crate::handle::{Manager, OperatorCommand, Snapshot, Stopping};
 
 impl Manager {

@@ -72,7 +72,7 @@ pub(crate) async fn reload_files(
     let versions = manager.versions()?;
     let old = manager.config().await?;
     let source_note = versions.source_note(sent.as_deref());
-    let proposal = versions.propose(sent, old.clone()).await?;
+    let proposal = versions.read_proposal(sent, old.clone()).await?;
     let difference = config::difference(&old, &proposal.config);
     let mut warnings = proposal.warnings.clone();
 

@@ -35,7 +35,7 @@ pub(super) struct StandbySummary {
 
 impl StandbySummary {
     /// Returns the summary that this process passed to itself across `exec`, if any.
-    pub(crate) fn inherited() -> Option<Self> {
+    pub(crate) fn passed_across_restart() -> Option<Self> {
         let (process, summary): (u32, _) =
             serde_json::from_str(&std::env::var(SUMMARY_VARIABLE).ok()?).ok()?;
 
@@ -45,7 +45,7 @@ impl StandbySummary {
 }
 
 /// Replaces this process with a new manager. Returns only on failure.
-pub(super) fn execute(summary: Option<&StandbySummary>) -> io::Error {
+pub(super) fn replace_this_process(summary: Option<&StandbySummary>) -> io::Error {
     drop(logging::Flush);
 
     // Use the executable's path, so that the process keeps its name. Fall back to `/proc/self/exe` if an
@@ -78,7 +78,7 @@ impl EtcdSwitch {
     }
 
     /// Stores the setting durably and triggers a restart of the process. Blocks on disk I/O.
-    pub(crate) fn set(&self, detached: bool) -> io::Result<()> {
+    pub(crate) fn store_and_restart(&self, detached: bool) -> io::Result<()> {
         let marker = self.directory.join(DETACHED_MARKER_FILE);
         if detached { fs::write(marker, "") } else { fs::remove_file(marker) }?;
         File::open(&self.directory)?.sync_all()?;

@@ -108,7 +108,7 @@ impl From<Alert> for DetailedAlert {
             subject,
             started_ms: since / NANOSECONDS_PER_MILLISECOND,
             text,
-            suggested_action: command.as_deref().and_then(SuggestedCommand::from_command_line),
+            suggested_action: command.as_deref().and_then(SuggestedCommand::decode_released_command_line),
         };
         Self { common, severity, object, command, since }
     }

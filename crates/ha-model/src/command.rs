@@ -211,12 +211,28 @@ pub enum Progress {
     },
     /// The command succeeded.
     Done {
-        /// A description of the result.
+        /// A description of the result, or the fixed value `done` if there is nothing more to report.
         result: String,
     },
     Failed {
         reason: String,
     },
+}
+
+impl Progress {
+    /// The `result` of a command that has succeeded and has nothing more to report. Clients compare with this
+    /// value, so it is part of the API and must not change.
+    pub const PLAIN_RESULT: &str = "done";
+
+    /// Returns the progress of a command that has succeeded and has nothing more to report.
+    pub fn plain_success() -> Self {
+        Self::Done { result: Self::PLAIN_RESULT.to_owned() }
+    }
+
+    /// Returns whether the `result` of [`Self::Done`] tells more than that the command has succeeded.
+    pub fn has_details(result: &str) -> bool {
+        !result.is_empty() && result != Self::PLAIN_RESULT
+    }
 }
 
 /// The condition that completes a command.

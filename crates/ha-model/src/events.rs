@@ -219,14 +219,16 @@ impl DetailedEvent {
         match self.detail {
             Some(EventDetail::Silence { silent_ms }) => Some(Duration::from_millis(silent_ms)),
             Some(_) => None,
-            None => stored_silence(&self.stored),
+            // The event was read from the stored state, or sent by a released manager.
+            None => decode_silence_from_frozen_comment(&self.stored),
         }
     }
 }
 
-/// Reads the silence from the stored form of a [`EventKind::Lost`] event, which has it only in the comment.
-/// That comment is therefore part of the format of the state.
-fn stored_silence(event: &Event) -> Option<Duration> {
+/// Decodes the silence from the comment of a [`EventKind::Lost`] event. Stored events and those of released
+/// managers have it nowhere else, so the wording of that comment is frozen as part of their format. A running
+/// manager sends [`EventDetail::Silence`] for the events that it has recorded itself.
+fn decode_silence_from_frozen_comment(event: &Event) -> Option<Duration> {
     if event.kind() != EventKind::Lost {
         return None;
     }

@@ -195,10 +195,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_id_round_trips_through_text() {
-        let order = OperationId { epoch: Epoch(7), run: ManagerRun(0xfeed), number: 12 };
-        assert_eq!(order.to_string(), "7-000000000000feed-12");
-        assert_eq!(order.to_string().parse(), Ok(order));
+    fn operation_id_round_trips_through_text() {
+        let id = OperationId { epoch: Epoch(7), run: ManagerRun(0xfeed), number: 12 };
+        assert_eq!(id.to_string(), "7-000000000000feed-12");
+        assert_eq!(id.to_string().parse(), Ok(id));
         for invalid in ["", "7", "7-x-1", "a-0-1", "7-0-", "7-0-1-2"] {
             assert!(invalid.parse::<OperationId>().is_err(), "{invalid}");
         }

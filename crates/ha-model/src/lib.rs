@@ -25,6 +25,7 @@ pub mod process;
 pub mod protocol;
 pub mod reasons;
 pub mod records;
+mod released;
 pub mod state;
 pub mod status;
 pub mod storage;

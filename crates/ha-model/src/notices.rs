@@ -65,7 +65,7 @@ struct Changes {
     raised: Vec<DetailedAlert>,
     cleared: Vec<DetailedAlert>,
     happened: Vec<Happening>,
-    more: usize,
+    omitted_events: usize,
 }
 
 impl Changes {
@@ -79,7 +79,7 @@ impl Changes {
             alerts: self.raised.iter().cloned().map(Alert::from).collect(),
             over: self.cleared.iter().cloned().map(Alert::from).collect(),
             happened: self.happened.clone(),
-            more: self.more,
+            more: self.omitted_events,
         }
     }
 }
@@ -87,17 +87,18 @@ impl Changes {
 /// The notification state of one receiver.
 #[derive(Debug)]
 pub struct Notices {
-    wants: Arc<Notify>,
+    receiver: Arc<Notify>,
     /// The alerts that the receiver has, as they were delivered.
-    notified: BTreeMap<AlertId, DetailedAlert>,
+    delivered_alerts: BTreeMap<AlertId, DetailedAlert>,
     happened: VecDeque<Happening>,
-    more: usize,
+    /// The number of events that did not fit into `happened`.
+    omitted_events: usize,
     /// The host on which each group was last seen running.
     last_hosts: BTreeMap<GroupId, HostId>,
     /// The time since which there has been content to send.
     since: Option<Mono>,
     /// The content of the message whose delivery is in progress.
-    sent: Option<Changes>,
+    in_delivery: Option<Changes>,
     /// Rate limiter: each message advances this time by one hour divided by `per_hour`.
     budget_used_until: Mono,
     /// The earliest time for the next attempt after a failed delivery.
@@ -109,13 +110,13 @@ impl Notices {
     /// Creates the state of a receiver that has not been notified yet.
     pub fn new(wants: Arc<Notify>) -> Self {
         Self {
-            wants,
-            notified: BTreeMap::new(),
+            receiver: wants,
+            delivered_alerts: BTreeMap::new(),
             happened: VecDeque::new(),
-            more: 0,
+            omitted_events: 0,
             last_hosts: BTreeMap::new(),
             since: None,
-            sent: None,
+            in_delivery: None,
             budget_used_until: Mono::default(),
             retry_at: Mono::default(),
             failures: 0,
@@ -124,7 +125,7 @@ impl Notices {
 
     /// Returns the receiver's configuration.
     pub fn wants(&self) -> &Arc<Notify> {
-        &self.wants
+        &self.receiver
     }
 
     /// Takes the current status and the events since the last call. Returns a message if one is due.
@@ -150,30 +151,30 @@ impl Notices {
     /// Like [`Self::poll_cluster`], for a sender that has alerts but no cluster. `sender` replaces the
     /// cluster's name.
     pub fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[DetailedAlert]) -> Option<Message> {
-        if self.sent.is_some() {
+        if self.in_delivery.is_some() {
             return None;
         }
 
-        let changes = self.changes(alerts);
+        let changes = self.changes_since_last_delivery(alerts);
         if changes.is_empty() {
             self.since = None;
             return None;
         }
 
         let since = *self.since.get_or_insert(now.mono);
-        let cost = Duration::from_secs(3600) / self.wants.per_hour.max(1);
+        let cost = Duration::from_secs(3600) / self.receiver.per_hour.max(1);
         let is_within_rate = self.budget_used_until <= now.mono + cost * (MAX_BURST_MESSAGES - 1);
         if now.mono.since(since) < BATCH_DELAY || !is_within_rate || now.mono < self.retry_at {
             return None;
         }
 
         self.budget_used_until = self.budget_used_until.max(now.mono) + cost;
-        Some(self.sent.insert(changes).to_message(sender))
+        Some(self.in_delivery.insert(changes).to_message(sender))
     }
 
     /// Records whether the last message was delivered.
     pub fn delivered(&mut self, now: Now, succeeded: bool) {
-        let Some(changes) = self.sent.take() else { return };
+        let Some(changes) = self.in_delivery.take() else { return };
         if !succeeded {
             let pause = MIN_RETRY_DELAY * 2_u32.saturating_pow(self.failures.min(10));
             self.retry_at = now.mono + pause.min(MAX_RETRY_DELAY);
@@ -186,17 +187,17 @@ impl Notices {
 
         // An alert that replaces its earlier form is in both lists.
         for alert in &changes.cleared {
-            self.notified.remove(&alert.id);
+            self.delivered_alerts.remove(&alert.id);
         }
-        self.notified.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
+        self.delivered_alerts.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
 
         // Further happenings may have been queued during the delivery.
         self.happened.drain(..changes.happened.len().min(self.happened.len()));
-        self.more -= changes.more;
+        self.omitted_events -= changes.omitted_events;
     }
 
     fn wants_topic(&self, topic: Topic) -> bool {
-        self.wants.about.contains(&topic)
+        self.receiver.about.contains(&topic)
     }
 
     /// Queues the results of the fencings among `events`.
@@ -233,31 +234,36 @@ impl Notices {
         if self.happened.len() < MAX_HAPPENINGS {
             self.happened.push_back(happening);
         } else {
-            self.more += 1;
+            self.omitted_events += 1;
         }
     }
 
-    /// Compares the current alerts with those that the receiver has.
-    fn changes(&self, alerts: &[DetailedAlert]) -> Changes {
+    /// Compares the current alerts with those that were delivered to the receiver, and adds the queued
+    /// failovers and fencings.
+    fn changes_since_last_delivery(&self, alerts: &[DetailedAlert]) -> Changes {
         let mut current = Vec::new();
         if self.wants_topic(Topic::Alerts) {
             // `Critical` sorts before `Warning`, so `<=` means "at least as urgent".
-            current.extend(alerts.iter().filter(|alert| alert.severity <= self.wants.severity).cloned());
+            current.extend(alerts.iter().filter(|alert| alert.severity <= self.receiver.severity).cloned());
         }
         DetailedAlert::make_ids_unique(&mut current);
 
         let current_ids: BTreeSet<&AlertId> = current.iter().map(|alert| &alert.id).collect();
-        let mut cleared: Vec<DetailedAlert> =
-            self.notified.values().filter(|alert| !current_ids.contains(&alert.id)).cloned().collect();
+        let mut cleared: Vec<DetailedAlert> = self
+            .delivered_alerts
+            .values()
+            .filter(|alert| !current_ids.contains(&alert.id))
+            .cloned()
+            .collect();
 
         let mut raised: Vec<DetailedAlert> =
-            current.into_iter().filter(|alert| self.is_news(alert)).collect();
+            current.into_iter().filter(|alert| self.is_new_or_changed(alert)).collect();
         DetailedAlert::sort(&mut raised);
 
-        // A webhook's receiver tells alerts apart by their severity and text. It would keep the earlier form of
-        // a changed alert open forever.
+        // The receiver of a webhook tells alerts apart by their severity and text. It would keep the earlier
+        // form of a changed alert open forever.
         for alert in &raised {
-            if let Some(earlier) = self.notified.get(&alert.id)
+            if let Some(earlier) = self.delivered_alerts.get(&alert.id)
                 && (earlier.severity != alert.severity || earlier.text != alert.text)
             {
                 cleared.push(earlier.clone());
@@ -265,13 +271,18 @@ impl Notices {
         }
         DetailedAlert::sort(&mut cleared);
 
-        Changes { raised, cleared, happened: self.happened.iter().cloned().collect(), more: self.more }
+        Changes {
+            raised,
+            cleared,
+            happened: self.happened.iter().cloned().collect(),
+            omitted_events: self.omitted_events,
+        }
     }
 
     /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone
     /// is no news, because it may contain a duration or a count.
-    fn is_news(&self, alert: &DetailedAlert) -> bool {
-        self.notified
+    fn is_new_or_changed(&self, alert: &DetailedAlert) -> bool {
+        self.delivered_alerts
             .get(&alert.id)
             .is_none_or(|known| known.severity != alert.severity || known.command != alert.command)
     }
@@ -416,15 +427,15 @@ mod tests {
     #[test]
     fn messages_are_limited_per_hour() {
         let mut notices = receiver(20);
-        let mut sent = 0;
+        let mut in_delivery = 0;
         for second in 0..3600 {
             let place = if second / 10 % 2 == 0 { "oss1" } else { "oss2" };
             if let Some(message) = notices.look(at(second), &status(&[], place), &[]) {
                 assert!(message.happened.len() <= MAX_HAPPENINGS);
-                sent += 1;
+                in_delivery += 1;
                 notices.delivered(at(second), true);
             }
         }
-        assert!((20..=25).contains(&sent), "{sent}");
+        assert!((20..=25).contains(&in_delivery), "{in_delivery}");
     }
 }

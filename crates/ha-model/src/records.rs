@@ -46,25 +46,27 @@ pub(super) fn append<T: Serialize>(lines: &mut Vec<u8>, record: &T) -> Result<()
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Read<T> {
     let mut found = Read { records: Vec::new(), good: 0, torn: false, damaged: Vec::new() };
 
-    // An invalid line may be a torn append until a valid line follows it.
-    let mut doubtful = Vec::new();
-    let mut start = 0;
+    // A crash during an append leaves an incomplete ("torn") last line, which is not damage. So an invalid
+    // line counts as damage only once a valid line follows it.
+    let mut invalid_since_last_record = Vec::new();
+    let mut line_end = 0;
     for (number, text) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        start += text.len();
+        line_end += text.len();
         match parse(text) {
             Ok(record) => {
-                found.damaged.append(&mut doubtful);
+                found.damaged.append(&mut invalid_since_last_record);
                 found.records.push(record);
-                found.good = start as u64;
+                // The file can be truncated to this length without losing a record.
+                found.good = line_end as u64;
             }
-            Err(why) => doubtful.push(format!("line {}: {why}", number + 1)),
+            Err(why) => invalid_since_last_record.push(format!("line {}: {why}", number + 1)),
         }
     }
 
-    found.torn = !doubtful.is_empty();
+    found.torn = !invalid_since_last_record.is_empty();
     // A crash tears at most one line, and that line has no newline. Anything else is damage.
-    if doubtful.len() > 1 || bytes.ends_with(b"\n") {
-        found.damaged.append(&mut doubtful);
+    if invalid_since_last_record.len() > 1 || bytes.ends_with(b"\n") {
+        found.damaged.append(&mut invalid_since_last_record);
     }
     found
 }

@@ -76,7 +76,7 @@ impl SuggestedCommand {
 
     /// Reads the `command` of an alert from a manager that sends only the command line. The oldest managers
     /// call the program `coordinatool-client`. Returns `None` for any other command line.
-    pub(crate) fn from_command_line(line: &str) -> Option<Self> {
+    pub(crate) fn decode_released_command_line(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
         let arguments = match words[..] {
             ["systemctl", "start", "coordinatool-agent"] => return Some(Self::StartAgent),
@@ -173,12 +173,12 @@ mod tests {
             "ctool fs nids fs",
             "ctool fs skip-drain fs",
         ] {
-            let command = SuggestedCommand::from_command_line(line).expect(line);
+            let command = SuggestedCommand::decode_released_command_line(line).expect(line);
             assert_eq!(command.to_string(), line);
             let oldest = line.replace("ctool", "coordinatool-client");
-            assert_eq!(SuggestedCommand::from_command_line(&oldest), Some(command));
+            assert_eq!(SuggestedCommand::decode_released_command_line(&oldest), Some(command));
         }
-        assert_eq!(SuggestedCommand::from_command_line("ctool ha fence"), None);
+        assert_eq!(SuggestedCommand::decode_released_command_line("ctool ha fence"), None);
     }
 
     #[test]

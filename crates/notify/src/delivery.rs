@@ -9,9 +9,9 @@ use coordinatool_ha_model::config::{NotifyWay, Parameter};
 use coordinatool_ha_model::notices::Message;
 use tokio::task::JoinError;
 
-use crate::process_tree::{self, ProcessError, Program};
-use crate::secret_file::{SecretFileError, read_secret};
 use crate::{Origin, text};
+use coordinatool_system::process_tree::{self, ProcessError, Program};
+use coordinatool_system::secret_file::{SecretFileError, read_secret};
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of bytes that are kept from the end of a delivery program's output.

@@ -6,8 +6,6 @@
 #![warn(unreachable_pub)]
 
 mod delivery;
-pub mod process_tree;
-pub mod secret_file;
 mod text;
 
 use std::sync::Arc;

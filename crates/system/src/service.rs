@@ -26,12 +26,12 @@ impl From<String> for Failure {
     }
 }
 
-/// Sets up logging, calls `run` with the parsed options, and returns the exit code. `verbose` returns the
-/// number of `-v` options. A panic exits the process.
+/// Sets up logging, calls `run` with the parsed options, and returns the exit code. `name` precedes each
+/// error message. A panic exits the process.
 pub fn main<O>(
     name: &str,
     parsed: Result<O, clap::Error>,
-    verbose: fn(&O) -> u8,
+    count_verbose_options: fn(&O) -> u8,
     run: fn(&O) -> Result<(), Failure>,
 ) -> ExitCode {
     let options = match parsed {
@@ -43,8 +43,9 @@ pub fn main<O>(
         }
     };
 
-    let _flush = logging::Flush;
-    let _logging = Logging::start(match verbose(&options) {
+    // When this guard is dropped, the log lines that are still queued are written.
+    let _flush_on_return = logging::Flush;
+    let _logging = Logging::start(match count_verbose_options(&options) {
         0 => Verbosity::Normal,
         1 => Verbosity::Info,
         _ => Verbosity::Debug,

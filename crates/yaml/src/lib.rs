@@ -153,13 +153,14 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
         builder.give_up(whole_file, format!("the file is larger than {MAX_TEXT_BYTES} bytes"), None);
     }
 
+    // Some editors write a byte order mark at the start.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut parser = Parser::new_from_str(text);
-    let mut has_document = false;
+    let mut has_seen_document = false;
     while !builder.has_given_up && builder.faults.len() < MAX_FAULTS {
         match parser.next_event() {
             None | Some(Ok((Event::StreamEnd, _))) => break,
-            Some(Ok((Event::DocumentStart(_), span))) if has_document => {
+            Some(Ok((Event::DocumentStart(_), span))) if has_seen_document => {
                 let message = "a second document starts here, but the configuration must be a single YAML \
                                document";
                 builder.give_up(
@@ -168,7 +169,7 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
                     Some("remove the `---` line"),
                 );
             }
-            Some(Ok((Event::DocumentStart(_), _))) => has_document = true,
+            Some(Ok((Event::DocumentStart(_), _))) => has_seen_document = true,
             Some(Ok((event, span))) => builder.handle(event, Place::of(file, span.start)),
             Some(Err(error)) => {
                 let (place, hint) = likely_cause(text, Place::of(file, *error.marker()));
@@ -178,7 +179,7 @@ pub fn parse(text: &str, file: usize) -> Result<Node, Vec<Fault>> {
     }
 
     if builder.root.is_none() && builder.faults.is_empty() {
-        builder.fault(whole_file, "the file is empty".to_owned(), None);
+        builder.add_fault(whole_file, "the file is empty".to_owned(), None);
     }
     match builder.root {
         Some(root) if builder.faults.is_empty() => Ok(root),
@@ -232,19 +233,19 @@ fn no_break_space(text: &str, place: Place) -> Option<Place> {
 }
 
 /// A list or mapping that is still being parsed.
-struct Frame {
+struct OpenCollection {
     node: Node,
     /// The parser's number for the anchor of this node, or [`NO_ANCHOR`].
     anchor: usize,
     /// The keys so far, to detect duplicates.
     keys: BTreeSet<String>,
     /// The key whose value comes next.
-    next: Option<Key>,
+    pending_key: Option<Key>,
 }
 
 #[derive(Default)]
 struct Builder {
-    frames: Vec<Frame>,
+    open_collections: Vec<OpenCollection>,
     anchors: BTreeMap<usize, Node>,
     root: Option<Node>,
     nodes: usize,
@@ -253,15 +254,15 @@ struct Builder {
 }
 
 impl Builder {
-    fn fault(&mut self, place: Place, message: String, hint: Option<&'static str>) {
+    fn add_fault(&mut self, place: Place, message: String, hint: Option<&'static str>) {
         self.faults.push(Fault { place, path: self.path(), message, hint });
     }
 
     /// Returns the key path of the value that is being parsed.
     fn path(&self) -> String {
         let mut path = String::new();
-        for frame in &self.frames {
-            match (frame.node.items(), &frame.next) {
+        for collection in &self.open_collections {
+            match (collection.node.items(), &collection.pending_key) {
                 (Some(items), _) => path += &format!("[{}]", items.len()),
                 (_, Some(key)) if path.is_empty() => path += &sanitized(&key.text),
                 (_, Some(key)) => path += &format!(".{}", sanitized(&key.text)),
@@ -272,7 +273,7 @@ impl Builder {
     }
 
     fn give_up(&mut self, place: Place, message: String, hint: Option<&'static str>) {
-        self.fault(place, message, hint);
+        self.add_fault(place, message, hint);
         self.has_given_up = true;
     }
 
@@ -290,8 +291,8 @@ impl Builder {
             Event::MappingStart(anchor, tag) => {
                 self.open(place, Value::Map(Vec::new()), anchor, tag.as_deref())
             }
-            Event::SequenceEnd | Event::MappingEnd => match self.frames.pop() {
-                Some(frame) => self.add(frame.node, frame.anchor),
+            Event::SequenceEnd | Event::MappingEnd => match self.open_collections.pop() {
+                Some(collection) => self.add(collection.node, collection.anchor),
                 None => self.has_given_up = true,
             },
             Event::Alias(anchor) => self.expand_alias(anchor, place),
@@ -307,8 +308,8 @@ impl Builder {
         };
 
         // Check the limits before copying, because nested aliases grow exponentially.
-        let depth = self.frames.len() + height(node);
-        self.count(node.size, place);
+        let depth = self.open_collections.len() + height(node);
+        self.count_against_limit(node.size, place);
         if depth > MAX_DEPTH + 1 {
             self.give_up(place, format!("values are nested more than {MAX_DEPTH} levels deep"), None);
         }
@@ -324,30 +325,32 @@ impl Builder {
         const CORE: &str = "tag:yaml.org,2002:";
         if let Some(tag) = tag.filter(|tag| tag.handle != CORE && tag.handle != "!!") {
             let message = format!("the YAML tag {}{} is not supported", tag.handle, tag.suffix);
-            self.fault(place, message, Some("quote a string that starts with !"));
+            self.add_fault(place, message, Some("quote a string that starts with !"));
         }
     }
 
     fn open(&mut self, place: Place, empty: Value, anchor: usize, tag: Option<&Tag>) {
         self.refuse_tag(tag, place);
-        let is_key =
-            self.frames.last().is_some_and(|last| last.node.entries().is_some() && last.next.is_none());
+        let is_key = self
+            .open_collections
+            .last()
+            .is_some_and(|last| last.node.entries().is_some() && last.pending_key.is_none());
         if is_key {
             let hint = Some("quote a string that starts with { or [");
             self.give_up(place, "a key must be a string".to_owned(), hint);
-        } else if self.frames.len() >= MAX_DEPTH {
+        } else if self.open_collections.len() >= MAX_DEPTH {
             self.give_up(place, format!("values are nested more than {MAX_DEPTH} levels deep"), None);
         } else {
-            self.frames.push(Frame {
+            self.open_collections.push(OpenCollection {
                 node: Node::new(place, empty),
                 anchor,
                 keys: BTreeSet::new(),
-                next: None,
+                pending_key: None,
             });
         }
     }
 
-    fn count(&mut self, more: usize, place: Place) {
+    fn count_against_limit(&mut self, more: usize, place: Place) {
         self.nodes = self.nodes.saturating_add(more);
         if self.nodes > MAX_NODES && !self.has_given_up {
             self.give_up(
@@ -362,10 +365,10 @@ impl Builder {
     /// under which aliases refer to the value, or `NO_ANCHOR`. The value is dropped if the document exceeds
     /// `MAX_NODES`.
     fn add(&mut self, node: Node, anchor: usize) {
-        // An anchored value is stored a second time, and that copy counts too.
-        self.count(1, node.place);
+        // A value with an anchor (`&name`) is stored a second time, for its aliases. That copy counts too.
+        self.count_against_limit(1, node.place);
         if anchor != NO_ANCHOR {
-            self.count(node.size, node.place);
+            self.count_against_limit(node.size, node.place);
         }
         if self.has_given_up {
             return;
@@ -374,21 +377,21 @@ impl Builder {
             self.anchors.insert(anchor, node.clone());
         }
 
-        let Some(frame) = self.frames.last_mut() else {
+        let Some(collection) = self.open_collections.last_mut() else {
             self.root = Some(node);
             return;
         };
-        if let Value::List(items) = &mut frame.node.value {
-            frame.node.size += node.size;
+        if let Value::List(items) = &mut collection.node.value {
+            collection.node.size += node.size;
             items.push(node);
             return;
         }
 
         // In a mapping, keys and values alternate. `frame.next` is the key that waits for its value.
-        if frame.next.is_some() {
+        if collection.pending_key.is_some() {
             self.add_entry(node);
         } else if let Value::Scalar { text, .. } = node.value {
-            frame.next = Some(Key { place: node.place, text });
+            collection.pending_key = Some(Key { place: node.place, text });
         } else {
             self.give_up(node.place, "a key must be a string".to_owned(), None);
         }
@@ -396,11 +399,14 @@ impl Builder {
 
     /// Adds the value for the pending key of the mapping that is open.
     fn add_entry(&mut self, value: Node) {
-        let Some(Frame { node: mapping, keys, next, .. }) = self.frames.last_mut() else { return };
-        let (Value::Map(entries), Some(key)) = (&mut mapping.value, next.as_ref()) else { return };
+        let Some(OpenCollection { node: mapping, keys, pending_key, .. }) = self.open_collections.last_mut()
+        else {
+            return;
+        };
+        let (Value::Map(entries), Some(key)) = (&mut mapping.value, pending_key.as_ref()) else { return };
         mapping.size += key.text.len() / TEXT_BYTES_PER_NODE + value.size;
         if keys.insert(key.text.clone()) {
-            entries.extend(next.take().map(|key| (key, value)));
+            entries.extend(pending_key.take().map(|key| (key, value)));
             return;
         }
 
@@ -408,9 +414,9 @@ impl Builder {
         let first = entries.iter().find(|(other, _)| other.text == key.text);
         let line = first.map_or(0, |(other, _)| other.place.line);
         let place = key.place;
-        self.fault(place, format!("duplicate key; it is already defined in line {line}"), None);
-        if let Some(frame) = self.frames.last_mut() {
-            frame.next = None;
+        self.add_fault(place, format!("duplicate key; it is already defined in line {line}"), None);
+        if let Some(collection) = self.open_collections.last_mut() {
+            collection.pending_key = None;
         }
     }
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ApiResult;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use super::{Context, Operator, refusals};
 use crate::configuration::ChangeRequest;
 use crate::handle::{CommandDenied, OperatorCommand};
@@ -227,7 +227,7 @@ pub(super) async fn host(
 pub(super) async fn cluster(
     operator: Operator,
     Path(verb): Path<String>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     bytes: Bytes,
 ) -> ApiResult {
     let body = Body::parse(&bytes)?;
@@ -249,7 +249,7 @@ pub(super) async fn cluster(
 
 async fn reload_config(
     (context, ConnectInfo(caller)): &Operator,
-    StandbyFiles(sent): StandbyFiles,
+    FilesFromStandby(sent): FilesFromStandby,
     body: Body,
 ) -> ApiResult {
     let Body { reason, dry_run, force, .. } = body;

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::ApiResult;
 use super::Context;
 use super::commands::check_reason;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use crate::configuration::{WorkingCopy, blocking, invalid};
 
 /// How long `pull` waits for a version to reach this manager's copy of the state.
@@ -40,10 +40,10 @@ pub(super) async fn history(State(context): State<Context>) -> ApiResult {
 /// `GET /api/v1/ha/config/diff`
 pub(super) async fn diff(
     State(Context { manager, .. }): State<Context>,
-    StandbyFiles(sent): StandbyFiles,
+    FilesFromStandby(sent): FilesFromStandby,
 ) -> ApiResult {
     let versions = manager.versions()?;
-    let proposal = versions.propose(sent, manager.config().await?).await?;
+    let proposal = versions.read_proposal(sent, manager.config().await?).await?;
     Ok(good(StatusCode::OK, versions.compare(proposal).await?.1))
 }
 

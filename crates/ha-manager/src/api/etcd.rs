@@ -26,27 +26,27 @@ const ATTACH_CONSEQUENCES: &[&str] =
     &["this manager writes its state to etcd; resources are not managed until etcd responds"];
 
 pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
-    Router::new().route("/api/v1/ha/etcd/{verb}", post(set)).with_state(switch)
+    Router::new().route("/api/v1/ha/etcd/{verb}", post(detach_or_attach)).with_state(switch)
 }
 
 /// Detaches this manager from etcd, or attaches it. Unless it is a dry run, this stores the setting and makes
 /// the manager process restart shortly afterwards.
-async fn set(
+async fn detach_or_attach(
     (State(switch), ConnectInfo(caller)): Operator<Option<EtcdSwitch>>,
     Path(verb): Path<String>,
     bytes: Bytes,
 ) -> ApiResult {
     let Body { dry_run, reason, .. } = Body::parse(&bytes)?;
-    let (detached, consequences) = match verb.as_str() {
-        "detach" => (true, DETACH_CONSEQUENCES),
-        "attach" => (false, ATTACH_CONSEQUENCES),
+    let should_detach = match verb.as_str() {
+        "detach" => true,
+        "attach" => false,
         other => return Err(no_such_verb(other, "detach, attach")),
     };
     let switch = switch.ok_or_else(|| conflict("this manager was started without `cluster.etcd`"))?;
 
-    // The switch is a file in the state directory.
-    let code = blocking(move || {
-        if switch.is_detached() == detached {
+    // The setting is a file in the state directory, so reading and writing it can block.
+    let status = blocking(move || {
+        if switch.is_detached() == should_detach {
             return Err(conflict(format!("this manager is already {verb}ed")));
         }
         if dry_run {
@@ -54,15 +54,17 @@ async fn set(
         }
 
         tracing::warn!(%caller, ?reason, "etcd {verb}");
-        switch.set(detached).map_err(|error| {
+        switch.store_and_restart(should_detach).map_err(|error| {
             conflict(format!("cannot store the etcd setting in the state directory: {error}"))
         })?;
         Ok(StatusCode::ACCEPTED)
     })
     .await?;
 
+    // The engine is not involved, so there is no command to wait for.
+    let consequences = if should_detach { DETACH_CONSEQUENCES } else { ATTACH_CONSEQUENCES };
     let consequences = consequences.iter().map(ToString::to_string).collect();
-    Ok(good(code, Accepted { command: None, consequences }))
+    Ok(good(status, Accepted { command: None, consequences }))
 }
 
 fn conflict(why: impl ToString) -> Problem {

@@ -46,20 +46,22 @@ pub(super) async fn stream(State(context): State<Context>, Query(query): Query<E
     context.followers.answer(|follower| async move {
         let mut changes = manager.changes();
         loop {
-            let Ok((events, recorded)) = manager.detailed_events(filter.clone()).await else { return };
+            // This fails only if the manager is stopping.
+            let Ok((events, event_counter)) = manager.detailed_events(filter.clone()).await else { return };
 
             // From now on, send every new event. The counter identifies those, because the clock can go back.
-            filter.after = Some(recorded);
+            filter.after = Some(event_counter);
             filter.since = None;
             filter.limit = usize::MAX;
 
             for event in &events {
-                // Stop when the client has disconnected.
-                if !follower.tell(event).await {
+                let is_client_connected = follower.tell(event).await;
+                if !is_client_connected {
                     return;
                 }
             }
 
+            // Wait for the next change of the state, unless the manager stops or the client disconnects.
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 () = follower.gone() => return,

@@ -161,6 +161,8 @@ pub(super) async fn host(
         "reset" => Command::Reset { host },
         _ => return Err((StatusCode::BAD_REQUEST, NO_COMMAND.to_owned())),
     };
+
+    // A manager in observe mode does not act on hosts.
     if !snapshot.status.managed {
         return Err((StatusCode::CONFLICT, NOT_MANAGED.to_owned()));
     }

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ApiResult;
 use super::Context;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use crate::configuration::{blocking, invalid};
 use crate::handle::{AgentQuery, Manager};
 use crate::reload;
@@ -63,7 +63,7 @@ pub(super) enum FileSystemList {
 /// `GET /api/v1/ha/file-systems`
 pub(super) async fn list(
     State(context): State<Context>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     query: Result<UrlQuery<ListQuery>, QueryRejection>,
 ) -> ApiResult {
     let query = parameters(query)?;
@@ -79,7 +79,7 @@ pub(super) async fn list(
 /// `GET /api/v1/ha/file-systems/{name}`
 pub(super) async fn one(
     State(context): State<Context>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     Path(name): Path<String>,
 ) -> ApiResult {
     let listing = listing(&context, sent).await?;
@@ -165,7 +165,7 @@ impl DraftQuery {
 pub(super) async fn draft(
     State(context): State<Context>,
     Path(name): Path<String>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     query: Result<UrlQuery<DraftQuery>, QueryRejection>,
 ) -> ApiResult {
     let manager = &context.manager;
@@ -176,12 +176,16 @@ pub(super) async fn draft(
     let hosts = query.hosts(&active)?;
 
     // Other drafts count too, so that two of them do not get the same devices.
-    let config = with_drafts(&context, sent, &active).await.map_err(invalid)?;
+    let config = merge_files_into_active_config(&context, sent, &active).await.map_err(invalid)?;
+
+    // Signatures show which devices are free. An import needs only the mounted targets.
     let is_import = query.from == Source::Mounted;
-    // Signatures are read only to choose free devices. An import uses the mounted targets instead.
-    let surveys = surveys(manager, &active, !is_import, QUERY_TIME).await;
+    let read_signatures = !is_import;
+    let surveys = surveys(manager, &active, read_signatures, QUERY_TIME).await;
+
+    // The MGS also lists targets that are not mounted. Their indexes are taken, and an import warns of them.
     let site = Site { config: &config, surveys: &surveys };
-    let (registered, log_error) = match registered_targets(manager, site, &name).await {
+    let (registered, mgs_error) = match registered_targets(manager, site, &name).await {
         Ok(registered) => (registered, None),
         Err(error) => (Registered::default(), Some(error)),
     };
@@ -194,7 +198,7 @@ pub(super) async fn draft(
     let mut draft = draft.map_err(|errors| Problem { kind: ErrorKind::Conflict, errors })?;
 
     // A new file system has no log on the MGS yet, so the error matters only for an existing one.
-    if let Some(error) = log_error
+    if let Some(error) = mgs_error
         && (draft.extends || is_import)
     {
         draft.warnings.push(format!("cannot read the registered targets of {name} from the MGS: {error}"));
@@ -221,38 +225,40 @@ async fn registered_targets(manager: &Manager, site: Site<'_>, name: &str) -> Re
 /// Lists the file systems that are configured, drafted in the files, or only mounted on a host. A host that
 /// does not respond within `LISTING_TIMEOUT` becomes a warning. If a standby has forwarded the request,
 /// `sent` has its configuration files, which are used instead of the leader's.
-async fn listing(context: &Context, sent: StandbyFiles) -> Result<Listing, Problem> {
+async fn listing(context: &Context, sent: FilesFromStandby) -> Result<Listing, Problem> {
     let manager = &context.manager;
     let active = manager.config().await?;
 
     // Skip the pools: `zpool` blocks while a pool is being imported, as in a failover, and a listing is most
     // needed then. The disks of pools then look unused, but a listing does not show which devices are in use.
     let query = AgentQuery::Listing(ListingQuery::Survey { signatures: false, skip_pools: true });
-    let (with_drafts, surveys) = tokio::join!(
-        with_drafts(context, sent, &active),
+    let (merged, surveys) = tokio::join!(
+        merge_files_into_active_config(context, sent, &active),
         run_surveys(manager, &active, &query, LISTING_TIMEOUT)
     );
 
     // Invalid files must not prevent the listing of the active configuration.
-    let (config, mut warnings) = match with_drafts {
+    let (config, mut warnings) = match merged {
         Ok(config) => (config, Vec::new()),
         Err(problems) => (active.clone(), problems),
     };
 
     let drafted = config.clone();
-    let (configured, nid_changes) =
-        manager.read(move |engine| (configured_file_systems(engine, &drafted), nid_changes(engine))).await?;
+    let (configured, unfinished_nid_changes) = manager
+        .read(move |engine| (configured_file_systems(engine, &drafted), unfinished_nid_changes(engine)))
+        .await?;
     let site = Site { config: &config, surveys: &surveys };
-    // Add what is mounted but not configured, and a warning for each host whose survey has failed.
-    let mut file_systems = site.complete(configured);
-    warnings.extend(site.silences());
+    let mut file_systems = site.add_unconfigured_mounts(configured);
+    warnings.extend(site.unresponsive_host_warnings());
 
-    // Only a file system with registered targets can have other NIDs than the configured ones.
+    // Clients need the NIDs that are in effect. They differ from the configured ones during a change of NIDs,
+    // but only for a file system that has been created.
     for status in &mut file_systems {
         let is_new = status.targets.iter().all(|target| target.state == TargetState::New);
+        let unfinished_change = unfinished_nid_changes.get(&status.name).copied();
         if !is_new
             && let Some(system) = active.file_systems.get(&status.name)
-            && let Some(mismatch) = nids::mismatch(site, system, nid_changes.get(&status.name).copied())
+            && let Some(mismatch) = nids::mismatch(site, system, unfinished_change)
         {
             status.source = mismatch.source;
             warnings.push(mismatch.warning);
@@ -262,7 +268,7 @@ async fn listing(context: &Context, sent: StandbyFiles) -> Result<Listing, Probl
 }
 
 /// Returns the unfinished `fs nids` commands, by file system.
-fn nid_changes(engine: &Engine) -> BTreeMap<String, CommandId> {
+fn unfinished_nid_changes(engine: &Engine) -> BTreeMap<String, CommandId> {
     let names = engine.config().file_systems.keys();
     names
         .filter_map(|name| Some((name.clone(), plan::unfinished_nid_change(name, engine.state())?)))
@@ -295,14 +301,15 @@ fn status_with_drafted_targets(engine: &Engine, name: &str, drafted: &FileSystem
     status
 }
 
-/// Merges the configuration files into the active configuration. The files alone are not enough, because a
-/// manager that took over may not have all of them.
-pub(super) async fn with_drafts(
+/// Returns the active configuration plus the drafts: the file systems, resources and groups that so far exist
+/// only in the files. The files alone are not enough, because a manager that took over may not have all of
+/// them. They are the files of the standby that has forwarded the request, or else this manager's own.
+pub(super) async fn merge_files_into_active_config(
     context: &Context,
-    StandbyFiles(sent): StandbyFiles,
+    FilesFromStandby(sent): FilesFromStandby,
     active: &Config,
 ) -> Result<Config, Vec<String>> {
-    let written = match sent {
+    let from_files = match sent {
         Some(sent) => {
             blocking(move || sent.config().map_err(invalid)).await.map_err(|problem| problem.errors)?
         }
@@ -310,11 +317,12 @@ pub(super) async fn with_drafts(
     };
 
     let mut config = active.clone();
-    config.file_systems.extend(written.file_systems);
-    config.resources.extend(written.resources);
-    config.groups.extend(written.groups);
+    config.file_systems.extend(from_files.file_systems);
+    config.resources.extend(from_files.resources);
+    config.groups.extend(from_files.groups);
 
-    // The disks of an active pool stay reserved, even if the files now define its resource by hand.
+    // A pool's disks are recorded in the resource that imports it. If the files have replaced that resource
+    // with one that lacks them, put them back, so that no draft offers those disks as free.
     for pool in active.zpools() {
         if config.zpool(&pool.name).is_none()
             && let Some(importer) = config.resources.get_mut(pool.name.as_str())

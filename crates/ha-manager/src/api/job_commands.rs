@@ -23,7 +23,7 @@ use super::ApiResult;
 use super::Operator;
 use super::commands::{Notes, check_reason, respond, submit_with_notes};
 use super::parameters::LctlError;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use crate::api::{new_file_system, parameters};
 use crate::configuration::new_file_system::DiskChoice;
 use crate::configuration::{ChangeRequest, Proposal};
@@ -68,7 +68,7 @@ struct PendingCommand<'a> {
     proposal: Option<Proposal>,
     notes: Notes,
     /// Names the files that the command has read, in case it is refused.
-    source_note: Option<String>,
+    note_on_files_used: Option<String>,
 }
 
 impl<'a> PendingCommand<'a> {
@@ -84,17 +84,20 @@ impl<'a> PendingCommand<'a> {
             config,
             proposal: None,
             notes: Notes::default(),
-            source_note: None,
+            note_on_files_used: None,
         })
     }
 
     /// Reads the configuration files again, and adds their changes to the notes that the operator sees.
-    async fn reload(&mut self, StandbyFiles(sent): StandbyFiles) -> Result<(), Problem> {
+    async fn reload_files_with_command(
+        &mut self,
+        FilesFromStandby(sent): FilesFromStandby,
+    ) -> Result<(), Problem> {
         let versions = self.manager.versions()?;
-        self.source_note = versions.source_note(sent.as_deref());
-        let proposal = versions.propose(sent, self.config.clone()).await?;
+        self.note_on_files_used = versions.source_note(sent.as_deref());
+        let proposal = versions.read_proposal(sent, self.config.clone()).await?;
         let (proposal, compared) = versions.compare(proposal).await?;
-        versions.check(&compared)?;
+        versions.reject_if_outdated(&compared)?;
 
         if !compared.changes.is_empty() {
             let difference = config::difference(&self.config, &proposal.config);
@@ -120,7 +123,7 @@ impl<'a> PendingCommand<'a> {
 
     /// Lists the clients of the file systems that are about to be stopped. If there are any, refuses the
     /// command unless it is forced.
-    async fn check_clients(&mut self, name: Option<&str>) -> Result<(), Problem> {
+    async fn refuse_if_clients_are_mounted(&mut self, name: Option<&str>) -> Result<(), Problem> {
         let mut lines = Vec::new();
         for system in
             self.config.file_systems.values().filter(|system| name.is_none_or(|name| name == system.name))
@@ -165,7 +168,8 @@ impl<'a> PendingCommand<'a> {
     /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the
     /// first host of the MGS that is available, so other mounts on its remaining hosts are only a warning.
     /// Hosts that do not respond are skipped.
-    async fn check_mgs_is_alone(&mut self, name: &str) -> Result<(), Problem> {
+    async fn refuse_if_mgs_host_has_other_mounts(&mut self, name: &str) -> Result<(), Problem> {
+        // The engine reports an unknown file system.
         let Some(system) = self.config.file_systems.get(name).cloned() else { return Ok(()) };
         let mgs_host = self.location(&system.mgs).await;
         // `lctl dl` lists the Lustre devices of a host.
@@ -173,13 +177,13 @@ impl<'a> PendingCommand<'a> {
         let results = self.manager.query_all::<Printed>(system.mgs.hosts.clone(), &query).await;
         let device_lists = results.into_iter().filter_map(|(host, result)| Some((host, result.ok()?)));
 
-        for (position, (host, devices)) in device_lists.enumerate() {
-            // Every separate MGT has the same label, so an MGT on another host belongs to another file
-            // system.
+        for (position, (host, device_list)) in device_lists.enumerate() {
+            // The file system's own targets are no obstacle, because the command stops them. But every
+            // separate MGT has the same label, so one on another host belongs to another file system.
             let runs_own_mgs = mgs_host.as_ref() == Some(&host);
             let own_targets = system.targets.iter().filter(|target| target.role != Role::Mgt || runs_own_mgs);
-            let others =
-                nids::other_mounts(&devices.output, &own_targets.map(format::label).collect::<Vec<_>>());
+            let own_labels: Vec<&str> = own_targets.map(format::label).collect();
+            let others = nids::other_mounts(&device_list.output, &own_labels);
             if others.is_empty() {
                 continue;
             }
@@ -200,9 +204,10 @@ impl<'a> PendingCommand<'a> {
     /// Determines the retirement stage for an OST, and adds notes on the data that remains on it. Without
     /// `remove`, the OST only gets no new objects. With it, the OST is deleted from the MGS if that Lustre
     /// version supports it, and is otherwise only deactivated. This changes nothing on the servers.
-    async fn retirement(&mut self, name: &str) -> Retirement {
+    async fn choose_retirement(&mut self, name: &str) -> Retirement {
+        // The engine reports an unknown target, whatever the stage is.
         let Some((ost, mgs)) = self.target_and_mgs(name) else { return Retirement::NoNewObjects };
-        self.notes.after.extend(self.usage(&ost).await);
+        self.notes.after.extend(self.describe_usage(&ost).await);
 
         if !self.body.remove {
             let (command, ending_for_old_lustre) = migration(name);
@@ -241,7 +246,7 @@ impl<'a> PendingCommand<'a> {
         logs::version(&survey.version?)
     }
 
-    async fn usage(&self, ost: &Target) -> Option<String> {
+    async fn describe_usage(&self, ost: &Target) -> Option<String> {
         let names = ["kbytestotal", "kbytesfree", "filestotal", "filesfree"]
             .map(|name| format!("osd-*.{}.{name}", ost.name));
         let arguments: Vec<&str> = ["-n"].into_iter().chain(names.iter().map(String::as_str)).collect();
@@ -272,30 +277,44 @@ impl<'a> PendingCommand<'a> {
     }
 
     /// Submits the command, together with the configuration if that has changed.
-    async fn submit(self, order: JobOrder) -> ApiResult {
+    async fn submit(self, job_order: JobOrder) -> ApiResult {
         let Self {
-            operator, manager, body: Body { reason, dry_run, .. }, proposal, notes, source_note, ..
+            operator,
+            manager,
+            body: Body { reason, dry_run, .. },
+            proposal,
+            notes,
+            note_on_files_used,
+            ..
         } = self;
-        let order = Box::new(order);
+        let job_order = Box::new(job_order);
 
+        // Changed files go through `versions`, which checks them and records the new version.
         let result = match proposal {
             None => {
-                submit_with_notes(operator, Command::Jobs { order, config: None }, reason, dry_run, notes)
-                    .await
+                submit_with_notes(
+                    operator,
+                    Command::Jobs { order: job_order, config: None },
+                    reason,
+                    dry_run,
+                    notes,
+                )
+                .await
             }
             Some(proposal) => {
                 let change = change_request(operator, reason, dry_run);
                 let versions = manager.versions()?;
                 let applied = versions.apply(manager.clone(), proposal, change, |config| Command::Jobs {
-                    order,
+                    order: job_order,
                     config: Some(config),
                 });
                 respond(applied.await?, dry_run, notes)
             }
         };
 
+        // The operator may have edited the files of another manager, so an error names the files used.
         result.map_err(|mut problem| {
-            problem.errors.extend(source_note);
+            problem.errors.extend(note_on_files_used);
             problem
         })
     }
@@ -315,7 +334,7 @@ fn change_request(
 pub(super) async fn file_system(
     operator: Operator,
     Path((name, verb)): Path<(String, String)>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     bytes: Bytes,
 ) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
@@ -330,12 +349,13 @@ pub(super) async fn file_system(
         return new_file_system::create(&operator.0, &name, disks, change).await;
     }
 
-    let order = match verb.as_str() {
+    let job_order = match verb.as_str() {
         "create" => JobOrder::Create(name.clone()),
         "extend" => JobOrder::Extend(name.clone()),
         "start" => JobOrder::Start(name.clone()),
         "stop" => JobOrder::Stop(name.clone()),
         "nids" => JobOrder::Nids { file_system: name.clone(), writeconf: pending.body.writeconf },
+        // This verb only ends a wait of a running command, and has no jobs of its own.
         "skip_drain" => {
             let Body { reason, dry_run, .. } = pending.body;
             let command = Command::SkipDrain { file_system: name };
@@ -345,18 +365,19 @@ pub(super) async fn file_system(
     };
 
     // These commands apply what the operator has written into the files.
-    if matches!(order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
-        pending.reload(sent).await?;
+    if matches!(job_order, JobOrder::Create(_) | JobOrder::Extend(_) | JobOrder::Nids { .. }) {
+        pending.reload_files_with_command(sent).await?;
     }
 
     // These commands stop the file system, so check beforehand what would make them harmful or fail.
-    if matches!(order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
-        pending.check_clients(Some(&name)).await?;
+    if matches!(job_order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
+        pending.refuse_if_clients_are_mounted(Some(&name)).await?;
     }
-    if matches!(order, JobOrder::Nids { writeconf: false, .. }) {
-        pending.check_mgs_is_alone(&name).await?;
+    // Without a writeconf, the NIDs are changed with `lctl replace_nids`, which needs the MGS to run alone.
+    if matches!(job_order, JobOrder::Nids { writeconf: false, .. }) {
+        pending.refuse_if_mgs_host_has_other_mounts(&name).await?;
     }
-    pending.submit(order).await
+    pending.submit(job_order).await
 }
 
 /// `POST /api/v1/ha/targets/{name}/{verb}`
@@ -366,24 +387,24 @@ pub(super) async fn target(
     bytes: Bytes,
 ) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
-    let order = match verb.as_str() {
-        "retire" => JobOrder::Retire { how: pending.retirement(&target).await, target },
+    let job_order = match verb.as_str() {
+        "retire" => JobOrder::Retire { how: pending.choose_retirement(&target).await, target },
         "check" => JobOrder::Check { target, repair: pending.body.repair },
         other => return Err(no_such_verb(other, "retire, check")),
     };
-    pending.submit(order).await
+    pending.submit(job_order).await
 }
 
 /// `POST /api/v1/ha/site/{verb}`
 pub(super) async fn site(operator: Operator, Path(verb): Path<String>, bytes: Bytes) -> ApiResult {
     let mut pending = PendingCommand::new(&operator, &bytes).await?;
-    let order = match verb.as_str() {
+    let job_order = match verb.as_str() {
         "shutdown" => {
-            pending.check_clients(None).await?;
+            pending.refuse_if_clients_are_mounted(None).await?;
             JobOrder::ShutDownSite { except: pending.spared_hosts() }
         }
         "start" => JobOrder::StartSite { except: pending.body.except.clone() },
         other => return Err(no_such_verb(other, "shutdown, start")),
     };
-    pending.submit(order).await
+    pending.submit(job_order).await
 }

@@ -14,7 +14,7 @@ use coordinatool_http::envelope::Problem;
 
 use super::ApiResult;
 use super::commands::{Notes, respond};
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use super::{Context, inventory};
 use crate::configuration::new_file_system::{self, DiskChoice};
 use crate::configuration::{ChangeRequest, NewFile, Proposal, blocking, invalid};
@@ -32,9 +32,8 @@ pub(super) async fn create(
     let Draft { text, warnings, .. } = draft(context, name.to_owned(), disks).await?;
     let file = NewFile { file_system: name.to_owned(), text };
 
-    // A request that the engine would refuse must leave no file behind. So `propose` gets `true` for a dry
-    // run here, and writes the file only in the second call.
-    let proposal = propose(manager, file.clone(), true).await?;
+    // A request that the engine would refuse must leave no file behind.
+    let proposal = add_file_to_configuration(manager, file.clone(), FileMode::Preview).await?;
     let preview =
         submit(manager, name, proposal, &warnings, ChangeRequest { dry_run: true, ..change.clone() }).await?;
     if change.dry_run {
@@ -42,7 +41,7 @@ pub(super) async fn create(
     }
 
     // The file comes first. Without etcd, a manager that restarts needs it to continue the command.
-    let proposal = propose(manager, file, false).await?;
+    let proposal = add_file_to_configuration(manager, file, FileMode::Write).await?;
     submit(manager, name, proposal, &warnings, change).await.map_err(|mut problem| {
         problem.errors.push(format!("ha.d/{name}.yaml was written and remains as a draft"));
         problem
@@ -51,8 +50,11 @@ pub(super) async fn create(
 
 async fn draft(context: &Context, name: String, disks: Vec<DiskChoice>) -> Result<Draft, Problem> {
     let active = context.manager.config().await?;
-    let config = inventory::with_drafts(context, StandbyFiles(None), &active).await.map_err(invalid)?;
-    let surveys = inventory::surveys(&context.manager, &active, true, QUERY_TIME).await;
+    let config = inventory::merge_files_into_active_config(context, FilesFromStandby(None), &active)
+        .await
+        .map_err(invalid)?;
+    let read_signatures = true;
+    let surveys = inventory::surveys(&context.manager, &active, read_signatures, QUERY_TIME).await;
     blocking(move || {
         new_file_system::draft(Site { config: &config, surveys: &surveys }, &name, &disks)
             .map_err(|why| Problem::new(ErrorKind::Conflict, format!("cannot create {name:?}: {why}")))
@@ -60,7 +62,19 @@ async fn draft(context: &Context, name: String, disks: Vec<DiskChoice>) -> Resul
     .await
 }
 
-async fn propose(manager: &Manager, file: NewFile, dry_run: bool) -> Result<Proposal, Problem> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileMode {
+    /// Only validate the configuration that the file would give.
+    Preview,
+    Write,
+}
+
+async fn add_file_to_configuration(
+    manager: &Manager,
+    file: NewFile,
+    mode: FileMode,
+) -> Result<Proposal, Problem> {
+    let dry_run = mode == FileMode::Preview;
     let files = Arc::clone(&manager.versions()?.files);
     blocking(move || Proposal::with_new_file(&files, file, dry_run).map_err(invalid)).await
 }

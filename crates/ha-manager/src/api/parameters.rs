@@ -71,7 +71,7 @@ pub(super) async fn list(
     let only = only.name.map(|name| scope.resolve(&name)).transpose()?;
     let (parameters, names) = scope.read(&context.manager, only.as_deref()).await;
     if let Some(name) = &only {
-        parameters.knows(name).map_err(|errors| Problem { kind: ErrorKind::NotFound, errors })?;
+        parameters.check_exists(name).map_err(|errors| Problem { kind: ErrorKind::NotFound, errors })?;
     }
     Ok(good(StatusCode::OK, parameters.status(&names)))
 }
@@ -103,8 +103,10 @@ pub(super) async fn change(operator: Operator, Path(system): Path<String>, bytes
     let (parameters, _) = scope.read(manager, Some(&name)).await;
 
     let Plan { order, notes } = match value {
-        Some(value) => parameters.set(&name, &value, force, &scope.neighbors).map_err(refusals::problem)?,
-        None => parameters.unset(&name, &scope.neighbors).map_err(refusals::problem)?,
+        Some(value) => parameters
+            .set(&name, &value, force, &scope.file_systems_sharing_mgs)
+            .map_err(refusals::problem)?,
+        None => parameters.unset(&name, &scope.file_systems_sharing_mgs).map_err(refusals::problem)?,
     };
     let command = Command::Jobs { order: Box::new(JobOrder::Parameter(order)), config: None };
     submit_with_notes(&operator, command, reason, dry_run, Notes { after: notes, ..Notes::default() }).await
@@ -114,19 +116,19 @@ pub(super) async fn change(operator: Operator, Path(system): Path<String>, bytes
 struct ParameterScope {
     system: String,
     /// The other file systems that share its MGS.
-    neighbors: Vec<String>,
+    file_systems_sharing_mgs: Vec<String>,
     mgs: Option<HostId>,
     /// The hosts on which its MDTs and OSTs are mounted.
     servers: BTreeSet<HostId>,
     /// The other hosts that can run these targets, except hosts that run a target of a different MGS.
-    standbys: BTreeSet<HostId>,
+    idle_failover_hosts: BTreeSet<HostId>,
     unmounted: Vec<String>,
     /// The possible hosts of the `unmounted` targets. If such a host does not respond, it may have a target
     /// mounted.
     hosts_of_unmounted: BTreeSet<HostId>,
     retired: Vec<String>,
-    /// The parameter changes, oldest first. They include those of `neighbors`, because a parameter without a
-    /// device in its name applies to all file systems of the MGS.
+    /// The parameter changes, oldest first. They include those of the other file systems of the MGS, because
+    /// a parameter without a device in its name applies to all of them.
     changes: Vec<ParameterChange>,
 }
 
@@ -136,44 +138,46 @@ impl ParameterScope {
     }
 
     /// Collects the hosts, targets and parameter history of a file system, without querying any server.
-    /// `standbys` are failover hosts that run none of its MDTs and OSTs now, not standby managers.
     fn from_engine(engine: &Engine, system: String) -> Result<Self, Problem> {
         let all = &engine.config().file_systems;
-        let Some(own) = all.get(&system) else {
+        let Some(file_system) = all.get(&system) else {
             let hint = did_you_mean(&system, all.keys().map(String::as_str));
             let message = format!("there is no file system {system} in the configuration{hint}");
             return Err(Problem::new(ErrorKind::NotFound, message));
         };
         let (same_mgs, other_mgs): (Vec<_>, Vec<_>) =
-            all.values().partition(|other| other.mgs.name == own.mgs.name);
+            all.values().partition(|other| other.mgs.name == file_system.mgs.name);
 
+        // A parameter without a device in its name applies to all file systems of an MGS.
         let histories = same_mgs.iter().filter_map(|other| engine.state().parameters.get(&other.name));
         let mut changes: Vec<_> = histories.flatten().cloned().collect();
         changes.sort_by_key(|change| change.at);
 
         // Only MDTs and OSTs that are in service have parameters to compare.
-        let mut targets = engine.file_system_status(own).targets;
+        let mut targets = engine.file_system_status(file_system).targets;
         targets.retain(|target| {
             target.role != Role::Mgt && !matches!(target.state, TargetState::New | TargetState::Retired)
         });
         let servers: BTreeSet<HostId> = targets.iter().filter_map(|target| target.location.clone()).collect();
         let unmounted: Vec<_> = targets.iter().filter(|target| target.location.is_none()).collect();
 
-        // A host that runs a target of another MGS gets its node-wide values from that MGS.
+        // Idle failover hosts are compared too, unless they run a target of another MGS. Such a host gets its
+        // node-wide values from that MGS.
         let foreign_targets = other_mgs.iter().flat_map(|other| &other.targets);
         let foreign_servers: BTreeSet<&HostId> =
             foreign_targets.filter_map(|target| engine.target_location(target)).collect();
         let hosts = targets.iter().flat_map(|target| &target.hosts);
-        let standbys = hosts.filter(|host| !servers.contains(*host) && !foreign_servers.contains(host));
+        let idle_failover_hosts =
+            hosts.filter(|host| !servers.contains(*host) && !foreign_servers.contains(host));
 
         Ok(Self {
-            standbys: standbys.cloned().collect(),
-            neighbors: same_mgs
+            idle_failover_hosts: idle_failover_hosts.cloned().collect(),
+            file_systems_sharing_mgs: same_mgs
                 .iter()
                 .map(|other| other.name.clone())
                 .filter(|name| *name != system)
                 .collect(),
-            mgs: engine.target_location(&own.mgs).cloned(),
+            mgs: engine.target_location(&file_system.mgs).cloned(),
             servers,
             unmounted: unmounted.iter().map(|target| target.name.clone()).collect(),
             hosts_of_unmounted: unmounted.iter().flat_map(|target| target.hosts.clone()).collect(),
@@ -204,7 +208,7 @@ impl ParameterScope {
         }
 
         let mut parameters = Parameters::new(&self.system, logs, self.changes.clone());
-        parameters.set_standbys(self.standbys.clone());
+        parameters.set_standbys(self.idle_failover_hosts.clone());
         let names = only.map_or_else(|| parameters.names(), |name| vec![name.to_owned()]);
         warnings.extend(self.read_server_values(manager, &names, &mut parameters).await);
 
@@ -221,8 +225,8 @@ impl ParameterScope {
         names: &[String],
         parameters: &mut Parameters,
     ) -> Vec<String> {
-        let Some(arguments) = Parameters::question(names) else { return Vec::new() };
-        let compared = &self.servers | &self.standbys;
+        let Some(arguments) = Parameters::get_param_arguments(names) else { return Vec::new() };
+        let compared = &self.servers | &self.idle_failover_hosts;
         let hosts = &compared | &self.hosts_of_unmounted;
 
         let mut warnings = Vec::new();
@@ -232,7 +236,7 @@ impl ParameterScope {
                 continue;
             }
             match values(&host, result) {
-                Ok(printed) => parameters.answered(&host, names, &printed),
+                Ok(printed) => parameters.add_live_values(&host, names, &printed),
                 Err(error) => warnings.push(error.to_string()),
             }
         }
@@ -243,14 +247,15 @@ impl ParameterScope {
     /// be read adds to `warnings`.
     async fn read_logs(&self, manager: &Manager, warnings: &mut Vec<String>) -> Result<Logs, MgsError> {
         let host = self.mgs.as_ref().ok_or(MgsError::NotMounted)?;
-        let (version, listed) = tokio::try_join!(
+        let (version, log_list) = tokio::try_join!(
             lctl(manager.clone(), host.clone(), vec!["get_param".to_owned(), "version".to_owned()]),
             lctl(manager.clone(), host.clone(), llog::list()),
         )?;
         let version = logs::version(&version).ok_or_else(|| MgsError::UnknownVersion(host.clone()))?;
 
+        // Which logs hold settings depends on the Lustre version. They are read in concurrent batches.
         let mut texts = Vec::new();
-        for batch in logs::wanted(&self.system, version, &listed).chunks(MAX_CONCURRENT_LOG_READS) {
+        for batch in logs::wanted(&self.system, version, &log_list).chunks(MAX_CONCURRENT_LOG_READS) {
             let mut reads = Vec::new();
             for log in batch {
                 reads.push((log, tokio::spawn(lctl(manager.clone(), host.clone(), llog::print(log)))));
@@ -264,10 +269,10 @@ impl ParameterScope {
             }
         }
 
-        // The `osc.active` setting of a retired OST is not a manual change, so it is hidden.
+        // The manager sets `osc.active=0` when it retires an OST. That must not look like a manual change.
         let mut logs = Logs::read(&self.system, version, &texts);
         for target in &self.retired {
-            logs.pass_over_retired(target);
+            logs.hide_retired_target(target);
         }
         Ok(logs)
     }

@@ -30,14 +30,15 @@ const FILES_LENGTH: &str = "coordinatool-files-length";
 /// The response header with the version that the files have become, or 0 if they were not loaded. A leader
 /// of an earlier release does not send it.
 const FILES_VERSION: &str = "coordinatool-files-version";
+const NOT_LOADED: u64 = 0;
 /// Enough for the largest configuration and its base, with JSON's escapes.
 const MAX_BODY_BYTES: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Extracts the files that a standby has sent with the request, if any.
-pub(super) struct StandbyFiles(pub(super) Option<Arc<SentFiles>>);
+pub(super) struct FilesFromStandby(pub(super) Option<Arc<SentFiles>>);
 
-impl<S: Sync> FromRequestParts<S> for StandbyFiles {
+impl<S: Sync> FromRequestParts<S> for FilesFromStandby {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -58,13 +59,14 @@ fn reads_files(method: &Method, path: &str) -> bool {
 
 /// Makes a standby's router send the standby's files with each request that reads files.
 pub(super) fn sending(router: Router, files: Arc<WorkingCopy>) -> Router {
-    router.layer(from_fn_with_state(files, send))
+    router.layer(from_fn_with_state(files, attach_files))
 }
 
-/// The standby's middleware: puts its configuration files in front of the body of a request that reads files.
-/// If the leader has loaded them, records the version that they have become.
-async fn send(
-    State(copy): State<Arc<WorkingCopy>>,
+/// The standby's middleware: puts its configuration files in front of the body of a request that reads files,
+/// so that the leader uses the files that the operator has edited. If the leader has loaded them, records the
+/// version that they have become, so that they no longer count as edited.
+async fn attach_files(
+    State(working_copy): State<Arc<WorkingCopy>>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
@@ -74,20 +76,21 @@ async fn send(
 
     let (mut head, body) = request.into_parts();
     let body = read(body).await?;
-    let reader = Arc::clone(&copy);
-    let (mut bytes, files) = blocking(move || {
-        let (sent, files) = SentFiles::read(&reader);
+    let working_copy_for_thread = Arc::clone(&working_copy);
+    let (mut new_body, files) = blocking(move || {
+        let (sent, files) = SentFiles::read(&working_copy_for_thread);
         Ok((serde_json::to_vec(&sent).map_err(|error| Problem::new(ErrorKind::Internal, error))?, files))
     })
     .await?;
 
-    head.headers.insert(FILES_LENGTH, bytes.len().into());
-    bytes.extend_from_slice(&body);
-    head.headers.insert(header::CONTENT_LENGTH, bytes.len().into());
+    head.headers.insert(FILES_LENGTH, new_body.len().into());
+    new_body.extend_from_slice(&body);
+    head.headers.insert(header::CONTENT_LENGTH, new_body.len().into());
     head.headers.remove(header::TRANSFER_ENCODING);
-    let mut response = next.run(Request::from_parts(head, Body::from(bytes))).await;
+    let mut response = next.run(Request::from_parts(head, Body::from(new_body))).await;
 
-    // A leader of an earlier release takes the files for a part of the body, and rejects that.
+    // A leader of an earlier release sends no version header. It takes the files for a part of the body, and
+    // rejects that.
     let is_body_rejected =
         matches!(response.status(), StatusCode::UNPROCESSABLE_ENTITY | StatusCode::PAYLOAD_TOO_LARGE);
     match response.headers_mut().remove(FILES_VERSION).as_ref().and_then(number) {
@@ -96,11 +99,10 @@ async fn send(
                        which reads only its own files; run the command on the leader's host";
             return Err(Problem::new(ErrorKind::Conflict, why));
         }
-        // The leader has not loaded the files.
-        None | Some(0) => {}
+        None | Some(NOT_LOADED) => {}
         Some(version) => {
             blocking(move || {
-                copy.record_loaded(&files, VersionNumber(version));
+                working_copy.record_loaded(&files, VersionNumber(version));
                 Ok(())
             })
             .await?;
@@ -146,7 +148,9 @@ async fn receive(request: Request, next: Next) -> Result<Response, Problem> {
     head.extensions.insert(Arc::clone(&sent));
     head.headers.insert(header::CONTENT_LENGTH, body.len().into());
     let mut response = next.run(Request::from_parts(head, Body::from(body))).await;
-    response.headers_mut().insert(FILES_VERSION, sent.loaded_as.get().map_or(0, |version| version.0).into());
+    response
+        .headers_mut()
+        .insert(FILES_VERSION, sent.loaded_as.get().map_or(NOT_LOADED, |version| version.0).into());
     Ok(response)
 }
 

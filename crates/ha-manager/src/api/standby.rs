@@ -64,16 +64,18 @@ impl Context {
 
     /// Returns the error for a request that had no effect because no leader is available. `Retry-After` marks
     /// the condition as temporary.
-    fn unavailable(&self, why: &str) -> Response {
+    fn retry_later(&self, why: &str) -> Response {
         let advice = "if this persists, run `ctool ha etcd detach` to let this manager continue without etcd";
-        let trouble = self.leadership.borrow().trouble.clone();
-        let text =
-            trouble.map_or_else(|| why.to_owned(), |trouble| format!("{why}, and {trouble}; {advice}"));
+        let takeover_obstacle = self.leadership.borrow().takeover_obstacle.clone();
+        let text = takeover_obstacle.map_or_else(
+            || why.to_owned(),
+            |takeover_obstacle| format!("{why}, and {takeover_obstacle}; {advice}"),
+        );
         ([(header::RETRY_AFTER, "1")], Problem::new(ErrorKind::NoLeader, text)).into_response()
     }
 
-    fn unresponsive(&self, address: &str, error: &io::Error) -> Response {
-        self.unavailable(&format!("the leader at {address} does not respond ({error})"))
+    fn retry_later_because_unresponsive(&self, address: &str, error: &io::Error) -> Response {
+        self.retry_later(&format!("the leader at {address} does not respond ({error})"))
     }
 
     async fn connect(&self, address: &str) -> io::Result<Connection> {
@@ -86,7 +88,7 @@ impl Context {
     }
 }
 
-fn unreachable(leader: &Member, why: impl std::fmt::Display) -> Response {
+fn leader_unreachable(leader: &Member, why: impl std::fmt::Display) -> Response {
     Problem::new(
         ErrorKind::LeaderUnreachable,
         format!("the manager on {} is the leader, but {why}", leader.host),
@@ -98,8 +100,8 @@ const NO_ADDRESS: &str = "it was started without --api-listen; run the command o
 const NO_LEADER: &str = "no manager is the leader";
 
 async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
-    let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
-    let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
+    let Some(leader) = context.leader() else { return context.retry_later(NO_LEADER) };
+    let Some(address) = &leader.address else { return leader_unreachable(&leader, NO_ADDRESS) };
     let location = format!("https://{address}{}", uri.path_and_query().map_or("/", |path| path.as_str()));
     let text = format!("this manager is a standby; the leader is at {address}");
     ([(header::LOCATION, location)], Problem::new(ErrorKind::NotLeader, text)).into_response()
@@ -108,16 +110,16 @@ async fn redirect(State(context): State<Context>, uri: Uri) -> Response {
 /// Passes a request from the Unix socket on to the leader, under the caller's name, and returns the response.
 /// Only connecting has a timeout. After an error, a command may have been executed all the same.
 async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut request: Request) -> Response {
-    let Some(leader) = context.leader() else { return context.unavailable(NO_LEADER) };
-    let Some(address) = &leader.address else { return unreachable(&leader, NO_ADDRESS) };
+    let Some(leader) = context.leader() else { return context.retry_later(NO_LEADER) };
+    let Some(address) = &leader.address else { return leader_unreachable(&leader, NO_ADDRESS) };
 
     let connection = tokio::time::timeout(CONNECT_TIMEOUT, context.connect(address)).await;
     let connection = match connection.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(connection) => connection,
         Err(error) if is_distrust(&error) => {
-            return unreachable(&leader, format!("TLS authentication with it failed: {error}"));
+            return leader_unreachable(&leader, format!("TLS authentication with it failed: {error}"));
         }
-        Err(error) => return context.unresponsive(address, &error),
+        Err(error) => return context.retry_later_because_unresponsive(address, &error),
     };
 
     // Never forward a request twice: two standbys may each consider the other to be the leader. A request
@@ -125,11 +127,11 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
     let user = HeaderValue::try_from(caller.to_string()).unwrap_or(HeaderValue::from_static("unknown"));
     let was_forwarded = request.headers_mut().insert(grant::USER, user).is_some();
     if was_forwarded {
-        return context.unavailable(NO_LEADER);
+        return context.retry_later(NO_LEADER);
     }
 
     // A leader that hangs may never close the connection, so also stop waiting when it is replaced.
-    let is_read = request.method() == Method::GET;
+    let is_read_only = request.method() == Method::GET;
     let mut leadership = context.leadership.clone();
     let response = tokio::select! {
         response = connection.send(request) => response.map_err(io::Error::from),
@@ -140,13 +142,13 @@ async fn forward((State(context), ConnectInfo(caller)): Operator<Context>, mut r
 
     match response {
         // The supposed leader has become a standby.
-        Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => context.unavailable(NO_LEADER),
+        Ok(response) if response.status() == StatusCode::TEMPORARY_REDIRECT => context.retry_later(NO_LEADER),
         Ok(response) => response.map(Body::new),
         // The client may retry a read. A command may have been executed, so it gets no `Retry-After`.
-        Err(error) if is_read => context.unresponsive(address, &error),
+        Err(error) if is_read_only => context.retry_later_because_unresponsive(address, &error),
         Err(error) => {
             let advice = "run `ctool ha status -v` to see whether it received the command";
-            unreachable(&leader, format!("it did not respond ({error}); {advice}"))
+            leader_unreachable(&leader, format!("it did not respond ({error}); {advice}"))
         }
     }
 }

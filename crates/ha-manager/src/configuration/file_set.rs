@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Loaded;
-use coordinatool_ha_model::config::replication::{FileId, LocalFile, Stamp};
+use coordinatool_ha_model::config::replication::{FileId, LocalFile, ModificationTime};
 use coordinatool_system::files::{read_whole, remove_if_there};
 
 use crate::journal::with_path;
 
 const MAX_CONFIG_BYTES: u64 = 16 << 20;
 
-pub(super) type Stamps = BTreeMap<FileId, Stamp>;
+pub(super) type ModificationTimes = BTreeMap<FileId, ModificationTime>;
 /// The new text of each file, or `None` to remove it.
 type Writes = BTreeMap<FileId, Option<String>>;
 
@@ -26,14 +26,14 @@ pub(crate) struct FileSet {
     path: PathBuf,
     metadata: Metadata,
     texts: BTreeMap<FileId, String>,
-    stamps: Stamps,
+    modification_times: ModificationTimes,
 }
 
 impl FileSet {
     /// Reads the main file `path` and the `ha.d` directory next to it.
     pub(crate) fn read(path: &Path) -> Result<Self, Vec<String>> {
-        // Take the stamps first, so that an edit during the read makes them outdated.
-        let stamps = stamps(path);
+        // Take the modification times first, so that an edit during the read makes them outdated.
+        let modification_times = modification_times(path);
 
         let (main, metadata) =
             read_main(path).map_err(|error| vec![format!("cannot read {}: {error}", path.display())])?;
@@ -41,7 +41,7 @@ impl FileSet {
         for file in config_files::further(path).map_err(|problem| vec![problem.to_string()])? {
             texts.insert(id_in_directory(Path::new(&file.name)), file.text);
         }
-        Ok(Self { path: path.to_owned(), metadata, texts, stamps })
+        Ok(Self { path: path.to_owned(), metadata, texts, modification_times })
     }
 
     pub(super) fn is_from_pipe(&self) -> bool {
@@ -86,8 +86,8 @@ impl FileSet {
     pub(super) fn parse(&self) -> Result<BTreeMap<FileId, LocalFile>, Vec<String>> {
         let mut files = BTreeMap::new();
         for (id, text) in &self.texts {
-            let stamp = self.stamps.get(id).copied().unwrap_or(Stamp(0));
-            let file = LocalFile::parse(id, text.clone(), stamp)
+            let modification_time = self.modification_times.get(id).copied().unwrap_or(ModificationTime(0));
+            let file = LocalFile::parse(id, text.clone(), modification_time)
                 .map_err(|error| vec![format!("{}: {error}", self.path_of(id).display())])?;
             files.insert(id.clone(), file);
         }
@@ -108,34 +108,42 @@ impl FileSet {
     /// Fails without replacing a file if any was edited since this set was read. Each file is replaced
     /// atomically, but the set as a whole is not.
     pub(super) fn write(&self, writes: &Writes, backup_suffix: &str) -> io::Result<()> {
-        let mut steps = Vec::new();
+        let mut prepared_writes = Vec::new();
         for (id, text) in writes {
             let path = self.path_of(id);
-            let step =
-                self.prepare(id, text.as_deref(), backup_suffix).map_err(|error| with_path(&path, error))?;
-            steps.push(step);
+            let prepared = self
+                .write_backup_and_temporary(id, text.as_deref(), backup_suffix)
+                .map_err(|error| with_path(&path, error))?;
+            prepared_writes.push(prepared);
         }
 
-        // Check as late as possible that no edit would be overwritten. The stamps are modification times.
-        if stamps(&self.path) != self.stamps {
+        // Check as late as possible that no edit would be overwritten.
+        if modification_times(&self.path) != self.modification_times {
             return Err(io::Error::other("a file was edited during the update"));
         }
 
-        for step in &steps {
-            let done = match &step.temporary {
-                Some(temporary) => fs::rename(temporary, &step.path),
-                None => fs::remove_file(&step.path),
+        for prepared in &prepared_writes {
+            let result = match &prepared.temporary_file {
+                Some(temporary_file) => fs::rename(temporary_file, &prepared.path),
+                // The file has no new text.
+                None => fs::remove_file(&prepared.path),
             };
-            done.map_err(|error| with_path(&step.path, error))?;
+            result.map_err(|error| with_path(&prepared.path, error))?;
         }
 
-        for directory in steps.iter().filter_map(|step| step.path.parent()) {
+        // A rename or removal is durable only when its directory has been synced.
+        for directory in prepared_writes.iter().filter_map(|prepared| prepared.path.parent()) {
             File::open(directory)?.sync_all()?;
         }
         Ok(())
     }
 
-    fn prepare(&self, id: &FileId, text: Option<&str>, backup_suffix: &str) -> io::Result<PreparedWrite> {
+    fn write_backup_and_temporary(
+        &self,
+        id: &FileId,
+        text: Option<&str>,
+        backup_suffix: &str,
+    ) -> io::Result<PreparedWrite> {
         let mut path = std::path::absolute(self.path_of(id))?;
         let mut metadata = self.metadata.clone();
         match self.texts.get(id) {
@@ -150,11 +158,11 @@ impl FileSet {
             None => fs::create_dir_all(config_files::directory(&self.path))?,
         }
 
-        let step = PreparedWrite { temporary: text.map(|_| with_suffix(&path, ".updating")), path };
-        if let Some((temporary, text)) = step.temporary.as_ref().zip(text) {
-            create(temporary, text, &metadata)?;
+        let prepared = PreparedWrite { temporary_file: text.map(|_| with_suffix(&path, ".updating")), path };
+        if let Some((temporary_file, text)) = prepared.temporary_file.as_ref().zip(text) {
+            create(temporary_file, text, &metadata)?;
         }
-        Ok(step)
+        Ok(prepared)
     }
 }
 
@@ -162,13 +170,13 @@ impl FileSet {
 struct PreparedWrite {
     path: PathBuf,
     /// The file with the new text. `None` if `path` is to be removed.
-    temporary: Option<PathBuf>,
+    temporary_file: Option<PathBuf>,
 }
 
 impl Drop for PreparedWrite {
     fn drop(&mut self) {
-        if let Some(temporary) = &self.temporary {
-            let _ = remove_if_there(temporary);
+        if let Some(temporary_file) = &self.temporary_file {
+            let _ = remove_if_there(temporary_file);
         }
     }
 }
@@ -199,17 +207,19 @@ fn id_in_directory(path: &Path) -> FileId {
     FileId::FileSystem(path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
 }
 
-pub(super) fn stamp(path: &Path) -> Option<Stamp> {
+pub(super) fn modification_time(path: &Path) -> Option<ModificationTime> {
     let metadata = path.metadata().ok()?;
-    Some(Stamp(metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())))
+    Some(ModificationTime(
+        metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec()),
+    ))
 }
 
 /// Returns the modification times of the main file `path` and of the files in its `ha.d`.
-pub(super) fn stamps(path: &Path) -> Stamps {
+pub(super) fn modification_times(path: &Path) -> ModificationTimes {
     let further = config_files::paths(path).unwrap_or_default();
     let all =
         further.iter().map(|path| (id_in_directory(path), path.as_path())).chain([(FileId::Main, path)]);
-    all.filter_map(|(id, path)| Some((id, stamp(path)?))).collect()
+    all.filter_map(|(id, path)| Some((id, modification_time(path)?))).collect()
 }
 
 #[cfg(test)]

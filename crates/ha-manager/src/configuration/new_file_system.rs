@@ -95,16 +95,17 @@ pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Resul
             );
         }
     }
-    // The first target is the MGT, or else MDT0000. `check_choices` has made sure that there is one.
-    let mgs_owner = shared_mgs(site, &targets[0])?;
 
-    // Start with a warning for each host whose survey has failed.
-    let mut warnings = site.silences();
+    // The first target, which is the MGT or else MDT0000, would hold the MGS. But a server can run only one,
+    // so an MGS on the same hosts is shared instead. `check_choices` has made sure that there is a target.
+    let mgs_owner = owner_of_mgs_to_share(site, &targets[0])?;
+
+    let mut warnings = site.unresponsive_host_warnings();
     for target in targets.iter().filter(|target| target.hosts.len() == 1) {
         warnings.push(format!("{} cannot fail over: no other host has {}", target.name, target.device.path));
     }
     warnings.extend(mgs_owner.map(|owner| format!("{name} shares the MGS of {}", owner.name)));
-    Ok(Draft { text: yaml(site, name, &targets, mgs_owner)?, warnings, extends: false })
+    Ok(Draft { text: render_yaml(site, name, &targets, mgs_owner)?, warnings, extends: false })
 }
 
 fn check_choices(choices: &[DiskChoice]) -> Result<(), ChoiceError> {
@@ -129,7 +130,8 @@ fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Resul
         return Err(DiskError::Configured { target: owner.name.clone() });
     }
 
-    let devices = site.answers().flat_map(|(host, survey)| survey.devices.iter().map(move |one| (host, one)));
+    let devices =
+        site.responding_hosts().flat_map(|(host, survey)| survey.devices.iter().map(move |one| (host, one)));
     let views: Vec<_> = devices.filter(|(_, device)| device.serial.as_ref() == serial).collect();
     if let Some(reason) = why_not(&views) {
         return Err(DiskError::NotFree { reason });
@@ -145,13 +147,16 @@ fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Resul
 
 /// Returns the file system whose MGS already runs on the hosts of `first`, the target that would otherwise
 /// hold the new MGS. A server can run only one (`server_start_mgs` in `lustre/target/tgt_mount.c`).
-fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a FileSystem>, ChoiceError> {
+fn owner_of_mgs_to_share<'a>(
+    site: Site<'a>,
+    first: &NewTarget<'_>,
+) -> Result<Option<&'a FileSystem>, ChoiceError> {
     let mut with_own_mgs =
         site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
     let mut mounted_mgses = site.mounts().filter(|mount| mount.is_mgs());
 
     let Some(owner) = with_own_mgs.find(|system| first.can_run_on_any(&system.mgs.hosts)) else {
-        return match mounted_mgses.find(|mount| first.can_run_on_any(&site.hosts(mount))) {
+        return match mounted_mgses.find(|mount| first.can_run_on_any(&site.possible_hosts(mount))) {
             Some(mount) => Err(ChoiceError::UnconfiguredMgs { host: mount.host.clone() }),
             None => Ok(None),
         };
@@ -169,7 +174,7 @@ fn shared_mgs<'a>(site: Site<'a>, first: &NewTarget<'_>) -> Result<Option<&'a Fi
 
 /// Returns the text of the file. `targets` must begin with the MGT, or else with the first MDT. `mgs_owner`
 /// is the file system whose MGS is shared, if any. Fails if no NIDs are known for a host.
-fn yaml(
+fn render_yaml(
     site: Site<'_>,
     name: &str,
     targets: &[NewTarget<'_>],
@@ -178,6 +183,7 @@ fn yaml(
     let mut lines = vec![format!("name: {}", scalar(name))];
     lines.extend(mgs_owner.map(|owner| format!("mgs: {}", scalar(&owner.name))));
 
+    // Formatting a target needs the NIDs of its own hosts and of the MGS's hosts.
     lines.push("nids:".to_owned());
     let mut hosts: BTreeSet<_> = targets.iter().flat_map(|target| target.hosts.iter().copied()).collect();
     hosts.extend(mgs_owner.iter().flat_map(|owner| &owner.mgs.hosts));

@@ -21,7 +21,7 @@ use crate::handle::{CommandDenied, Manager, OperatorCommand};
 /// Without etcd, the state holds no configuration, so the history needs its own file.
 const HISTORY_FILE: &str = "configuration-history";
 /// How long a change waits for the previous one to be stored.
-const TURN_TIMEOUT: Duration = Duration::from_secs(20);
+const CHANGE_LOCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of changes that a refusal lists.
 const MAX_LISTED_CHANGES: usize = 30;
 
@@ -30,7 +30,7 @@ pub(crate) struct ConfigVersions {
     pub files: Arc<WorkingCopy>,
     current: Mutex<Arc<Current>>,
     /// Held from the check of a change until it is stored, so that no other change comes in between.
-    turn: tokio::sync::Mutex<()>,
+    change_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -39,7 +39,7 @@ struct Current {
     document: String,
     history: History,
     /// The configuration is stored with the state, where other managers can find it.
-    is_shared: bool,
+    is_in_etcd: bool,
 }
 
 impl Current {
@@ -68,7 +68,9 @@ impl ConfigVersions {
     ) -> Result<Self, Vec<String>> {
         let stored = state.configuration.as_deref().map(Stored::parse).transpose().map_err(unreadable)?;
 
-        // With etcd, the configuration has a source text. Without it, only the files have the configuration.
+        // `config.source` is the text that is stored in etcd. Without etcd it is `None`, and only the files
+        // have the configuration. `by` is the author of a version that may be added below. A stored
+        // configuration needs one only if a release without a history has stored it.
         let (document, by) = match (&config.source, &stored) {
             (Some(_), Some(stored)) => (stored.document.clone(), "unknown (stored by an earlier release)"),
             (Some(source), None) => (Document::parse(source).map_err(unreadable)?, "manager start"),
@@ -76,22 +78,22 @@ impl ConfigVersions {
         };
 
         // Add a version if the configuration differs from the last one in the history.
-        let path = files.state_directory.join(HISTORY_FILE);
+        let history_file = files.state_directory.join(HISTORY_FILE);
         let Stored { document: previous, mut history } =
-            stored.or_else(|| saved::read(&path)).unwrap_or_default();
-        let masked = document.masked();
+            stored.or_else(|| saved::read(&history_file)).unwrap_or_default();
+        let without_secrets = document.masked();
         let is_first = history.versions().is_empty();
-        let changes = if is_first { Vec::new() } else { changes(&previous.masked(), &masked) };
+        let changes = if is_first { Vec::new() } else { changes(&previous.masked(), &without_secrets) };
         if is_first || !changes.is_empty() {
             let host = files.host.clone();
             history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
         }
 
         // The history file has no secrets. With etcd, the history also travels with the source text.
-        saved::write(&path, &Stored { document: masked, history: history.clone() });
+        saved::write(&history_file, &Stored { document: without_secrets, history: history.clone() });
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
-        let current = Current { document: document.into(), history, is_shared: config.source.is_some() };
-        Ok(Self { files, current: Mutex::new(Arc::new(current)), turn: Default::default() })
+        let current = Current { document: document.into(), history, is_in_etcd: config.source.is_some() };
+        Ok(Self { files, current: Mutex::new(Arc::new(current)), change_lock: Default::default() })
     }
 
     fn current(&self) -> Arc<Current> {
@@ -111,7 +113,7 @@ impl ConfigVersions {
     /// With etcd, returns a line that names the files which a request has used. The operator may have edited
     /// the files of another manager.
     pub(crate) fn source_note(&self, sent: Option<&SentFiles>) -> Option<String> {
-        if !self.current().is_shared {
+        if !self.current().is_in_etcd {
             return None;
         }
 
@@ -122,7 +124,7 @@ impl ConfigVersions {
     }
 
     /// Reads the files that a standby has sent, or else the leader's own.
-    pub(crate) async fn propose(
+    pub(crate) async fn read_proposal(
         &self,
         sent: Option<Arc<SentFiles>>,
         active: Config,
@@ -141,7 +143,7 @@ impl ConfigVersions {
     }
 
     /// Fails if the files are not based on the configuration in force.
-    pub(crate) fn check(&self, difference: &FilesDifference) -> Result<(), Problem> {
+    pub(crate) fn reject_if_outdated(&self, difference: &FilesDifference) -> Result<(), Problem> {
         let FilesDifference { host, version, undone, .. } = difference;
         if undone.is_empty() {
             return Ok(());
@@ -163,39 +165,43 @@ impl ConfigVersions {
         Err(Problem { kind: ErrorKind::Conflict, errors })
     }
 
-    /// Submits the command that `command` builds around the proposed configuration.
+    /// Submits the command that `build_command` makes from the proposed configuration.
     pub(crate) async fn apply(
         self: Arc<Self>,
         manager: Manager,
         proposal: Proposal,
         change: ChangeRequest,
-        command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
+        build_command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
     ) -> Result<Result<Accepted, CommandDenied>, Problem> {
         // A task of its own keeps this record and the engine in step if the caller disconnects.
         let task =
-            tokio::spawn(async move { self.check_and_submit(&manager, proposal, change, command).await });
+            tokio::spawn(
+                async move { self.check_and_submit(&manager, proposal, change, build_command).await },
+            );
         task.await.map_err(|error| Problem::new(ErrorKind::Internal, error))?
     }
 
     /// Submits a command together with a new configuration, one change at a time. Without `force`, rejects
     /// files that would undo newer changes. If the engine accepts the command, records the new version. The
-    /// inner error is the engine's refusal. A dry run neither waits for its turn nor records anything.
+    /// inner error is the engine's refusal. A dry run neither takes the lock nor records anything.
     async fn check_and_submit(
         self: Arc<Self>,
         manager: &Manager,
         proposal: Proposal,
         change: ChangeRequest,
-        command: impl FnOnce(Box<Config>) -> Command,
+        build_command: impl FnOnce(Box<Config>) -> Command,
     ) -> Result<Result<Accepted, CommandDenied>, Problem> {
         let ChangeRequest { by, reason, dry_run, force } = change;
-        let _turn = if dry_run { None } else { Some(self.wait_for_turn().await?) };
+        let _change_lock = if dry_run { None } else { Some(self.lock_for_change().await?) };
 
         // Compare only now, because the configuration in force may have changed during the wait.
-        let (Proposal { config, document, owner, .. }, difference) = self.compare(proposal).await?;
+        let (Proposal { config, document, owner: files_owner, .. }, difference) =
+            self.compare(proposal).await?;
         if !force {
-            self.check(&difference)?;
+            self.reject_if_outdated(&difference)?;
         }
 
+        // Files that change nothing get no new version.
         let mut history = self.history();
         let FilesDifference { host, changes, .. } = difference;
         if !changes.is_empty() {
@@ -212,14 +218,14 @@ impl ConfigVersions {
         // With etcd, the history is stored in the same commit as the configuration.
         let new_history = history.clone();
         let config = blocking(move || with_history(config, &new_history)).await?;
-        let is_shared = config.source.is_some();
-        let command = OperatorCommand { command: command(Box::new(config)), by, reason, dry_run };
+        let is_in_etcd = config.source.is_some();
+        let command = OperatorCommand { command: build_command(Box::new(config)), by, reason, dry_run };
         let decision = manager.submit(command).await?;
 
         if decision.is_ok() && !dry_run {
             let versions = Arc::clone(&self);
             blocking(move || {
-                versions.record(Stored { document, history }, is_shared, &owner);
+                versions.record(Stored { document, history }, is_in_etcd, &files_owner);
                 Ok(())
             })
             .await?;
@@ -227,8 +233,8 @@ impl ConfigVersions {
         Ok(decision)
     }
 
-    async fn wait_for_turn(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
-        tokio::time::timeout(TURN_TIMEOUT, self.turn.lock()).await.map_err(|_| {
+    async fn lock_for_change(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Problem> {
+        tokio::time::timeout(CHANGE_LOCK_TIMEOUT, self.change_lock.lock()).await.map_err(|_| {
             let why =
                 "cannot change the configuration: an earlier change is not stored yet; see `ctool ha status`";
             Problem::new(ErrorKind::Conflict, why)
@@ -236,14 +242,14 @@ impl ConfigVersions {
     }
 
     /// Records a change that the engine has stored. Blocks on disk I/O.
-    fn record(&self, Stored { document, history }: Stored, is_shared: bool, owner: &Owner) {
+    fn record(&self, Stored { document, history }: Stored, is_in_etcd: bool, owner: &Owner) {
         let version = history.number();
-        let masked = Stored { document: document.masked(), history: history.clone() };
-        *self.current.lock() = Arc::new(Current { document: document.into(), history, is_shared });
-        saved::write(&self.files.state_directory.join(HISTORY_FILE), &masked);
+        let without_secrets = Stored { document: document.masked(), history: history.clone() };
+        *self.current.lock() = Arc::new(Current { document: document.into(), history, is_in_etcd });
+        saved::write(&self.files.state_directory.join(HISTORY_FILE), &without_secrets);
         match owner {
             // Without etcd, the files may contain passwords, and they need no base.
-            Owner::Leader(_) if !is_shared => {}
+            Owner::Leader(_) if !is_in_etcd => {}
             Owner::Leader(files) => self.files.record_loaded(files, version),
             Owner::Standby(sent) => _ = sent.loaded_as.set(version),
         }
@@ -258,7 +264,7 @@ fn compare(current: &Current, proposal: &Proposal) -> Result<FilesDifference, Pr
         host: proposal.host.clone(),
         file: proposal.path.clone(),
         changes: changes(&in_force, document),
-        undone: if current.is_shared { undone_changes(origin, &in_force, document) } else { Vec::new() },
+        undone: if current.is_in_etcd { undone_changes(origin, &in_force, document) } else { Vec::new() },
     })
 }
 

@@ -6,15 +6,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use coordinatool_ha_model::config::replication::{
-    Base, Document, FileId, LocalFile, Stamp, Stored, Update, UpdateMode, VersionNumber, configuration_line,
-    plan_update,
+    Base, Document, FileId, LocalFile, ModificationTime, Stored, Update, UpdateMode, VersionNumber,
+    configuration_line, plan_update,
 };
 use coordinatool_ha_model::config::{self, Loaded};
 use coordinatool_system::files::read_whole;
 use coordinatool_system::logging::NOTICE;
 use parking_lot::Mutex;
 
-use super::file_set::{self, FileSet, Stamps};
+use super::file_set::{self, FileSet, ModificationTimes};
 use super::saved;
 use crate::journal;
 
@@ -23,15 +23,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed update is tried again, unless a file changes earlier.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest time for which a standby's copy of the state is expected to lack the standby's own change.
-const COPY_DELAY: Duration = Duration::from_secs(30);
+const MAX_STATE_COPY_LAG: Duration = Duration::from_secs(30);
 const MAX_STATE_BYTES: u64 = 1 << 30;
 const AUTOMATIC_BACKUP_SUFFIX: &str = ".previous";
 const PULL_BACKUP_SUFFIX: &str = ".edited";
 
 pub(super) type Files = BTreeMap<FileId, LocalFile>;
 
-/// The configuration files of this manager. Except for [`Self::follow`] and [`Self::rejected_key`], its
-/// methods block on disk I/O.
+/// The configuration files of this manager. Its methods block on disk I/O, except for
+/// [`Self::start_following_stored_configuration`] and [`Self::rejected_key`].
 #[derive(Debug)]
 pub(crate) struct WorkingCopy {
     /// The main file.
@@ -40,7 +40,7 @@ pub(crate) struct WorkingCopy {
     pub host: String,
     pub(super) state_directory: PathBuf,
     /// The lock also keeps the files and their base consistent with each other.
-    memory: Mutex<Memory>,
+    poll_state: Mutex<PollState>,
     /// The files, if the main one is a pipe, which can be read only once.
     piped: OnceLock<FileSet>,
     /// A key in the stored configuration that this release rejects. It has its own lock, which is never held
@@ -49,14 +49,14 @@ pub(crate) struct WorkingCopy {
 }
 
 #[derive(Debug, Default)]
-struct Memory {
+struct PollState {
     /// The state file and the configuration files at the last poll.
-    polled: Option<(Option<Stamp>, Stamps)>,
+    times_at_last_poll: Option<(Option<ModificationTime>, ModificationTimes)>,
     /// The checksum of the stored configuration, and the files that were last compared with it.
-    compared: Option<(u32, Stamps)>,
+    last_compared: Option<(u32, ModificationTimes)>,
     failed_at: Option<Instant>,
     /// The version that these files last became, and when.
-    loaded: Option<(VersionNumber, Instant)>,
+    last_loaded: Option<(VersionNumber, Instant)>,
     /// The last warning, which is not logged again.
     warning: Option<String>,
 }
@@ -90,7 +90,7 @@ impl WorkingCopy {
             path,
             host,
             state_directory: state_directory.to_owned(),
-            memory: Mutex::default(),
+            poll_state: Mutex::default(),
             piped: OnceLock::new(),
             rejected_key: Mutex::default(),
         }
@@ -114,13 +114,13 @@ impl WorkingCopy {
     }
 
     pub(super) fn read(&self) -> Result<Reading, Vec<String>> {
-        let _lock = self.memory.lock();
+        let _lock = self.poll_state.lock();
         self.reading(&self.read_files()?)
     }
 
     /// Adds a file if the configuration is valid with it, and returns the resulting content.
     pub(super) fn add(&self, file: NewFile, dry_run: bool) -> Result<Reading, Vec<String>> {
-        let _lock = self.memory.lock();
+        let _lock = self.poll_state.lock();
         let id = FileId::FileSystem(file.file_system);
         let set = self.read_files()?;
         let preview = self.reading(&set.with_file(id.clone(), file.text.clone())?)?;
@@ -129,7 +129,7 @@ impl WorkingCopy {
         }
         set.write(&[(id, Some(file.text))].into(), AUTOMATIC_BACKUP_SUFFIX)
             .map_err(|error| vec![format!("cannot write the new file: {error}")])?;
-        // Read again for the stamp of the new file.
+        // Read again for the modification time of the new file.
         self.reading(&self.read_files()?)
     }
 
@@ -149,8 +149,8 @@ impl WorkingCopy {
 
     /// Records that `files` have become the configuration in force, as `version`.
     pub(crate) fn record_loaded(&self, files: &Files, version: VersionNumber) {
-        let mut memory = self.memory.lock();
-        memory.loaded = Some((version, Instant::now()));
+        let mut poll_state = self.poll_state.lock();
+        poll_state.last_loaded = Some((version, Instant::now()));
         let document = Document::join(files.values().map(|file| &file.content));
         if let Ok(update) = plan_update(files, &self.base(files), (version, &document), UpdateMode::Automatic)
         {
@@ -159,7 +159,7 @@ impl WorkingCopy {
     }
 
     /// Starts the task that keeps the files up to date. Call this with the state directory locked.
-    pub(crate) fn follow(self: &Arc<Self>) {
+    pub(crate) fn start_following_stored_configuration(self: &Arc<Self>) {
         // Record the files before the API is served, so that a later edit is recognized as one.
         if !self.base_path().exists()
             && let Ok(files) = self.read_files().and_then(|set| set.parse())
@@ -180,50 +180,56 @@ impl WorkingCopy {
     /// Rewrites the outdated files that were not edited, and logs a warning about the others. A failed update
     /// is repeated after `RETRY_INTERVAL`, or after the next change.
     fn poll(&self) {
-        let mut memory = self.memory.lock();
-        if memory.failed_at.take_if(|at| at.elapsed() > RETRY_INTERVAL).is_some() {
-            memory.polled = None;
-            memory.compared = None;
+        let mut poll_state = self.poll_state.lock();
+
+        // To retry a failed update, forget that the files were compared.
+        if poll_state.failed_at.take_if(|at| at.elapsed() > RETRY_INTERVAL).is_some() {
+            poll_state.times_at_last_poll = None;
+            poll_state.last_compared = None;
         }
 
-        let Some(stored) = self.take_configuration_to_compare(&mut memory) else { return };
+        let Some(stored) = self.take_configuration_to_compare(&mut poll_state) else { return };
+
+        // A standby reports that it is not ready to lead if its release cannot load the configuration.
         *self.rejected_key.lock() = first_rejected_key(&stored);
 
-        // `false` means that this is not a dry run.
-        let warning = match self.update(&stored, UpdateMode::Automatic, false) {
+        let dry_run = false;
+        let warning = match self.update(&stored, UpdateMode::Automatic, dry_run) {
             Ok(report) => {
                 report.changes.iter().for_each(|line| tracing::info!(target: NOTICE, "{line}"));
                 outdated_warning(&report.outdated, stored.history.number())
             }
             Err(errors) => {
-                memory.failed_at = Some(Instant::now());
+                poll_state.failed_at = Some(Instant::now());
                 Some(errors.join("; "))
             }
         };
 
-        if warning != memory.warning
+        // Log each warning only once.
+        if warning != poll_state.warning
             && let Some(warning) = &warning
         {
             tracing::warn!("{warning}");
         }
-        memory.warning = warning;
+        poll_state.warning = warning;
     }
 
     /// Returns the stored configuration unless it was already compared with the current files, and records
     /// that it now is.
-    fn take_configuration_to_compare(&self, memory: &mut Memory) -> Option<Stored> {
+    fn take_configuration_to_compare(&self, poll_state: &mut PollState) -> Option<Stored> {
         // Modification times are enough to skip most polls without reading the state.
-        let stamps = file_set::stamps(&self.path);
-        let polled = Some((file_set::stamp(&self.state_directory.join(journal::FILE)), stamps.clone()));
-        if memory.polled == polled {
+        let modification_times = file_set::modification_times(&self.path);
+        let state_file_time = file_set::modification_time(&self.state_directory.join(journal::FILE));
+        let current_times = Some((state_file_time, modification_times.clone()));
+        if poll_state.times_at_last_poll == current_times {
             return None;
         }
-        memory.polled = polled;
+        poll_state.times_at_last_poll = current_times;
 
-        // Most changes of the state do not concern the configuration.
-        let line = self.stored_line()?;
-        let compared = Some((crc32fast::hash(&line), stamps));
-        if memory.compared == compared {
+        // Most changes of the state do not concern the configuration, which is one line of the state file.
+        let line = self.read_stored_configuration_line()?;
+        let checksum_and_times = Some((crc32fast::hash(&line), modification_times));
+        if poll_state.last_compared == checksum_and_times {
             return None;
         }
 
@@ -231,10 +237,13 @@ impl WorkingCopy {
         // would undo the operator's edit.
         let stored = Stored::from_line(&line)?;
         let version = stored.history.number();
-        if memory.loaded.is_some_and(|(loaded, at)| version < loaded && at.elapsed() < COPY_DELAY) {
+        if let Some((loaded_version, loaded_at)) = poll_state.last_loaded
+            && version < loaded_version
+            && loaded_at.elapsed() < MAX_STATE_COPY_LAG
+        {
             return None;
         }
-        memory.compared = compared;
+        poll_state.last_compared = checksum_and_times;
         Some(stored)
     }
 
@@ -244,19 +253,19 @@ impl WorkingCopy {
         self.rejected_key.lock().clone()
     }
 
-    fn stored_line(&self) -> Option<Vec<u8>> {
+    fn read_stored_configuration_line(&self) -> Option<Vec<u8>> {
         let state = read_whole(&self.state_directory.join(journal::FILE), MAX_STATE_BYTES).ok()?;
         configuration_line(&state).map(<[u8]>::to_vec)
     }
 
     /// Returns the configuration in the local copy of the state. A manager without etcd has none.
     pub(crate) fn stored(&self) -> Option<Stored> {
-        Stored::from_line(&self.stored_line()?)
+        Stored::from_line(&self.read_stored_configuration_line()?)
     }
 
     /// Makes the files match `stored`, even if they were edited. Returns a line for each file.
     pub(crate) fn pull(&self, stored: &Stored, dry_run: bool) -> Result<Vec<String>, Vec<String>> {
-        let _lock = self.memory.lock();
+        let _lock = self.poll_state.lock();
         self.update(stored, UpdateMode::DiscardEdits, dry_run).map(|report| report.changes)
     }
 
@@ -273,8 +282,8 @@ impl WorkingCopy {
     }
 
     /// Rewrites, creates and removes files so that they match `stored`, and keeps a backup of each old text.
-    /// In the mode `Automatic`, files that may have been edited are only reported as outdated. Also saves the
-    /// base, which is the content of each file when it last matched. A dry run writes nothing.
+    /// In the mode `Automatic`, files that may have been edited are only reported as outdated. A dry run
+    /// writes nothing.
     fn try_update(
         &self,
         stored: &Stored,
@@ -293,12 +302,16 @@ impl WorkingCopy {
             set.load_after(&writes)?;
         }
 
-        let suffix = if mode == UpdateMode::Automatic { AUTOMATIC_BACKUP_SUFFIX } else { PULL_BACKUP_SUFFIX };
+        let backup_suffix =
+            if mode == UpdateMode::Automatic { AUTOMATIC_BACKUP_SUFFIX } else { PULL_BACKUP_SUFFIX };
         if !dry_run {
             if !writes.is_empty() {
-                set.write(&writes, suffix).map_err(|error| vec![error.to_string()])?;
+                set.write(&writes, backup_suffix).map_err(|error| vec![error.to_string()])?;
                 base = self.base_after_write(&base, stored).unwrap_or(base);
             }
+
+            // The base has the content of each file when it last matched. Later edits are detected against
+            // it.
             if saved::read(&self.base_path()).as_ref() != Some(&base) {
                 saved::write(&self.base_path(), &base);
             }
@@ -307,10 +320,12 @@ impl WorkingCopy {
         let mut changes = Vec::new();
         for (id, text) in &writes {
             let path = set.path_of(id).display().to_string();
-            let change = match (files.contains_key(id), text) {
-                (false, _) => format!("create {path}"),
-                (true, Some(_)) => format!("update {path}, and keep the old text in {path}{suffix}"),
-                (true, None) => format!("remove {path}, and keep the old text in {path}{suffix}"),
+            let change = if !files.contains_key(id) {
+                format!("create {path}")
+            } else if text.is_some() {
+                format!("update {path}, and keep the old text in {path}{backup_suffix}")
+            } else {
+                format!("remove {path}, and keep the old text in {path}{backup_suffix}")
             };
             changes.push(format!("configuration version {version}: {change}"));
         }
@@ -318,7 +333,7 @@ impl WorkingCopy {
         Ok(UpdateReport { changes, outdated })
     }
 
-    /// Reads the files again, so that the base has the stamps of those that were just written.
+    /// Reads the files again, so that the base has the modification times of those that were just written.
     fn base_after_write(&self, base: &Base, stored: &Stored) -> Option<Base> {
         let files = self.read_files().ok()?.parse().ok()?;
         let in_force = (stored.history.number(), &stored.document);
@@ -362,7 +377,7 @@ mod tests {
             std::fs::write(directory.path().join(journal::FILE), log::file(&state).unwrap()).unwrap();
 
             // Two writes within one clock tick have the same modification time.
-            copy.memory.lock().polled = None;
+            copy.poll_state.lock().times_at_last_poll = None;
             copy.poll();
             assert_eq!(copy.rejected_key().as_deref(), rejected);
         }

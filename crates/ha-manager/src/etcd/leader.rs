@@ -46,7 +46,7 @@ impl EtcdStore {
         let mut checker = client.with_new_connection();
         let health = reports.clone();
         tokio::task::spawn_local(async move {
-            while health.send(Report::Warnings(checker.warnings().await)).is_ok() {
+            while health.send(Report::EtcdWarnings(checker.warnings().await)).is_ok() {
                 tokio::time::sleep(interval).await;
             }
         });
@@ -57,7 +57,7 @@ impl EtcdStore {
     }
 
     /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
-    pub(crate) fn drive(&mut self, now: Mono, state: &State) -> Mono {
+    pub(crate) fn send_due_request(&mut self, now: Mono, state: &State) -> Mono {
         if let Some(request) = self.leader.request(now, state) {
             // Sending cannot fail, because the task outlives the shell.
             let _ = self.jobs.send(Job::Request(request));
@@ -65,8 +65,9 @@ impl EtcdStore {
         self.leader.next_deadline()
     }
 
-    /// Handles [`Report::Answered`]. Returns the effects that were waiting for this confirmation from etcd.
-    pub(crate) fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
+    /// Handles [`Report::EtcdResponse`]. Returns the effects that were waiting for this confirmation from
+    /// etcd.
+    pub(crate) fn handle_response(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
         let mut confirmed = Vec::new();
         for output in self.leader.answered(now, answer) {
             match output {
@@ -77,7 +78,7 @@ impl EtcdStore {
         confirmed
     }
 
-    /// Handles [`Report::Warnings`].
+    /// Handles [`Report::EtcdWarnings`].
     pub(crate) fn set_warnings(&mut self, now: Now, warnings: Vec<EtcdWarning>) {
         let was_healthy = self.warnings.is_empty() && !self.is_alone();
         if was_healthy || self.warnings_since == 0 {
@@ -132,13 +133,13 @@ async fn run_jobs(
 ) {
     while let Some(job) = jobs.recv().await {
         let report = match job {
-            Job::Request(request) => Report::Answered(client.send(&request).await),
+            Job::Request(request) => Report::EtcdResponse(client.send(&request).await),
             Job::Deliver(Output::Stored(commit)) => Report::Durable(commit),
-            Job::Deliver(Output::Failing(why)) => Report::Failing(why),
-            Job::Deliver(Output::Deposed(why)) => Report::Deposed(why.to_owned()),
+            Job::Deliver(Output::Failing(why)) => Report::CannotStore(why),
+            Job::Deliver(Output::Deposed(why)) => Report::LostLeadership(why.to_owned()),
             Job::Deliver(output) => match copy.write(output).await {
                 Ok(()) => continue,
-                Err(error) => Report::Deposed(error.to_string()),
+                Err(error) => Report::LostLeadership(error.to_string()),
             },
         };
         let _ = reports.send(report);

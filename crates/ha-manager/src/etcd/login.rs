@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use coordinatool_ha_core::election::authentication;
 use coordinatool_ha_core::election::etcd::Error;
-use coordinatool_ha_io::secret_file::{SecretFileError, read_secret};
 use coordinatool_ha_model::config::EtcdUser;
+use coordinatool_system::secret_file::{SecretFileError, read_secret};
 use hyper::http::HeaderValue;
 use parking_lot::Mutex;
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use coordinatool_ha_core::election::readiness::{Checklist, Published, Readiness, publish_readiness};
 use coordinatool_ha_core::engine::{ConnectError, Event};
-use coordinatool_ha_io::secret_file::read_secret;
 use coordinatool_ha_model::ids::{HostId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_model::protocol::{FromAgent, Hello, Rejected, ToAgent, VERSION, frame};
 use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::secret_file::read_secret;
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -22,8 +22,8 @@ use crate::configuration::WorkingCopy;
 use crate::links::{ConnectRequest, Link};
 
 /// The timeout for connecting to an agent, and again for its response.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_CONCURRENT_PROBES: usize = 16;
+const HANDSHAKE_STEP_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_CONCURRENT_HANDSHAKES: usize = 16;
 /// Lengthens the pause between checks in a large cluster, which limits the rate of TLS handshakes.
 const PAUSE_PER_HOST: Duration = Duration::from_millis(50);
 const FILES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ const MAX_PROBLEMS: usize = 100;
 
 /// The reason why a standby cannot complete a handshake with an agent.
 #[derive(Debug, thiserror::Error)]
-enum ProbeError {
+enum HandshakeError {
     #[error("the agent does not respond")]
     NoResponse,
     #[error("the connection timed out")]
@@ -55,7 +55,7 @@ enum ProbeError {
     Encode(#[from] frame::FrameError),
 }
 
-impl From<Rejected> for ProbeError {
+impl From<Rejected> for HandshakeError {
     fn from(rejected: Rejected) -> Self {
         match rejected {
             Rejected::Cluster { cluster } => Self::OtherCluster(cluster),
@@ -66,7 +66,7 @@ impl From<Rejected> for ProbeError {
     }
 }
 
-impl From<ConnectError> for ProbeError {
+impl From<ConnectError> for HandshakeError {
     fn from(error: ConnectError) -> Self {
         match error {
             ConnectError::TimedOut => Self::ConnectTimeout,
@@ -131,7 +131,7 @@ impl SelfCheck {
         let began = Instant::now();
         let mut problems = Vec::from_iter(self.configuration_problem());
         problems.extend(check_files(checklist, file_check).await);
-        let unreached = self.probe_all(checklist).await;
+        let unreached = self.find_unreachable_hosts(checklist).await;
 
         // Whole seconds, so that an unchanged result is not written again.
         let period = Duration::from_secs((self.pause_after(checklist) + began.elapsed()).as_secs() + 1);
@@ -149,30 +149,34 @@ impl SelfCheck {
     }
 
     /// Returns the hosts whose agents do not complete a handshake, each with the error.
-    async fn probe_all(&self, checklist: &Checklist) -> BTreeMap<HostId, String> {
-        let mut waiting = checklist.hosts.iter();
-        let mut probes = JoinSet::new();
+    async fn find_unreachable_hosts(&self, checklist: &Checklist) -> BTreeMap<HostId, String> {
+        let mut remaining_hosts = checklist.hosts.iter();
+        let mut handshakes = JoinSet::new();
         let mut unreached = BTreeMap::new();
 
         loop {
-            // Keep the maximum number of probes running. Here a probe is only a handshake with the agent.
-            for (host, (address, port)) in waiting.by_ref().take(MAX_CONCURRENT_PROBES - probes.len()) {
+            let free_slots = MAX_CONCURRENT_HANDSHAKES - handshakes.len();
+            for (host, (address, port)) in remaining_hosts.by_ref().take(free_slots) {
                 let request = ConnectRequest {
+                    // The id is not used, because each connection has its own queue of events.
                     link: LinkId(0),
                     host: host.clone(),
                     address: address.clone(),
                     port: *port,
-                    timeout: PROBE_TIMEOUT,
+                    timeout: HANDSHAKE_STEP_TIMEOUT,
                 };
-                let probe = probe(request, self.hello(host), self.endpoint.clone());
+                let handshake = handshake(request, self.hello(host), self.endpoint.clone());
                 let host = host.clone();
-                probes.spawn_local(async move {
-                    (host, timeout(PROBE_TIMEOUT * 2, probe).await.unwrap_or(Err(ProbeError::NoResponse)))
+                handshakes.spawn_local(async move {
+                    // The two steps are connecting and the agent's response.
+                    let result = timeout(HANDSHAKE_STEP_TIMEOUT * 2, handshake).await;
+                    (host, result.unwrap_or(Err(HandshakeError::NoResponse)))
                 });
             }
 
-            let Some(finished) = probes.join_next().await else { return unreached };
+            let Some(finished) = handshakes.join_next().await else { return unreached };
             if let Ok((host, Err(error))) = finished {
+                // The results of all hosts must fit into one value in etcd.
                 unreached.insert(host, error.to_string().chars().take(MAX_ERROR_CHARS).collect());
             }
         }
@@ -196,7 +200,11 @@ impl SelfCheck {
 
 /// Connects to an agent and waits for its response to `hello`. With TLS 1.3, only the response shows that the
 /// agent has accepted this manager's certificate.
-async fn probe(request: ConnectRequest, hello: Hello, endpoint: Option<Endpoint>) -> Result<(), ProbeError> {
+async fn handshake(
+    request: ConnectRequest,
+    hello: Hello,
+    endpoint: Option<Endpoint>,
+) -> Result<(), HandshakeError> {
     let (events, mut received) = mpsc::channel(1);
     let link = Link::open(request, endpoint, events);
     link.send(frame::encode(&ToAgent::Hello(hello))?);
@@ -211,7 +219,7 @@ async fn probe(request: ConnectRequest, hello: Hello, endpoint: Option<Endpoint>
             _ => {}
         }
     }
-    Err(ProbeError::Closed)
+    Err(HandshakeError::Closed)
 }
 
 /// Describes the unusable fence agents and secret files. `running` keeps a check that hangs, so that a hung

@@ -13,28 +13,33 @@ use crate::handle::Leadership;
 /// Runs as a standby until this manager is elected, and then returns the state stored in etcd. Fails if the
 /// local copy cannot be written. Meanwhile, it keeps that copy up to date, and publishes the current leader
 /// through `leadership`. `is_outranked` is true while another standby would be a better leader.
-pub(crate) async fn wait(
+pub(crate) async fn wait_until_elected(
     standby: &mut Standby,
     clock: Clock,
     client: &mut Client,
-    copy: &mut CopyFile,
+    state_copy: &mut CopyFile,
     leadership: watch::Sender<Leadership>,
     is_outranked: watch::Receiver<bool>,
 ) -> io::Result<Vec<u8>> {
     loop {
         clock.sleep_until(standby.next_deadline()).await;
         let Some(request) = standby.request(clock.now().mono) else { continue };
-        let answer = client.send(&request).await;
+        let etcd_response = client.send(&request).await;
 
+        // An outranked standby lets the better one win the election.
         standby.set_outranked(*is_outranked.borrow());
-        match standby.answered(clock.now().mono, answer) {
-            Some(Output::Elected(stored)) => return Ok(stored),
-            Some(output) => copy.write(output).await?,
+        match standby.answered(clock.now().mono, etcd_response) {
+            Some(Output::Elected(stored_state)) => return Ok(stored_state),
+            // The other outputs of a standby replace or extend its copy of the state.
+            Some(state_change) => state_copy.write(state_change).await?,
             None => {}
         }
 
-        let current =
-            Leadership { leader: standby.leader().cloned(), trouble: standby.trouble().map(str::to_owned) };
+        // The API forwards requests to the leader, or explains why there is none.
+        let current = Leadership {
+            leader: standby.leader().cloned(),
+            takeover_obstacle: standby.trouble().map(str::to_owned),
+        };
         let previous = leadership.send_replace(current.clone());
         log_changes(&previous, &current);
     }
@@ -46,7 +51,7 @@ fn log_changes(previous: &Leadership, current: &Leadership) {
     {
         tracing::info!(target: NOTICE, "standing by: the leader is the manager on {}", leader.host);
     }
-    match (&previous.trouble, &current.trouble) {
+    match (&previous.takeover_obstacle, &current.takeover_obstacle) {
         (None, Some(why)) => tracing::warn!("this manager cannot take over: {why}"),
         (Some(_), None) => tracing::warn!("this manager can take over again"),
         _ => {}

@@ -39,8 +39,13 @@ impl Standbys {
         Self { monitor: StandbyMonitor::default(), checklist, source: None }
     }
 
-    /// Handles [`Report::Standbys`], and updates the checklist if the configuration has changed.
-    pub(crate) fn reported(&mut self, now: Now, results: BTreeMap<ManagerRun, Readiness>, engine: &Engine) {
+    /// Handles [`Report::StandbyReadiness`], and updates the checklist if the configuration has changed.
+    pub(crate) fn handle_results(
+        &mut self,
+        now: Now,
+        results: BTreeMap<ManagerRun, Readiness>,
+        engine: &Engine,
+    ) {
         self.monitor.update(now, results);
         let config = engine.config();
         if self.source != config.source {
@@ -66,7 +71,7 @@ async fn exchange(
             if let Some(request) = update {
                 let _ = client.send(&request).await;
             }
-            let _ = reports.send(Report::Standbys(published.standbys));
+            let _ = reports.send(Report::StandbyReadiness(published.standbys));
         }
         if let Ok(Err(_closed)) = tokio::time::timeout(interval, wanted.changed()).await {
             return;

@@ -4,24 +4,24 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinatool_ha_io::process_tree::{self, Program};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAnswer, guid_of_ipmitool};
 use coordinatool_system::fence_path::AgentPath;
+use coordinatool_system::process_tree::{self, Program};
 
 use super::input::DeviceParameters;
 use super::{MAX_OUTPUT_BYTES, failure};
 
-/// The fence agents that are variants of `fence_ipmilan`, and whether each defaults to `lanplus`
-/// (fence-agents 4.12).
-pub(super) const IPMI_AGENTS: [(&str, bool); 7] = [
-    ("fence_ipmilan", false),
-    ("fence_ipmilanplus", true),
-    ("fence_idrac", false),
-    ("fence_imm", false),
-    ("fence_ilo3", true),
-    ("fence_ilo4", true),
-    ("fence_ilo5", true),
+/// The fence agents that are variants of `fence_ipmilan`, each with the interface of ipmitool that it uses by
+/// default (fence-agents 4.12).
+pub(super) const IPMI_AGENTS: [(&str, &str); 7] = [
+    ("fence_ipmilan", "lan"),
+    ("fence_ipmilanplus", "lanplus"),
+    ("fence_idrac", "lan"),
+    ("fence_imm", "lan"),
+    ("fence_ilo3", "lanplus"),
+    ("fence_ilo4", "lanplus"),
+    ("fence_ilo5", "lanplus"),
 ];
 
 const ADDRESS_PARAMETERS: &[&str] = &["ip", "ipaddr"];
@@ -36,27 +36,28 @@ const IPMITOOL_OPTIONS: [(&str, &[&str]); 7] = [
     ("-t", &["target"]),
 ];
 
-/// Queries a BMC for the UUID of its machine. Returns [`DeviceAnswer::Unsupported`] if the device has no
-/// UUID, or if the query would expose a secret. This runs `ipmitool` instead of the fence agent, so only the
-/// variants of `fence_ipmilan` are supported, and only if `ipmitool` is installed.
+/// Queries a BMC for the UUID of its machine, which shows whether the device controls the right host. Returns
+/// [`DeviceAnswer::Unsupported`] if the device has no UUID, or if the query would expose a secret. This runs
+/// `ipmitool` instead of the fence agent, so only the variants of `fence_ipmilan` are supported, and only if
+/// `ipmitool` is installed.
 pub(super) async fn identify(
     path: &AgentPath,
     device: &FenceDevice,
     parameters: &DeviceParameters,
-    limit: Duration,
+    timeout: Duration,
 ) -> DeviceAnswer {
-    let Some((_, lanplus)) = IPMI_AGENTS.iter().find(|(name, _)| *name == device.agent) else {
+    let Some((_, default_interface)) = IPMI_AGENTS.iter().find(|(name, _)| *name == device.agent) else {
         return DeviceAnswer::Unsupported;
     };
 
-    let ipmitool = match parameters.get(&["ipmitool_path"]) {
-        Some((given, _)) => PathBuf::from(given),
+    let ipmitool = match parameters.value(&["ipmitool_path"]) {
+        Some(given) => PathBuf::from(given),
         None => match path.find("ipmitool") {
             Ok(found) => found,
             Err(_) => return DeviceAnswer::Unsupported,
         },
     };
-    let Some((arguments, password)) = arguments(parameters, *lanplus) else {
+    let Some((arguments, password)) = ipmitool_arguments(parameters, default_interface) else {
         return DeviceAnswer::Unsupported;
     };
 
@@ -70,7 +71,7 @@ pub(super) async fn identify(
         changes_state: false,
     };
 
-    match process_tree::run(program, limit).await {
+    match process_tree::run(program, timeout).await {
         Ok(run) if run.status.success() => {
             guid_of_ipmitool(&run.output.text()).map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid)
         }
@@ -81,29 +82,36 @@ pub(super) async fn identify(
 
 /// Returns the arguments for ipmitool and the password for its standard input. Returns `None` if the
 /// configured parameters cannot be passed safely, for example without exposing a secret.
-fn arguments(parameters: &DeviceParameters, defaults_to_lanplus: bool) -> Option<(Vec<OsString>, String)> {
-    if parameters.get(&["password_script", "passwd_script", "hexadecimal_kg"]).is_some() {
+fn ipmitool_arguments(
+    parameters: &DeviceParameters,
+    default_interface: &str,
+) -> Option<(Vec<OsString>, String)> {
+    // These supply a secret in another way than as a password, and only a password is passed on here.
+    if parameters.has_any(&["password_script", "passwd_script", "hexadecimal_kg"]) {
+        return None;
+    }
+    // The address is the only required parameter.
+    if !parameters.has_any(ADDRESS_PARAMETERS) {
         return None;
     }
 
-    let uses_lanplus = match parameters.get(&["lanplus"]) {
-        Some((text, _)) => matches!(text, "1" | "yes" | "on" | "true"),
-        None => defaults_to_lanplus,
+    let interface = match parameters.value(&["lanplus"]) {
+        Some("1" | "yes" | "on" | "true") => "lanplus",
+        Some(_) => "lan",
+        None => default_interface,
     };
-    let mut arguments = vec!["-I", if uses_lanplus { "lanplus" } else { "lan" }];
-
-    // The address is the only required parameter.
-    parameters.get(ADDRESS_PARAMETERS)?;
+    let mut arguments = vec!["-I", interface];
     for (option, names) in IPMITOOL_OPTIONS {
         let Some((value, is_secret)) = parameters.get(names) else { continue };
-        // Every user can read a command line, and ipmitool must not take a value for an option.
+        // Every user can read a command line, and ipmitool would mistake a value with `-` for an option.
         if is_secret || value.starts_with('-') {
             return None;
         }
         arguments.extend([option, value]);
     }
 
+    // `-f` names the file with the password, and `mc guid` prints the UUID.
     arguments.extend(["-f", "/dev/stdin", "mc", "guid"]);
-    let password = parameters.get(&["password", "passwd"]).map_or("", |(password, _)| password);
+    let password = parameters.value(&["password", "passwd"]).unwrap_or_default();
     Some((arguments.into_iter().map(OsString::from).collect(), password.to_owned()))
 }

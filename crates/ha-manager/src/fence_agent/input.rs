@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use coordinatool_ha_io::secret_file::{SecretFileError, read_secret};
 use coordinatool_ha_model::config::{FenceDevice, Parameter};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::program::Output;
+use coordinatool_system::secret_file::{SecretFileError, read_secret};
 
 /// The parameters of a fence device, including the secrets from files. It does not implement `Debug`, so that
 /// it cannot be logged.
@@ -34,25 +34,26 @@ impl DeviceParameters {
     pub(crate) fn read(device: &FenceDevice) -> Result<Self, ParameterError> {
         let mut values = BTreeMap::new();
         for (name, parameter) in &device.parameters {
-            let (text, secret) = match parameter {
-                Parameter::Plain(text) => (text.clone(), false),
-                Parameter::Secret(secret) => (secret.0.clone(), true),
-                Parameter::File(file) => {
-                    let secret = read_secret(Path::new(file)).map_err(|source| {
-                        ParameterError::SecretFile { name: name.clone(), file: file.clone(), source }
-                    })?;
-                    (secret, true)
-                }
-            };
+            let value =
+                match parameter {
+                    Parameter::Plain(text) => Value { text: text.clone(), secret: false },
+                    Parameter::Secret(secret) => Value { text: secret.0.clone(), secret: true },
+                    Parameter::File(file) => {
+                        let text = read_secret(Path::new(file)).map_err(|source| {
+                            ParameterError::SecretFile { name: name.clone(), file: file.clone(), source }
+                        })?;
+                        Value { text, secret: true }
+                    }
+                };
 
             // The input has one `NAME=VALUE` per line, so a line break could add an `action` of its own.
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {
                 return Err(ParameterError::InvalidName(name.clone()));
             }
-            if text.contains(['\n', '\r', '\0']) {
+            if value.text.contains(['\n', '\r', '\0']) {
                 return Err(ParameterError::InvalidValue(name.clone()));
             }
-            values.insert(name.clone(), Value { text, secret });
+            values.insert(name.clone(), value);
         }
         Ok(Self(values))
     }
@@ -84,6 +85,15 @@ impl DeviceParameters {
             let (_, value) = self.0.iter().find(|(name, _)| name.replace('-', "_") == *wanted)?;
             Some((value.text.as_str(), value.secret))
         })
+    }
+
+    /// Returns the value of the first of `names` that is set.
+    pub(crate) fn value(&self, names: &[&str]) -> Option<&str> {
+        self.get(names).map(|(text, _is_secret)| text)
+    }
+
+    pub(crate) fn has_any(&self, names: &[&str]) -> bool {
+        self.get(names).is_some()
     }
 
     /// Returns the configured spellings of those `names` that are set.
@@ -123,9 +133,9 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
-    use coordinatool_ha_io::secret_file::MAX_SECRET_BYTES;
     use coordinatool_ha_model::config::Secret;
     use coordinatool_system::program::Keep;
+    use coordinatool_system::secret_file::MAX_SECRET_BYTES;
 
     use super::*;
 

@@ -41,19 +41,22 @@ pub(crate) struct IpmitoolWrapper {
     _password: File,
 }
 
-/// Sets up the wrapper. Returns `None` if the device does not need it, or if this program cannot act as the
-/// wrapper. It is also `None` if the site has its own way to run ipmitool or to supply the password, or if
-/// ipmitool is not found. The fence agent then gets the configured parameters unchanged.
+/// Keeps an IPMI password out of the process list. The fence agent gets a dummy password, and this program in
+/// place of ipmitool. This program then passes the real password to ipmitool in an in-memory file.
+///
+/// Returns `None` if the device has no IPMI password, if the site has its own way to run ipmitool or to
+/// supply the password, or if either program cannot be used. The fence agent then gets the configured
+/// parameters unchanged.
 pub(crate) fn prepare(
     path: &AgentPath,
     device: &FenceDevice,
     parameters: &DeviceParameters,
 ) -> io::Result<Option<IpmitoolWrapper>> {
     let is_ipmi = IPMI_AGENTS.iter().any(|(name, _)| *name == device.agent);
-    if !is_ipmi || parameters.get(SITE_SPECIFIC_PARAMETERS).is_some() {
+    if !is_ipmi || parameters.has_any(SITE_SPECIFIC_PARAMETERS) {
         return Ok(None);
     }
-    let Some((password, _)) = parameters.get(PASSWORD_PARAMETERS) else { return Ok(None) };
+    let Some(password) = parameters.value(PASSWORD_PARAMETERS) else { return Ok(None) };
     let Some(wrapper) = wrapper_program(path) else { return Ok(None) };
     let Ok(ipmitool) = path.find("ipmitool") else { return Ok(None) };
 
@@ -83,7 +86,7 @@ fn wrapper_program(path: &AgentPath) -> Option<&str> {
 /// daemon's `main`.
 ///
 /// Returns `None` on a normal start, and an exit code if ipmitool cannot be executed.
-pub fn stand_in_for_ipmitool() -> Option<ExitCode> {
+pub fn exec_ipmitool_if_called_as_wrapper() -> Option<ExitCode> {
     let ipmitool = std::env::var_os(IPMITOOL_VARIABLE)?;
     let file = std::env::var_os(PASSWORD_FILE_VARIABLE)?;
     let arguments = arguments(std::env::args_os().skip(1), file);

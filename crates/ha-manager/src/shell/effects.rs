@@ -26,19 +26,20 @@ impl Shell {
                 self.links.insert(link, Link::open(request, self.endpoint.clone(), self.events.clone()));
             }
             Effect::Send { link, message } => self.send(link, &message),
+            // Dropping a link closes its connection.
             Effect::Close { link } => _ = self.links.remove(&link),
 
             Effect::CallDevice { call, host, device, action, timeout } => {
                 self.call_fence_device(call, host, device, action, timeout)
             }
             Effect::CancelCall { call } => {
-                if let Some(task) = self.calls.remove(&call) {
+                if let Some(task) = self.fence_calls.remove(&call) {
                     task.abort();
                 }
             }
             Effect::CallHsm { file_system, daemons, request } => self.call_hsm(file_system, daemons, request),
 
-            // The API client may have disconnected. The decision remains valid.
+            // The engine's decision on a command. It remains valid if the API client has disconnected.
             Effect::Reply { token, answer } => {
                 if let Some(PendingReply { sender, denied_operation: operation }) =
                     self.command_replies.remove(&token)
@@ -46,6 +47,7 @@ impl Shell {
                     let _ = sender.send(answer.map_err(|denied| CommandDenied { denied, operation }));
                 }
             }
+            // An agent's result of a query.
             Effect::Answer { token, answer } => {
                 if let Some(reply) = self.query_replies.remove(&token) {
                     let _ = reply.send(answer);
@@ -54,9 +56,9 @@ impl Shell {
         }
     }
 
-    /// Runs a fence agent in a task of its own, which reports `Event::Fenced`. `Monitor` and `Identify` calls
-    /// first wait until fewer than `MAX_CONCURRENT_CHECKS` of them are running, and `timeout` does not
-    /// include that wait.
+    /// Runs a fence agent in a task of its own. Its result arrives as `Event::Fenced`, whatever the action
+    /// is. `Monitor` and `Identify` only check the device. They first wait until fewer than
+    /// `MAX_CONCURRENT_CHECKS` of them are running, and `timeout` does not include that wait.
     fn call_fence_device(
         &mut self,
         call: CallId,
@@ -66,22 +68,26 @@ impl Shell {
         timeout: Duration,
     ) {
         // With etcd, the power may be switched only while this manager's lease is valid.
-        let deadline = match &self.store {
+        let lease_end = match &self.store {
             Store::Etcd(etcd) => self.clock.instant(etcd.leader.leads_until()),
             Store::File(_) => None,
         };
 
-        let agents = Rc::clone(&self.agents);
-        let checks = Rc::clone(&self.checks);
+        let fence_agent_path = Rc::clone(&self.fence_agent_path);
+        let device_check_slots = Rc::clone(&self.device_check_slots);
         let events = self.events.clone();
         let task = tokio::task::spawn_local(async move {
             // Only checks wait for their turn. Fencing never does.
             let is_check = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
-            let _permit = if is_check { checks.acquire().await.ok() } else { None };
-            let answer = fence_agent::call_before(deadline, &agents, &device, &host, action, timeout).await;
+            let _permit = if is_check { device_check_slots.acquire().await.ok() } else { None };
+            let answer =
+                fence_agent::call_within_lease(lease_end, &fence_agent_path, &device, &host, action, timeout)
+                    .await;
             let _ = events.send(Event::Fenced { call, answer }).await;
         });
-        self.calls.insert(call, task.abort_handle());
+
+        // `Effect::CancelCall` aborts the task, which kills the fence agent.
+        self.fence_calls.insert(call, task.abort_handle());
     }
 
     fn call_hsm(&self, file_system: String, daemons: Vec<HsmAddress>, request: HsmRequest) {
@@ -95,7 +101,7 @@ impl Shell {
 
     /// Executes an effect that the commit gate has released, unless it comes too late or etcd must confirm
     /// it.
-    pub(super) fn release(&mut self, released: Released) {
+    pub(super) fn execute_if_still_valid(&mut self, released: Released) {
         let released = match (released, &mut self.store) {
             (Released::InTime(effect), Store::Etcd(etcd)) => etcd.leader.admit(self.clock.now().mono, effect),
             (released, _) => Some(released),

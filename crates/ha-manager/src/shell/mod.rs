@@ -45,20 +45,20 @@ pub(crate) struct Shell {
     clock: Clock,
     links: HashMap<LinkId, Link>,
     endpoint: Option<Endpoint>,
-    agents: Rc<AgentPath>,
+    fence_agent_path: Rc<AgentPath>,
     /// Limits the calls that only check whether a fence device works. All devices are checked at startup.
-    checks: Rc<Semaphore>,
+    device_check_slots: Rc<Semaphore>,
     /// Fence agents that are running. Aborting a task kills all its processes.
-    calls: BTreeMap<CallId, AbortHandle>,
+    fence_calls: BTreeMap<CallId, AbortHandle>,
     events: mpsc::Sender<Event>,
     store: Store,
-    gate: CommitGate,
+    commit_gate: CommitGate,
     batching: Batching,
     command_replies: BTreeMap<ReplyToken, PendingReply>,
     query_replies: BTreeMap<ReplyToken, oneshot::Sender<Result<String, Denied>>>,
     last_token: u64,
     /// The number of events recorded since the manager started.
-    recorded: u64,
+    recorded_event_count: u64,
     /// The number of recorded events of each kind.
     event_counts: BTreeMap<String, u64>,
     changes: watch::Sender<u64>,
@@ -84,9 +84,9 @@ pub(crate) enum StopReason {
     StoreStalled,
     #[error("it cannot reach any host, so a standby takes over")]
     HandedOver,
-    /// See [`Report::Deposed`].
+    /// See [`Report::LostLeadership`].
     #[error("{0}")]
-    Deposed(String),
+    LostLeadership(String),
 }
 
 /// The inputs for starting a shell.
@@ -132,17 +132,17 @@ impl Shell {
             clock,
             links: HashMap::new(),
             endpoint: parts.endpoint,
-            agents: Rc::new(parts.agents),
-            checks: Rc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
-            calls: BTreeMap::new(),
+            fence_agent_path: Rc::new(parts.agents),
+            device_check_slots: Rc::new(Semaphore::new(MAX_CONCURRENT_CHECKS)),
+            fence_calls: BTreeMap::new(),
             events,
             store: parts.store,
-            gate: CommitGate::default(),
+            commit_gate: CommitGate::default(),
             batching: Batching::default(),
             command_replies: BTreeMap::new(),
             query_replies: BTreeMap::new(),
             last_token: 0,
-            recorded: 0,
+            recorded_event_count: 0,
             event_counts: BTreeMap::new(),
             changes: watch::channel(0).0,
         };
@@ -158,17 +158,22 @@ impl Shell {
         mut requests: mpsc::Receiver<LoopRequest>,
         mut reports: mpsc::UnboundedReceiver<Report>,
     ) -> StopReason {
-        let mut pending = Vec::new();
+        let mut request_batch = Vec::new();
         loop {
-            // While new connections wait for the store, silence must not count against the hosts.
-            let tick = if self.gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
-            // `drive` sends the next request to etcd if one is due, and returns when to call it again.
-            let wake = match &mut self.store {
-                Store::Etcd(etcd) => tick.min(etcd.drive(self.clock.now().mono, self.engine.state())),
-                Store::File(_) => tick,
+            // While new connections wait for the store, the hosts cannot be heard. Suspend the engine's
+            // timers, so that it does not declare them lost.
+            let engine_deadline =
+                if self.commit_gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
+            let wake_at = match &mut self.store {
+                Store::Etcd(etcd) => {
+                    let next_request_at = etcd.send_due_request(self.clock.now().mono, self.engine.state());
+                    engine_deadline.min(next_request_at)
+                }
+                Store::File(_) => engine_deadline,
             };
 
-            if self.gate.held() > MAX_HELD_DECISIONS {
+            if self.commit_gate.held() > MAX_HELD_DECISIONS {
+                // The waiting decisions would use up the memory.
                 return StopReason::StoreStalled;
             }
 
@@ -182,14 +187,15 @@ impl Shell {
                 // Process agent messages before timers, because a queued message may have arrived before a
                 // timer expired.
                 Some(event) = events.recv() => self.handle(event),
-                () = self.clock.sleep_until(wake) => {
+                () = self.clock.sleep_until(wake_at) => {
                     // Otherwise only etcd is due, which the next iteration handles.
-                    if wake == tick {
+                    if wake_at == engine_deadline {
                         self.handle(Event::Tick);
                     }
                 }
-                1.. = requests.recv_many(&mut pending, REQUEST_QUEUE_LEN) => {
-                    self.handle_requests(&mut pending);
+                // The pattern is the number of received requests, which is 0 if the queue is closed.
+                1.. = requests.recv_many(&mut request_batch, REQUEST_QUEUE_LEN) => {
+                    self.handle_requests(&mut request_batch);
                 }
             }
         }
@@ -216,7 +222,7 @@ impl Shell {
                     etcd.standbys.monitor.postpone_handover(self.clock.now().mono);
                 }
             }
-            Event::Fenced { call, .. } => _ = self.calls.remove(call),
+            Event::Fenced { call, .. } => _ = self.fence_calls.remove(call),
             _ => {}
         }
     }
@@ -226,21 +232,20 @@ impl Shell {
     /// the store.
     fn commit_effects(&mut self, effects: Effects) {
         let now = self.clock.now();
-        let commit = self.gate.begin_step(now, &effects, matches!(self.store, Store::Etcd(_)));
+        let uses_etcd = matches!(self.store, Store::Etcd(_));
+        // A step that has something to store gets a commit number.
+        let commit = self.commit_gate.begin_step(now, &effects, uses_etcd);
         let Effects { records, effects } = effects;
+        self.count_and_log_events(&records);
 
-        for record in &records {
-            if let Record::Event(event) = record {
-                self.recorded += 1;
-                *self.event_counts.entry(event.event.clone()).or_default() += 1;
-                log(event);
-            }
-        }
-
-        // In a large and idle cluster, the loop pauses briefly to collect events. A commit suspends that.
-        self.batching.stepped(now.mono, self.links.len(), self.engine.config().settings.heartbeat_interval);
+        // Short pauses let heartbeats accumulate, which saves CPU time. They would only delay a commit.
+        self.batching.pause_if_large_and_idle(
+            now.mono,
+            self.links.len(),
+            self.engine.config().settings.heartbeat_interval,
+        );
         if let Some(commit) = commit {
-            self.batching.interrupt(now.mono);
+            self.batching.suspend(now.mono);
             match &mut self.store {
                 // Sending cannot fail, because the journal thread runs until the process exits.
                 Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
@@ -250,8 +255,18 @@ impl Shell {
         }
 
         // The gate keeps the effects that depend on records which are not durable yet.
-        for effect in self.gate.submit(now, effects) {
-            self.release(Released::InTime(effect));
+        for effect in self.commit_gate.submit(now, effects) {
+            self.execute_if_still_valid(Released::InTime(effect));
+        }
+    }
+
+    fn count_and_log_events(&mut self, records: &[Record]) {
+        for record in records {
+            if let Record::Event(event) = record {
+                self.recorded_event_count += 1;
+                *self.event_counts.entry(event.event.clone()).or_default() += 1;
+                log(event);
+            }
         }
     }
 
@@ -260,27 +275,28 @@ impl Shell {
     fn handle_report(&mut self, report: Report) -> Result<(), StopReason> {
         let now = self.clock.now();
         match (report, &mut self.store) {
-            (Report::Durable(commit), _) => self.gate.stored(now, commit),
-            (Report::Failing(why), _) => self.gate.failed(now, why),
-            (Report::Deposed(why), _) => return Err(StopReason::Deposed(why)),
-            (Report::Answered(response), _) => self.handle_etcd_response(now, response)?,
-            (Report::Standbys(results), Store::Etcd(etcd)) => {
-                etcd.standbys.reported(now, results, &self.engine)
+            (Report::Durable(commit), _) => self.commit_gate.stored(now, commit),
+            (Report::CannotStore(why), _) => self.commit_gate.failed(now, why),
+            (Report::LostLeadership(why), _) => return Err(StopReason::LostLeadership(why)),
+            (Report::EtcdResponse(response), _) => self.handle_etcd_response(now, response)?,
+            (Report::StandbyReadiness(results), Store::Etcd(etcd)) => {
+                etcd.standbys.handle_results(now, results, &self.engine)
             }
-            (Report::Warnings(warnings), Store::Etcd(etcd)) => etcd.set_warnings(now, warnings),
+            (Report::EtcdWarnings(warnings), Store::Etcd(etcd)) => etcd.set_warnings(now, warnings),
             (Report::NeedsCompaction, Store::File(journal)) => {
+                // Serializing a valid state does not fail.
                 if let Ok(whole) = state::log::file(self.engine.state()) {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }
             // Only the other kind of store sends these.
-            (Report::Warnings(_) | Report::Standbys(_) | Report::NeedsCompaction, _) => {}
+            (Report::EtcdWarnings(_) | Report::StandbyReadiness(_) | Report::NeedsCompaction, _) => {}
         }
 
         // Execute the effects whose records are now durable.
-        while let Some(step) = self.gate.release(self.clock.now()) {
+        while let Some(step) = self.commit_gate.release(self.clock.now()) {
             for released in step {
-                self.release(released);
+                self.execute_if_still_valid(released);
             }
         }
         Ok(())
@@ -294,13 +310,13 @@ impl Shell {
         let Store::Etcd(store) = &mut self.store else { return Ok(()) };
 
         // A handover helps only if this manager is trying to reach the agents, and etcd can elect a standby.
-        if self.gate.holds_connections() {
+        if self.commit_gate.holds_connections() {
             store.standbys.monitor.postpone_handover(now.mono);
         } else if response.is_ok() && store.should_hand_over(now, &self.engine) {
             return Err(StopReason::HandedOver);
         }
 
-        for effect in store.answered(now.mono, response) {
+        for effect in store.handle_response(now.mono, response) {
             self.execute(effect);
         }
         Ok(())

@@ -35,7 +35,7 @@ impl Shell {
                     let _ = reply.send(Arc::clone(snapshot));
                 }
                 LoopRequest::Events(filter, reply) => {
-                    let _ = reply.send((self.select_events(&filter), self.recorded));
+                    let _ = reply.send((self.select_events(&filter), self.recorded_event_count));
                 }
                 LoopRequest::Read(read) => read(&self.engine),
                 LoopRequest::Query(host, query, reply) => self.handle_query(host, query, reply),
@@ -45,7 +45,7 @@ impl Shell {
                 }
             }
         }
-        self.batching.interrupt(self.clock.now().mono);
+        self.batching.suspend(self.clock.now().mono);
     }
 
     fn handle_query(
@@ -76,8 +76,8 @@ impl Shell {
     ) {
         // The reply waits until the decision is durable. With a stalled store, the operator would wait
         // forever.
-        if let Some(stalled) = self.gate.alert(self.clock.now()) {
-            let denied = Denied { kind: DeniedKind::Conflict, message: stalled.text };
+        if let Some(store_alert) = self.commit_gate.alert(self.clock.now()) {
+            let denied = Denied { kind: DeniedKind::Conflict, message: store_alert.text };
             let _ = reply.send(Err(CommandDenied { denied, operation: None }));
             return;
         }
@@ -89,7 +89,8 @@ impl Shell {
         let mut effects = Effects::default();
         self.engine.handle(self.clock.now(), Event::Request(request), &mut effects);
 
-        // The engine has the denial only until the next request, and the effects may include the reply.
+        // If the engine refuses, the reply also names the refused operation, which the engine keeps only
+        // until its next request. Register the reply before the effects run, because one of them may send it.
         let denied_operation = self.engine.last_denial().and_then(|denial| denial.operation.clone());
         self.command_replies.insert(token, PendingReply { sender: reply, denied_operation });
         self.commit_effects(effects);
@@ -108,17 +109,17 @@ impl Shell {
     pub(super) fn status(&self) -> DetailedStatus {
         let now = self.clock.now();
         let mut status = self.engine.detailed_status(now);
-        let mut stalled = self.gate.alert(now).map(DetailedAlert::from);
+        let mut store_alert = self.commit_gate.alert(now).map(DetailedAlert::from);
         if let Store::Etcd(etcd) = &self.store {
             etcd.add_to(&mut status);
             status
                 .alerts
                 .extend(etcd.standby_alerts(now.mono, &self.engine).into_iter().map(DetailedAlert::from));
-            stalled = stalled.map(|alert| alert.with_suggestion(SuggestedCommand::DetachEtcd));
+            store_alert = store_alert.map(|alert| alert.with_suggestion(SuggestedCommand::DetachEtcd));
         }
 
         // A stalled store stops all other actions, so its alert comes first.
-        status.alerts.splice(..0, stalled);
+        status.alerts.splice(..0, store_alert);
         status.alerts.extend(self.certificate_alerts(now.wall.0));
         DetailedAlert::make_ids_unique(&mut status.alerts);
         status
@@ -144,15 +145,19 @@ impl Shell {
     /// before the last clearing of the list are left out.
     fn select_events(&self, filter: &EventFilter) -> Vec<DetailedEvent> {
         let state = self.engine.state();
-        let since = match (filter.since, filter.after) {
-            (Some(since), _) => since,
-            (None, Some(_)) => i64::MIN,
-            (None, None) => state.events_cleared,
+        let since = match filter.since {
+            Some(since) => since,
+            // A caller that follows the event counter needs every new event, even if the clock has gone back.
+            None if filter.after.is_some() => i64::MIN,
+            None => state.events_cleared,
         };
 
-        // Events have no number, but those after `filter.after` are the last ones in the list.
-        let newest = match filter.after {
-            Some(after) => usize::try_from(self.recorded.saturating_sub(after)).unwrap_or(usize::MAX),
+        // `after` is an earlier value of the event counter. Events have no number, but the difference to its
+        // current value shows how many at the end of the list are new.
+        let max_scanned = match filter.after {
+            Some(after) => {
+                usize::try_from(self.recorded_event_count.saturating_sub(after)).unwrap_or(usize::MAX)
+            }
             None => usize::MAX,
         };
 
@@ -160,7 +165,7 @@ impl Shell {
             .events
             .iter()
             .rev()
-            .take(newest)
+            .take(max_scanned)
             .filter(|event| {
                 event.at > since && filter.object.as_ref().is_none_or(|object| concerns(event, object))
             })

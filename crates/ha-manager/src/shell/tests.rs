@@ -38,16 +38,16 @@ fn call(call: u64, timeout: u64) -> Effect {
     Effect::CallDevice { call: CallId(call), host: "h".into(), device, action: DeviceAction::Off, timeout }
 }
 
-fn order(link: u64) -> Effect {
+fn send_operation(link: u64) -> Effect {
     let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
-    let order = protocol::AgentOperation {
+    let operation = protocol::AgentOperation {
         id: OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
         boot: "b".into(),
         agent: AgentRun(1),
         heartbeat: 1,
         operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
     };
-    Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
+    Effect::Send { link: LinkId(link), message: ToAgent::Order(operation) }
 }
 
 /// Returns a shell whose store never responds, and the receiver of the events that it sends to its engine.
@@ -91,15 +91,15 @@ async fn effects_delayed_by_a_slow_store_are_dropped() {
         // The effects of the first commit are one minute old, and those of the second are new.
         for number in [1, 2] {
             shell.clock = Clock::starting(Duration::from_secs(60 * (number - 1)));
-            shell.gate.begin(shell.clock.now());
+            shell.commit_gate.begin(shell.clock.now());
             shell.commit_effects(Effects {
                 records: Vec::new(),
-                effects: vec![connect(number), call(number, 60), order(number)],
+                effects: vec![connect(number), call(number, 60), send_operation(number)],
             });
         }
         assert!(
             shell
-                .gate
+                .commit_gate
                 .alert(shell.clock.now())
                 .is_some_and(|stalled| shell.status().alerts[0].kind == stalled.kind)
         );
@@ -115,7 +115,7 @@ async fn effects_delayed_by_a_slow_store_are_dropped() {
         assert_eq!(answers[&1], DeviceAnswer::TimedOut);
         assert!(matches!(&answers[&2], DeviceAnswer::Failed(why) if why.contains("not installed")));
         assert!(!shell.links.contains_key(&LinkId(1)) && shell.links.contains_key(&LinkId(2)));
-        assert_eq!(shell.gate.alert(shell.clock.now()), None);
+        assert_eq!(shell.commit_gate.alert(shell.clock.now()), None);
     };
     local.run_until(work).await;
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::exclusivity::activates_its_device;
 use super::model::{Config, Host, Resource, Settings};
 use super::read::{Location, Reader, format_duration};
 use super::{fencing, on_server};
@@ -12,19 +13,17 @@ pub(super) struct Locations {
     pub hosts: BTreeMap<HostId, Location>,
     pub resources: BTreeMap<ResourceId, Location>,
     /// Resources that were generated from the targets of file systems.
-    pub derived: BTreeSet<ResourceId>,
+    pub generated: BTreeSet<ResourceId>,
 }
 
 impl Locations {
     /// Returns the location of a resource's `parameters`. For a resource generated from a target, returns
     /// that of the target's key `of_target`.
-    fn parameter(&self, id: &ResourceId, at: &Location, of_target: &str) -> Location {
-        at.key(if self.derived.contains(id) { of_target } else { "parameters" })
+    fn of_parameter(&self, id: &ResourceId, at: &Location, of_target: &str) -> Location {
+        at.key(if self.generated.contains(id) { of_target } else { "parameters" })
     }
 }
 
-/// Resource kinds that need exclusive use of their device.
-const EXCLUSIVE_KINDS: [&str; 3] = ["lustre/Lustre", "heartbeat/Filesystem", "heartbeat/Raid1"];
 /// The parameter that holds the mount point, by resource kind.
 const MOUNT_POINTS: &[(&str, &str)] =
     &[("lustre/Lustre", "mountpoint"), ("heartbeat/Filesystem", "directory")];
@@ -37,7 +36,7 @@ const REPEATED_LOCAL_NAME_HINT: &str = "a device can belong to only one resource
 /// Runs all checks that involve several parts of the configuration.
 pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations) {
     check_fencing(reader, config, locations);
-    check_leases(reader, config, locations);
+    check_self_protection(reader, config, locations);
     check_duplicate_resources(reader, config, locations);
     check_mount_points(reader, config, locations);
     check_pool_dependencies(reader, config, locations);
@@ -97,15 +96,17 @@ fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &Group
     }
 }
 
-/// Reports a `self_protection` so short that the watchdog would reset a healthy host.
-fn check_leases(reader: &mut Reader, config: &Config, locations: &Locations) {
+/// With `self_protection`, a watchdog resets a host after that time without contact to the manager. Reports a
+/// time so short that a healthy host would be reset.
+fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locations) {
     let Settings { heartbeat_interval, detection_time, .. } = config.settings;
     for (id, host) in &config.hosts {
-        // `lease` is the time without contact to the manager after which the watchdog resets the host.
-        let (Some(lease), Some(at)) = (host.self_protection, locations.hosts.get(id)) else { continue };
+        let (Some(watchdog_time), Some(at)) = (host.self_protection, locations.hosts.get(id)) else {
+            continue;
+        };
         let at = at.key("self_protection");
 
-        if lease <= heartbeat_interval * 2 {
+        if watchdog_time <= heartbeat_interval * 2 {
             let message = format!(
                 "self_protection is too short: host {id} would reset itself when only two heartbeats (one \
                  every {}) are late",
@@ -113,11 +114,11 @@ fn check_leases(reader: &mut Reader, config: &Config, locations: &Locations) {
             );
             let hint = format!("set it to more than {}", format_duration(heartbeat_interval * 2));
             reader.error_with_hint(&at, message, hint);
-        } else if lease < detection_time {
+        } else if watchdog_time < detection_time {
             let message = format!(
                 "host {id} resets itself after {} without contact, before the manager considers it lost \
                  (detection_time {})",
-                format_duration(lease),
+                format_duration(watchdog_time),
                 format_duration(detection_time)
             );
             reader.warn(&at, message, "a short network outage would cause a reboot".to_owned());
@@ -134,40 +135,26 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
         locations.resources.iter().map(|(id, at)| (at, id)).collect();
     in_file_order.sort();
 
-    // Two resources are duplicates if they have the same identity, or if they have the same storage name and
-    // both would activate the device.
-    let mut by_identity: BTreeMap<&Identity, Vec<&Resource>> = BTreeMap::new();
-    let mut by_storage: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
+    let mut earlier = EarlierResources::default();
     let mut reused_names = Vec::new();
     for (at, id) in in_file_order {
         let Some(resource) = config.resources.get(id) else { continue };
-        let device_at = locations.parameter(id, at, "device");
+        let device_at = locations.of_parameter(id, at, "device");
         let storage = StorageName::of(&resource.spec);
+        let Overlap { duplicate, same_device, only_same_name } =
+            earlier.compare(config, resource, storage.as_ref());
 
-        // A host-local name, such as a pool name, refers to two devices if the resources have no host in
-        // common.
-        let is_host_local = storage.as_ref().is_some_and(StorageName::is_host_local);
-        let same_name = storage.iter().filter_map(|name| by_storage.get(name)).flatten().copied();
-        let (same_device, other_device): (Vec<&Resource>, Vec<&Resource>) =
-            same_name.partition(|other| !is_host_local || config.share_a_host(resource, other));
-
-        let mut same_identity = by_identity.get(&resource.identity).into_iter().flatten();
-        let duplicate = same_identity
-            .find(|other| !is_host_local || config.share_a_host(resource, other))
-            .or_else(|| same_device.iter().find(|other| are_conflicting_uses(resource, other)));
         if let Some(other) = duplicate {
             let other = &other.spec.id;
-            let line = locations.resources.get(other).map(|first| reader.line(first, at)).unwrap_or_default();
-            let common = match &storage {
-                Some(name) => format!("device {}", name.as_written()),
-                None => "kind and parameters".to_owned(),
-            };
-            let message = format!("resource {id} has the same {common} as {other} in {line}");
-            let hint = if is_host_local { REPEATED_LOCAL_NAME_HINT } else { DUPLICATE_HINT };
-            reader.error_with_hint(&device_at, message, hint.to_owned());
+            let line = locations
+                .resources
+                .get(other)
+                .map(|first| reader.describe_line(first, at))
+                .unwrap_or_default();
+            report_duplicate(reader, &device_at, id, &format!("{other} in {line}"), storage.as_ref());
             continue;
         }
-        by_identity.entry(&resource.identity).or_default().push(resource);
+        earlier.by_identity.entry(&resource.identity).or_default().push(resource);
 
         // Another use may be a lock or a health check of the device. It belongs in the same group.
         let Some(name) = storage else { continue };
@@ -180,18 +167,71 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
             reader.warn(&device_at, message, None);
         }
 
-        if let Some(other) = other_device.first() {
+        if let Some(other) = only_same_name.first() {
             reused_names.push((device_at, format!("{id} and {} both use {name}", other.spec.id)));
         }
-        by_storage.entry(name).or_default().push(resource);
+        earlier.by_storage.entry(name).or_default().push(resource);
     }
 
     warn_about_reused_names(reader, &reused_names);
 }
 
+/// The resources that come earlier in the files, without the duplicates among them.
+#[derive(Default)]
+struct EarlierResources<'a> {
+    /// By their kind and the parameters that identify them.
+    by_identity: BTreeMap<&'a Identity, Vec<&'a Resource>>,
+    /// By the device or pool that they name, whatever their kind is.
+    by_storage: BTreeMap<StorageName, Vec<&'a Resource>>,
+}
+
+/// The earlier resources that have something in common with one resource.
+struct Overlap<'a> {
+    /// A resource with the same identity, or one that would activate the same device.
+    duplicate: Option<&'a Resource>,
+    same_device: Vec<&'a Resource>,
+    /// Resources whose device has the same name, but is on other hosts.
+    only_same_name: Vec<&'a Resource>,
+}
+
+impl<'a> EarlierResources<'a> {
+    fn compare(&self, config: &Config, resource: &Resource, storage: Option<&StorageName>) -> Overlap<'a> {
+        // A host-local name, such as a pool name, refers to two devices if the resources have no host in
+        // common.
+        let is_host_local = storage.is_some_and(StorageName::is_host_local);
+        let is_same_device = |other: &&Resource| !is_host_local || config.share_a_host(resource, other);
+
+        let same_name = storage.and_then(|name| self.by_storage.get(name)).into_iter().flatten().copied();
+        let (same_device, only_same_name): (Vec<_>, Vec<_>) = same_name.partition(is_same_device);
+
+        let mut same_identity = self.by_identity.get(&resource.identity).into_iter().flatten().copied();
+        let duplicate = same_identity
+            .find(is_same_device)
+            .or_else(|| same_device.iter().copied().find(|other| are_conflicting_uses(resource, other)));
+        Overlap { duplicate, same_device, only_same_name }
+    }
+}
+
+/// Reports that the resource `id` duplicates the one that `original` describes.
+fn report_duplicate(
+    reader: &mut Reader,
+    at: &Location,
+    id: &ResourceId,
+    original: &str,
+    storage: Option<&StorageName>,
+) {
+    let common = match storage {
+        Some(name) => format!("device {}", name.as_written()),
+        None => "kind and parameters".to_owned(),
+    };
+    let is_host_local = storage.is_some_and(StorageName::is_host_local);
+    let hint = if is_host_local { REPEATED_LOCAL_NAME_HINT } else { DUPLICATE_HINT };
+    reader.error_with_hint(at, format!("resource {id} has the same {common} as {original}"), hint.to_owned());
+}
+
 /// Returns whether two resources that name the same device would both activate it.
 fn are_conflicting_uses(one: &Resource, other: &Resource) -> bool {
-    [one, other].iter().all(|resource| EXCLUSIVE_KINDS.contains(&resource.spec.kind.as_str()))
+    (activates_its_device(&one.spec) && activates_its_device(&other.spec))
         || Resource::differ_only_in_mount(&other.definition(), &one.definition())
 }
 
@@ -222,14 +262,15 @@ fn check_mount_points(reader: &mut Reader, config: &Config, locations: &Location
                     let message = format!(
                         "{id} and {other} have the same mount point {directory}, and both may run on {host}"
                     );
-                    reader.warn(&locations.parameter(id, at, "mountpoint"), message, None);
+                    reader.warn(&locations.of_parameter(id, at, "mountpoint"), message, None);
                 }
             }
         }
     }
 }
 
-/// Warns about a resource that mounts a ZFS dataset but does not depend on the resource of its pool.
+/// Warns about a resource that mounts a ZFS dataset but does not depend on the resource of its pool. It could
+/// be started before the pool is imported, or on another host.
 fn check_pool_dependencies(reader: &mut Reader, config: &Config, locations: &Locations) {
     let mut importers_by_pool: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
     for resource in config.resources.values().filter(|resource| resource.spec.kind == "heartbeat/ZFS") {

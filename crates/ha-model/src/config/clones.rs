@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::keys;
@@ -32,8 +33,8 @@ pub(super) fn read(reader: &mut Reader, clones: &Field<'_>, hosts: &Hosts) -> Ve
 }
 
 fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> {
-    let fields = reader.fields(item, &keys::CLONE)?;
-    let root = reader.name(&fields.get("root"));
+    let fields = reader.mapping_with_keys(item, &keys::CLONE)?;
+    let root = reader.required_name(&fields.get("root"));
     let hosts = if fields.has("hosts") {
         rules::hosts(reader, &fields, all)
     } else {
@@ -42,15 +43,10 @@ fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> 
     Some(RawClone { at: fields.at.key("root"), root: root?.into(), hosts })
 }
 
-/// Returns whether a resource must never be active on two hosts.
-pub(super) fn is_exclusive(spec: &ResourceSpec) -> bool {
-    rules::has_device(spec) || spec.kind == "heartbeat/IPaddr2"
-}
-
 /// Reports an error for a clone member that must never be active on two hosts.
 pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawResource) {
     let spec = &member.spec;
-    if is_exclusive(spec) {
+    if !Exclusivity::of(spec).allows_clone() {
         let message = format!(
             "{} ({}) cannot be cloned: it must never be active on two hosts at the same time",
             spec.id, spec.kind
@@ -60,9 +56,9 @@ pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawRe
     }
 }
 
-/// Replaces the resources of each clone with one instance per host. Each clone comes with its members,
-/// parents first. Also adds one group per clone and host. Above `MAX_INSTANCES` in total, it reports an error
-/// and changes nothing.
+/// A clone is a tree of resources that runs on several hosts at once. This replaces its resources with one
+/// instance per host, named `NAME@HOST`, and adds one group per host. Each clone comes with its members,
+/// parents first. Above `MAX_INSTANCES` in total, it reports an error and changes nothing.
 pub(super) fn instantiate(
     reader: &mut Reader,
     clones: &[(RawClone, Vec<ResourceId>)],
@@ -81,7 +77,7 @@ pub(super) fn instantiate(
 
         for host in &clone.hosts {
             for template in templates.values() {
-                let instance = instance(template, host);
+                let instance = instance_on_host(template, host);
                 let id = instance.spec.id.clone();
                 if resources.insert(id.clone(), Arc::new(instance)).is_some() {
                     let message =
@@ -112,7 +108,7 @@ fn group_of_instance(clone: &RawClone, members: &[ResourceId], host: &HostId, po
     }
 }
 
-fn instance(written: &Resource, host: &HostId) -> Resource {
+fn instance_on_host(written: &Resource, host: &HostId) -> Resource {
     let mut spec = written.spec.clone();
     spec.id = spec.id.on(host);
     spec.parameters.insert(INSTANCE_HOST.to_owned(), host.to_string());

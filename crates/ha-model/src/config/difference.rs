@@ -17,21 +17,26 @@ use crate::file_system::{FileSystem, Target};
 /// The values of secrets are never shown. The list is empty if the configurations are equivalent.
 pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let mut lines = Vec::new();
-    let changed = settings(&old.settings, &new.settings);
+    let changed = setting_changes(&old.settings, &new.settings);
     lines.extend(changed.into_iter().map(|change| format!("~ cluster: {change}")));
-    compare_objects(&mut lines, "host", &old.hosts, &new.hosts, host, |host| {
-        format!(" ({}, {})", host.listens(), fencing(&host.fencing))
+    compare_objects(&mut lines, "host", &old.hosts, &new.hosts, host_changes, |host| {
+        format!(" ({}, {})", host.listens(), describe_fencing(&host.fencing))
     });
-    compare_objects(&mut lines, "resource", &old.resources, &new.resources, resource, |resource| {
+    compare_objects(&mut lines, "resource", &old.resources, &new.resources, resource_changes, |resource| {
         format!(" ({}, group {})", resource.spec.kind, resource.group)
     });
-    compare_objects(&mut lines, "group", &old.groups, &new.groups, group, |group| {
+    compare_objects(&mut lines, "group", &old.groups, &new.groups, group_changes, |group| {
         format!(" ({})", describe_hosts(group))
     });
-    compare_objects(&mut lines, "file system", &old.file_systems, &new.file_systems, file_system, |system| {
-        format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name)
-    });
-    compare_objects(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool, |pool| {
+    compare_objects(
+        &mut lines,
+        "file system",
+        &old.file_systems,
+        &new.file_systems,
+        file_system_changes,
+        |system| format!(" ({} targets, MGS on {})", system.targets.len(), system.mgs.name),
+    );
+    compare_objects(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool_changes, |pool| {
         format!(" ({} vdevs)", pool.vdevs.len())
     });
     if old.notify != new.notify {
@@ -69,6 +74,14 @@ fn compare_objects<K: Ord + Display, V: PartialEq>(
 struct Changes(Vec<String>);
 
 impl Changes {
+    fn add(&mut self, change: String) {
+        self.0.push(change);
+    }
+
+    fn into_lines(self) -> Vec<String> {
+        self.0
+    }
+
     /// Adds a change if the values are displayed differently.
     fn compare(&mut self, name: &str, old: impl Display, new: impl Display) {
         let old = old.to_string();
@@ -115,11 +128,11 @@ fn or_nothing(text: &str) -> &str {
 }
 
 /// Formats an optional value, or what applies without it.
-fn or_else(value: Option<impl Display>, absent: &str) -> String {
+fn text_or(value: Option<impl Display>, absent: &str) -> String {
     value.map_or(absent.to_owned(), |value| value.to_string())
 }
 
-fn fence_attempts(attempts: FenceAttempts) -> String {
+fn describe_fence_attempts(attempts: FenceAttempts) -> String {
     match attempts {
         FenceAttempts::OnceUntilReset => "once".to_owned(),
         FenceAttempts::Within { count, window } => format!("{count} in {}", format_duration(window)),
@@ -131,7 +144,7 @@ fn time_or_default(time: Option<Duration>) -> String {
 }
 
 /// Returns one line for each cluster setting that differs. The values of the etcd settings are not shown.
-fn settings(old: &Settings, new: &Settings) -> Vec<String> {
+fn setting_changes(old: &Settings, new: &Settings) -> Vec<String> {
     // The pattern has no `..`, so that a new setting cannot be forgotten here.
     let Settings {
         cluster,
@@ -162,13 +175,17 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
 
     let mut changes = Changes::default();
     changes.compare("name", cluster, &new.cluster);
-    changes.compare("manage", or_else(*manage, "(command line)"), or_else(new.manage, "(command line)"));
+    changes.compare("manage", text_or(*manage, "(command line)"), text_or(new.manage, "(command line)"));
     changes.compare_durations("heartbeat_interval", *heartbeat_interval, new.heartbeat_interval);
     changes.compare_durations("detection_time", *detection_time, new.detection_time);
     changes.compare_durations("fresh_time", *fresh_time, new.fresh_time);
     changes.compare_durations("agent_grace", *agent_grace, new.agent_grace);
     changes.compare("startup_fencing", startup_fencing, new.startup_fencing);
-    changes.compare("fence_attempts", fence_attempts(*attempts), fence_attempts(new.fence_attempts));
+    changes.compare(
+        "fence_attempts",
+        describe_fence_attempts(*attempts),
+        describe_fence_attempts(new.fence_attempts),
+    );
     changes.compare("power_on_after_fence", power_on_after_fence, new.power_on_after_fence);
     changes.compare_durations("fence_monitor_interval", *fence_monitor_interval, new.fence_monitor_interval);
     changes.compare_durations("monitor_interval", *monitor_interval, new.monitor_interval);
@@ -185,17 +202,15 @@ fn settings(old: &Settings, new: &Settings) -> Vec<String> {
     changes.compare("barred", list(barred), list(&new.barred));
 
     if *etcd != new.etcd {
-        changes.0.push("etcd settings changed".to_owned());
+        changes.add("etcd settings changed".to_owned());
     }
     if *etcd_user != new.etcd_user {
-        changes
-            .0
-            .push("etcd user changed; each manager reads it from its own file when it starts".to_owned());
+        changes.add("etcd user changed; each manager reads it from its own file when it starts".to_owned());
     }
-    changes.0
+    changes.into_lines()
 }
 
-fn fencing(levels: &[FenceLevel]) -> String {
+fn describe_fencing(levels: &[FenceLevel]) -> String {
     if levels.is_empty() {
         return "no fencing".to_owned();
     }
@@ -208,7 +223,7 @@ fn device_names(level: &FenceLevel) -> String {
 
 /// Returns one line for each change of a host. If its fence levels or devices have changed, the settings of
 /// the individual devices are not compared.
-fn host(old: &Host, new: &Host) -> Vec<String> {
+fn host_changes(old: &Host, new: &Host) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("address", old.listens(), new.listens());
     changes.compare(
@@ -218,11 +233,11 @@ fn host(old: &Host, new: &Host) -> Vec<String> {
     );
 
     // The devices can be compared in pairs only if both hosts have the same ones.
-    let old_fencing = fencing(&old.fencing);
-    let new_fencing = fencing(&new.fencing);
+    let old_fencing = describe_fencing(&old.fencing);
+    let new_fencing = describe_fencing(&new.fencing);
     if old_fencing != new_fencing {
         changes.compare("fencing", old_fencing, new_fencing);
-        return changes.0;
+        return changes.into_lines();
     }
 
     for (old, new) in fence_devices(old).zip(fence_devices(new)) {
@@ -232,7 +247,7 @@ fn host(old: &Host, new: &Host) -> Vec<String> {
         changes.compare(&format!("{device} attempts"), old.attempts, new.attempts);
         changes.compare_maps(device, &old.parameters, &new.parameters, shown_fence_parameter);
     }
-    changes.0
+    changes.into_lines()
 }
 
 fn fence_devices(host: &Host) -> impl Iterator<Item = &Arc<FenceDevice>> {
@@ -253,9 +268,11 @@ fn shown_text(name: &str, text: &str) -> String {
 
 /// Returns one line for each change of a resource. Its dependents are not compared; such a change shows as
 /// `depends on` of the dependent.
-fn resource(old: &Resource, new: &Resource) -> Vec<String> {
+fn resource_changes(old: &Resource, new: &Resource) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("kind", &old.spec.kind, &new.spec.kind);
+
+    // `definition` leaves out the layout of a pool, which is compared as a `zpool`. Secrets are not shown.
     changes.compare_maps(
         "parameter",
         &old.definition().parameters,
@@ -282,15 +299,15 @@ fn resource(old: &Resource, new: &Resource) -> Vec<String> {
     changes.compare("monitor depth", old.monitor_depth, new.monitor_depth);
     changes.compare(
         "monitor failures",
-        or_else(old.monitor_failures, "(default)"),
-        or_else(new.monitor_failures, "(default)"),
+        text_or(old.monitor_failures, "(default)"),
+        text_or(new.monitor_failures, "(default)"),
     );
 
     let (old, new) = (old.failures, new.failures);
     changes.compare("retries", old.retries, new.retries);
-    changes.compare("threshold", or_else(old.threshold, "never"), or_else(new.threshold, "never"));
+    changes.compare("threshold", text_or(old.threshold, "never"), text_or(new.threshold, "never"));
     changes.compare_durations("window", old.window, new.window);
-    changes.0
+    changes.into_lines()
 }
 
 fn list(items: impl IntoIterator<Item: Display>) -> String {
@@ -307,7 +324,7 @@ fn describe_hosts(group: &Group) -> String {
     }
 }
 
-fn group(old: &Group, new: &Group) -> Vec<String> {
+fn group_changes(old: &Group, new: &Group) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("home_host", &old.home, &new.home);
     changes.compare("failover_hosts", list(&old.failover), list(&new.failover));
@@ -320,20 +337,20 @@ fn group(old: &Group, new: &Group) -> Vec<String> {
     changes.compare("together_with", list(&old.together_with), list(&new.together_with));
     changes.compare("level", list(&old.level), list(&new.level));
     if old.test != new.test {
-        changes.0.push("test changed".to_owned());
+        changes.add("test changed".to_owned());
     }
-    changes.0
+    changes.into_lines()
 }
 
 fn zpools_by_name(config: &Config) -> BTreeMap<String, Arc<Zpool>> {
     config.zpools().map(|pool| (pool.name.clone(), Arc::new(pool))).collect()
 }
 
-fn zpool(old: &Zpool, new: &Zpool) -> Vec<String> {
+fn zpool_changes(old: &Zpool, new: &Zpool) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("layout", pool_layout(old), pool_layout(new));
     changes.compare("serials", pool_serials(old), pool_serials(new));
-    changes.0
+    changes.into_lines()
 }
 
 fn pool_layout(pool: &Zpool) -> String {
@@ -346,21 +363,22 @@ fn pool_serials(pool: &Zpool) -> String {
 
 /// Lists the changes of a file system. Changes of hosts, devices and mount points are listed under the
 /// resources and groups.
-fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
+fn file_system_changes(old: &FileSystem, new: &FileSystem) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("MGS on", &old.mgs.name, &new.mgs.name);
-    changes.compare("hsm", hsm(old), hsm(new));
+    changes.compare("hsm", describe_hsm(old), describe_hsm(new));
     for host in old.nids.keys().chain(new.nids.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = [old, new].map(|system| list(system.nids.get(host).into_iter().flatten()));
         changes.compare(&format!("NIDs of {host}"), old, new);
     }
 
-    let mut unmatched: BTreeMap<&str, &Target> =
+    // The old targets that are left after the loop have been removed.
+    let mut removed_targets: BTreeMap<&str, &Target> =
         old.targets.iter().map(|old| (old.name.as_str(), old)).collect();
     for new in &new.targets {
         let target = &new.name;
-        let Some(old) = unmatched.remove(target.as_str()) else {
-            changes.0.push(format!("target {target} is added"));
+        let Some(old) = removed_targets.remove(target.as_str()) else {
+            changes.add(format!("target {target} is added"));
             continue;
         };
         changes.compare(&format!("{target} resource"), &old.resource, &new.resource);
@@ -370,11 +388,13 @@ fn file_system(old: &FileSystem, new: &FileSystem) -> Vec<String> {
         changes.compare(&format!("{target} format_options"), old, new);
     }
 
-    changes.0.extend(unmatched.keys().map(|target| format!("target {target} is removed")));
-    changes.0
+    for target in removed_targets.keys() {
+        changes.add(format!("target {target} is removed"));
+    }
+    changes.into_lines()
 }
 
-fn hsm(system: &FileSystem) -> String {
+fn describe_hsm(system: &FileSystem) -> String {
     match &system.hsm {
         Some(hsm) => format!("{} (hsm_wait {})", list(&hsm.daemons), format_duration(hsm.wait)),
         None => String::new(),

@@ -19,10 +19,13 @@ const MIN_LEASE: Duration = Duration::from_secs(2);
 /// members are reported and left out, and the lease is rounded down to whole seconds.
 pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
     let etcd = cluster.get("etcd");
-    etcd.node?;
+    if !cluster.has("etcd") {
+        return None;
+    }
+
     let certificate = reader.text(&cluster.get("etcd_certificate"));
     let lease = reader.duration(&cluster.get("etcd_lease"), MIN_LEASE);
-    let urls = reader.names(&etcd);
+    let urls = reader.string_list(&etcd);
 
     if urls.is_empty() {
         reader.error(&etcd.at, "at least one etcd member is required");
@@ -38,12 +41,13 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
 
     let mut members = Vec::new();
     for (at, url) in &urls {
-        match member(url, certificate.is_some()) {
+        match parse_member(url, certificate.is_some()) {
             Ok(member) => members.push(member),
             Err(error) => reader.error(at, error.to_string()),
         }
     }
 
+    // etcd grants leases only in whole seconds.
     let lease = lease.map_or(DEFAULT_LEASE, |lease| Duration::from_secs(lease.as_secs()));
     Some(Etcd { members, certificate: certificate.map(str::to_owned), lease })
 }
@@ -78,7 +82,7 @@ enum InvalidMember {
 }
 
 /// Parses the URL of an etcd member into host and port.
-fn member(url: &str, has_certificate: bool) -> Result<(String, u16), InvalidMember> {
+fn parse_member(url: &str, has_certificate: bool) -> Result<(String, u16), InvalidMember> {
     let address = match (url.split_once("://"), has_certificate) {
         (None, _) => url,
         (Some(("https", address)), true) | (Some(("http", address)), false) => address,
@@ -108,7 +112,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
     let Some(etcd) = &config.settings.etcd else { return };
 
     // The whole configuration is stored in etcd.
-    for at in reader.secrets.clone() {
+    for at in reader.inline_secrets.clone() {
         let hint = "put it in a file on each manager's host, and name that file under `secrets`".to_owned();
         reader.error_with_hint(&at, "this secret would be stored in etcd", hint);
     }
@@ -121,12 +125,12 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
         }
     }
 
-    // No manager contacts the hosts during a takeover. Allow for two lease periods, because etcd restarts all
+    // No manager contacts the hosts during a takeover, and the watchdog of a host with `self_protection`
+    // resets it if that lasts too long. Allow for two lease periods plus a margin, because etcd restarts all
     // leases when it elects a new leader (`Promote` in `lease/lessor.go`).
     let takeover_time = etcd.lease * 2 + Duration::from_secs(5);
     for host in config.hosts.values() {
-        // This `lease` is the timeout of the host's watchdog, not the lease in etcd.
-        if host.self_protection.is_some_and(|lease| lease < takeover_time) {
+        if host.self_protection.is_some_and(|watchdog_time| watchdog_time < takeover_time) {
             let message = format!("host {} may reset itself while a standby manager takes over", host.id);
             let hint = format!("set its `self_protection` to at least {}", format_duration(takeover_time));
             let place = locations.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
@@ -193,7 +197,11 @@ mod tests {
             ("http://me:secret@m1:1", false, None),
             ("m1:2379,m2:2379", false, None),
         ] {
-            assert_eq!(member(url, tls).ok(), expected.map(|(host, port)| (host.to_owned(), port)), "{url}");
+            assert_eq!(
+                parse_member(url, tls).ok(),
+                expected.map(|(host, port)| (host.to_owned(), port)),
+                "{url}"
+            );
         }
     }
 

@@ -132,13 +132,17 @@ pub(super) fn has_no_status_action(agent: &str) -> bool {
     AGENTS_WITHOUT_STATUS.contains(&agent)
 }
 
-/// Parses a host's fencing levels. Also returns the host's name if the fence agent overrides it, as HALO's
-/// `fence_test` does.
-pub(super) fn of_host(
-    reader: &mut Reader,
-    host: &Field<'_>,
-    name: &str,
-) -> (Vec<FenceLevel>, Option<String>) {
+/// The fencing configuration of a host.
+#[derive(Default)]
+pub(super) struct HostFencing {
+    pub levels: Vec<FenceLevel>,
+    /// HALO's test agent `fence_test` replaces the name of the host with its parameter `target`.
+    pub host_name_override: Option<String>,
+}
+
+/// Parses how the host `name` is fenced: with the levels in `fencing`, or with HALO's keys `fence_agent` and
+/// `fence_parameters`, which describe a single device.
+pub(super) fn of_host(reader: &mut Reader, host: &Field<'_>, name: &str) -> HostFencing {
     let agent = host.get("fence_agent");
     let parameters = host.get("fence_parameters");
     if agent.node.is_none() {
@@ -146,31 +150,27 @@ pub(super) fn of_host(
             let message = "`fence_parameters` is ignored because the host has no `fence_agent`";
             reader.warn(&parameters.at, message, None);
         }
-        return (levels(reader, &host.get("fencing")), None);
+        return HostFencing { levels: levels(reader, &host.get("fencing")), host_name_override: None };
     }
 
     if host.has("fencing") {
         let hint = "move the `fence_agent` device to the start of `fencing`".to_owned();
         reader.error_with_hint(&agent.at, "`fence_agent` and `fencing` cannot be used together", hint);
-        return (Vec::new(), None);
+        return HostFencing::default();
     }
 
-    // HALO's `fence_agent` is a single level with a single device.
-    match halo_device(reader, &agent, &parameters, name) {
-        Some((device, host_name)) => (vec![FenceLevel { devices: vec![Arc::new(device)] }], host_name),
-        None => (Vec::new(), None),
-    }
+    halo_fencing(reader, &agent, &parameters, name).unwrap_or_default()
 }
 
-/// Parses HALO's `fence_agent` and `fence_parameters`. In addition to HALO's values, any fence agent's name
-/// is accepted. Also returns the `target` of `fence_test`, which overrides the host's name.
-fn halo_device(
+/// Parses HALO's `fence_agent` and `fence_parameters` as one level with one device. In addition to HALO's
+/// values, any fence agent's name is accepted.
+fn halo_fencing(
     reader: &mut Reader,
     agent_field: &Field<'_>,
     parameters_field: &Field<'_>,
     host: &str,
-) -> Option<(FenceDevice, Option<String>)> {
-    let given = reader.texts(parameters_field);
+) -> Option<HostFencing> {
+    let given = reader.string_map(parameters_field);
     let agent = reader.text(agent_field)?;
 
     // HALO passes some parameters to its agents by itself, and requires others from the file.
@@ -188,9 +188,11 @@ fn halo_device(
     let program = if HALO_AGENTS.contains(&agent) {
         format!("fence_{agent}")
     } else {
-        program(reader, agent, &agent_field.at, &HALO_AGENTS)?
+        validate_agent_name(reader, agent, &agent_field.at, &HALO_AGENTS)?
     };
-    let host_name = match given.get("target") {
+
+    // In HALO's tests, `target` is the name by which groups refer to the host.
+    let host_name_override = match given.get("target") {
         Some((_, target)) if agent == "fence_test" => Some(target.clone()),
         _ => None,
     };
@@ -203,12 +205,19 @@ fn halo_device(
     for (name, (at, text)) in given {
         add_parameter(reader, &mut parameters, name, at, text);
     }
-    Some((with_defaults(program, parameters), host_name))
+
+    let devices = vec![Arc::new(device_with_default_timing(program, parameters))];
+    Some(HostFencing { levels: vec![FenceLevel { devices }], host_name_override })
 }
 
 /// Validates the name of a fence agent and returns the program to run. `short_names` are the agents that
 /// this key also accepts without the prefix `fence_`.
-fn program(reader: &mut Reader, agent: &str, at: &Location, short_names: &[&str]) -> Option<String> {
+fn validate_agent_name(
+    reader: &mut Reader,
+    agent: &str,
+    at: &Location,
+    short_names: &[&str],
+) -> Option<String> {
     if KNOWN_AGENTS.contains(&agent) {
         return Some(agent.to_owned());
     }
@@ -223,7 +232,7 @@ fn program(reader: &mut Reader, agent: &str, at: &Location, short_names: &[&str]
     }
 
     let hint = suggestion.as_deref().unwrap_or("fence agent names have the form fence_NAME");
-    reader.refuse(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(hint))
+    reader.reject(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(hint))
 }
 
 fn suggest_agent(reader: &mut Reader, agent: &str, short_names: &[&str]) -> Option<String> {
@@ -250,7 +259,7 @@ fn add_parameter(
     } else if text.contains(['\n', '\r', '\0']) {
         reader.error(&at, "a parameter value cannot contain line breaks or null bytes");
     } else if is_secret(&name) {
-        reader.secrets.push(at);
+        reader.inline_secrets.push(at);
         all.insert(name, Parameter::Secret(Secret(text)));
     } else {
         all.insert(name, Parameter::Plain(text));
@@ -275,7 +284,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
         None => vec![level],
         Some(1..=MAX_DEVICES) => reader.list(&level)?,
         Some(_) => {
-            return reader.refuse(
+            return reader.reject(
                 &level.at,
                 format!("a fencing level must have 1 to {MAX_DEVICES} devices"),
                 None,
@@ -286,7 +295,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
     let mut devices = Vec::new();
     for item in items {
         let at = item.at.clone();
-        let Some(device) = device(reader, item).map(Arc::new) else { continue };
+        let Some(device) = read_device(reader, item).map(Arc::new) else { continue };
         if devices.contains(&device) {
             reader.error(&at, "this device is already in the same fencing level");
         }
@@ -297,14 +306,15 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
 
 /// Parses one fence device. Returns `None` if the item is not a mapping or has no valid agent. Other invalid
 /// values are reported, and are left out or get their defaults.
-fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
-    let fields = reader.fields(item, &keys::FENCE_DEVICE)?;
+fn read_device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
+    let fields = reader.mapping_with_keys(item, &keys::FENCE_DEVICE)?;
     let agent = fields.get("agent");
-    let agent = reader.name(&agent).and_then(|name| program(reader, name, &agent.at, &[]));
+    let agent =
+        reader.required_name(&agent).and_then(|name| validate_agent_name(reader, name, &agent.at, &[]));
 
     // Three keys contribute parameters: `parameters`, `plug` and `secrets`.
     let mut parameters = BTreeMap::new();
-    for (name, (at, text)) in reader.texts(&fields.get("parameters")) {
+    for (name, (at, text)) in reader.string_map(&fields.get("parameters")) {
         add_parameter(reader, &mut parameters, name, at, text);
     }
     let plug = fields.get("plug");
@@ -314,17 +324,17 @@ fn device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
         }
         add_parameter(reader, &mut parameters, "plug".to_owned(), plug.at, text.to_owned());
     }
-    secrets(reader, &fields.get("secrets"), &mut parameters);
+    add_secret_files(reader, &fields.get("secrets"), &mut parameters);
 
     // These keys are read even if the agent is invalid, so that all errors are reported together.
     let timeout =
         reader.duration(&fields.get("timeout"), Duration::from_millis(100)).unwrap_or(DEFAULT_TIMEOUT);
     let delay = reader.duration(&fields.get("delay"), Duration::ZERO).unwrap_or_default();
-    let attempts = reader.whole(&fields.get("attempts"), 1..=100).unwrap_or(DEFAULT_ATTEMPTS);
-    Some(FenceDevice { timeout, delay, attempts, ..with_defaults(agent?, parameters) })
+    let attempts = reader.integer(&fields.get("attempts"), 1..=100).unwrap_or(DEFAULT_ATTEMPTS);
+    Some(FenceDevice { timeout, delay, attempts, ..device_with_default_timing(agent?, parameters) })
 }
 
-fn with_defaults(agent: String, parameters: BTreeMap<String, Parameter>) -> FenceDevice {
+fn device_with_default_timing(agent: String, parameters: BTreeMap<String, Parameter>) -> FenceDevice {
     let name = device_name(&agent, &parameters);
     FenceDevice {
         name,
@@ -337,8 +347,8 @@ fn with_defaults(agent: String, parameters: BTreeMap<String, Parameter>) -> Fenc
 }
 
 /// Parses `secrets`: parameters whose values are read from files at each call.
-fn secrets(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<String, Parameter>) {
-    for (name, (at, file)) in reader.texts(secrets) {
+fn add_secret_files(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut BTreeMap<String, Parameter>) {
+    for (name, (at, file)) in reader.string_map(secrets) {
         if !is_parameter(&name) {
             reader.error(&at, "invalid parameter name: use only letters, digits, _ and -");
         } else if !file.starts_with('/') || file.contains('\0') {

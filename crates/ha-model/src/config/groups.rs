@@ -44,40 +44,42 @@ struct Owners<'a> {
     raw: &'a [RawResource],
     index: &'a BTreeMap<ResourceId, usize>,
     forest: &'a Forest,
-    owner: Vec<Option<GroupId>>,
+    group_by_resource: Vec<Option<GroupId>>,
     /// The source location of each group and clone.
     locations: BTreeMap<GroupId, Location>,
 }
 
 impl Owners<'_> {
-    /// Assigns the tree under `name` to a new group and returns its members, root first. Reports an error if
-    /// `name` cannot be a root.
-    fn claim(&mut self, reader: &mut Reader, name: &ResourceId, at: &Location) -> Option<Vec<usize>> {
+    /// Assigns the resource `name` and all its dependents to a new group of that name. Returns their indexes,
+    /// root first. Reports an error if `name` is unknown, is already a root, or depends on another resource.
+    fn assign_tree(&mut self, reader: &mut Reader, name: &ResourceId, at: &Location) -> Option<Vec<usize>> {
         let Some(root) = self.index.get(name).copied() else {
             let known = self.index.keys().map(ResourceId::as_str);
-            reader.unknown(at, format!("there is no resource {name}"), name.as_str(), known);
+            reader.error_with_suggestion(at, format!("there is no resource {name}"), name.as_str(), known);
             return None;
         };
 
         let id = GroupId::from(name.as_str());
         if let Some(first) = self.locations.get(&id) {
-            let message =
-                format!("resource {id} is already the root of the group in {}", reader.line(first, at));
-            return reader.refuse(at, message, None);
+            let message = format!(
+                "resource {id} is already the root of the group in {}",
+                reader.describe_line(first, at)
+            );
+            return reader.reject(at, message, None);
         }
         self.locations.insert(id.clone(), at.clone());
 
         if let Some(parent) = self.forest.parent[root] {
-            let line = reader.line(&self.raw[parent].at, at);
+            let line = reader.describe_line(&self.raw[parent].at, at);
             let parent = &self.raw[parent].spec.id;
             let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
             let hint = format!("a group contains its root and all dependents, so make {parent} the root");
-            return reader.refuse(at, message, Some(&hint));
+            return reader.reject(at, message, Some(&hint));
         }
 
         let members = self.forest.subtree(root);
         for member in &members {
-            self.owner[*member] = Some(id.clone());
+            self.group_by_resource[*member] = Some(id.clone());
         }
         Some(members)
     }
@@ -86,8 +88,9 @@ impl Owners<'_> {
         members.iter().map(|member| self.raw[*member].spec.id.clone()).collect()
     }
 
-    /// Claims the tree of each group. Returns the groups, and the `after` of each by the index of its root.
-    fn claim_groups(
+    /// Builds each group from its root and the tree of dependents below it. `raw_groups` has each group with
+    /// its position in the file. Also returns the names in each group's `after`, with the index of its root.
+    fn build_groups(
         &mut self,
         reader: &mut Reader,
         raw_groups: Vec<(usize, RawGroup)>,
@@ -96,9 +99,10 @@ impl Owners<'_> {
         let mut groups = Groups::new();
         let mut after_by_root = Vec::new();
         for (position, raw) in raw_groups {
-            let Some(members) = self.claim(reader, &raw.root, &raw.at) else { continue };
-            after_by_root.push((members[0], raw.after));
-            let prefers = preferred(reader, raw.prefers, clones);
+            let Some(members) = self.assign_tree(reader, &raw.root, &raw.at) else { continue };
+            let root = members[0];
+            after_by_root.push((root, raw.after));
+            let prefers = resolve_prefers(reader, raw.prefers, clones);
 
             // A missing or unknown home host has been reported.
             let Some(home) = raw.home else { continue };
@@ -119,15 +123,16 @@ impl Owners<'_> {
         (groups, after_by_root)
     }
 
-    /// Claims the tree of each clone, and returns the clones with their members.
-    fn claim_clones(
+    /// Assigns to each clone the tree below its root, and returns the clones with their members. Reports
+    /// members that must not run on several hosts, and an `after` that names a member.
+    fn assign_clone_trees(
         &mut self,
         reader: &mut Reader,
         clones: Vec<RawClone>,
     ) -> Vec<(RawClone, Vec<ResourceId>)> {
         let mut claimed = Vec::new();
         for clone in clones {
-            let Some(members) = self.claim(reader, &clone.root, &clone.at) else { continue };
+            let Some(members) = self.assign_tree(reader, &clone.root, &clone.at) else { continue };
             members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
             claimed.push((clone, self.names(&members)));
         }
@@ -148,30 +153,32 @@ impl Owners<'_> {
     }
 }
 
-/// Parses the groups, then adds the groups `derived` from targets and the instances of clones. Returns the
-/// groups and their resources. A resource that belongs to no group or clone is dropped.
+/// Parses the groups, then adds the groups `generated` for targets and the instances of clones. Returns the
+/// groups and their resources. A resource that belongs to no group or clone is dropped. `raw` has all
+/// resources as written, and `index` maps each name to its position in `raw`.
 pub(super) fn read(
     reader: &mut Reader,
     field: &Field<'_>,
-    derived: Vec<RawGroup>,
+    generated: Vec<RawGroup>,
     clones: Vec<RawClone>,
     hosts: &Hosts,
     mut raw: Vec<RawResource>,
     index: &mut BTreeMap<ResourceId, usize>,
 ) -> (Groups, Resources) {
-    let (raw_groups, locations) = read_raw_groups(reader, field, derived, hosts, &mut raw, index);
+    let (raw_groups, locations) = read_raw_groups(reader, field, generated, hosts, &mut raw, index);
     let index = &*index;
 
     // A resource with several parents becomes a clone on the hosts of their groups.
-    let mut forest = forest(reader, &raw, index);
-    let group_hosts = raw_groups
+    let mut forest = build_forest(reader, &raw, index);
+    let hosts_by_root = raw_groups
         .iter()
-        .filter(|(_, group)| !group.rules.floats)
+        .filter(|(_, group)| group.has_home_host())
         .map(|(_, group)| (&group.root, group.hosts()))
         .collect();
-    let shared = shared::detach(reader, &raw, &mut forest, &group_hosts);
+    let shared = shared::turn_into_clones(reader, &raw, &mut forest, &hosts_by_root);
 
-    let mut after: Vec<_> = raw.iter().map(|resource| after(reader, resource, index)).collect();
+    // For each resource, the other resources that must start before it.
+    let mut after: Vec<_> = raw.iter().map(|resource| resolve_after(reader, resource, index)).collect();
     if locations.is_empty() && clones.is_empty() {
         reader.warn(&field.at, "there are no groups, so no resources are managed", None);
     }
@@ -181,14 +188,14 @@ pub(super) fn read(
         raw: &raw,
         index,
         forest: &forest,
-        owner: vec![None; raw.len()],
+        group_by_resource: vec![None; raw.len()],
         locations: BTreeMap::new(),
     };
-    let (mut groups, after_by_root) = owners.claim_groups(reader, raw_groups, &clones);
+    let (mut groups, after_by_root) = owners.build_groups(reader, raw_groups, &clones);
     let clones = clones.into_iter().chain(shared.iter().map(|shared| shared.clone.clone())).collect();
-    let clones = owners.claim_clones(reader, clones);
-    let owner = owners.owner;
-    warn_about_ungrouped(reader, &raw, &forest, &owner);
+    let clones = owners.assign_clone_trees(reader, clones);
+    let group_by_resource = owners.group_by_resource;
+    warn_about_ungrouped(reader, &raw, &forest, &group_by_resource);
 
     // The `after` of a group makes its root wait for all resources of the other groups.
     for (root, names) in after_by_root {
@@ -196,8 +203,10 @@ pub(super) fn read(
     }
     let start_order = start_order(reader, &raw, &forest.parent, after);
 
-    let mut resources = resources(raw, &forest, owner, start_order);
+    let mut resources = finish_resources(raw, &forest, group_by_resource, start_order);
     rules::resolve(reader, &mut groups, &resources, &locations);
+
+    // Replace each clone with one instance per host, and link the shared ones to their parents again.
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
     for shared in &shared {
         shared.attach(&mut resources);
@@ -205,12 +214,13 @@ pub(super) fn read(
     (groups, resources)
 }
 
-/// Parses the groups and appends those that are `derived` from targets and pools. Returns the valid groups with
-/// their positions, and where each position is written in the configuration. The processes of the groups are added to `raw` and `index`.
+/// Parses the groups, and appends those that were `generated` for targets and pools. Returns the valid groups
+/// with their positions, and where each position is written in the configuration. The processes of the groups
+/// are resources, and are added to `raw` and `index`.
 fn read_raw_groups(
     reader: &mut Reader,
     field: &Field<'_>,
-    derived: Vec<RawGroup>,
+    generated: Vec<RawGroup>,
     hosts: &Hosts,
     raw: &mut Vec<RawResource>,
     index: &mut BTreeMap<ResourceId, usize>,
@@ -220,14 +230,14 @@ fn read_raw_groups(
 
     let mut groups = Vec::new();
     for (position, item) in items.into_iter().enumerate() {
-        let Some((group, processes)) = group(reader, item, hosts) else { continue };
+        let Some((group, processes)) = read_group(reader, item, hosts) else { continue };
         for process in processes {
             resource::add(reader, raw, index, process);
         }
         groups.push((position, group));
     }
 
-    for group in derived {
+    for group in generated {
         locations.push(group.at.clone());
         groups.push((locations.len() - 1, group));
     }
@@ -251,7 +261,7 @@ fn after_groups(
             after.push(After { at, resources: forest.subtree(*root) });
         } else {
             let known = groups.keys().map(GroupId::as_str);
-            reader.unknown(&at, format!("there is no group {name:?}"), &name, known);
+            reader.error_with_suggestion(&at, format!("there is no group {name:?}"), &name, known);
         }
     }
     after
@@ -264,11 +274,11 @@ pub(super) fn are_processes(node: &Node) -> bool {
 }
 
 /// Resolves the clone names in `prefers`.
-fn preferred(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
+fn resolve_prefers(reader: &mut Reader, names: Names, clones: &[RawClone]) -> Vec<GroupId> {
     let known = clones.iter().map(|clone| clone.root.as_str());
     for (at, name) in &names {
         if known.clone().all(|clone| clone != name) {
-            reader.unknown(at, format!("there is no clone {name:?}"), name, known.clone());
+            reader.error_with_suggestion(at, format!("there is no clone {name:?}"), name, known.clone());
         }
     }
     names.into_iter().map(|(_, name)| name.into()).collect()
@@ -302,13 +312,18 @@ impl RawGroup {
         Self { prefers, ..self }
     }
 
+    /// Returns false for a group with the key `hosts`, which runs on any of them.
+    fn has_home_host(&self) -> bool {
+        !self.rules.floats
+    }
+
     fn hosts(&self) -> Vec<HostId> {
         self.home.iter().chain(&self.failover).cloned().collect()
     }
 }
 
 /// Returns the index of the named resource, or reports that it does not exist.
-fn find(
+fn find_or_report(
     reader: &mut Reader,
     index: &BTreeMap<ResourceId, usize>,
     at: &Location,
@@ -316,7 +331,7 @@ fn find(
 ) -> Option<usize> {
     let found = index.get(name).copied();
     if found.is_none() {
-        reader.unknown(
+        reader.error_with_suggestion(
             at,
             format!("there is no resource {name:?}"),
             name,
@@ -327,11 +342,15 @@ fn find(
 }
 
 /// Resolves the names in a resource's `after`.
-fn after(reader: &mut Reader, resource: &RawResource, index: &BTreeMap<ResourceId, usize>) -> Vec<After> {
+fn resolve_after(
+    reader: &mut Reader,
+    resource: &RawResource,
+    index: &BTreeMap<ResourceId, usize>,
+) -> Vec<After> {
     let mut after = Vec::new();
     for (number, (at, name)) in resource.after.iter().enumerate() {
         let at = at.item(number);
-        if let Some(other) = find(reader, index, &at, name) {
+        if let Some(other) = find_or_report(reader, index, &at, name) {
             after.push(After { at, resources: vec![other] });
         }
     }
@@ -339,8 +358,8 @@ fn after(reader: &mut Reader, resource: &RawResource, index: &BTreeMap<ResourceI
 }
 
 /// Parses one group. Also returns the resources generated from its `processes`.
-fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
-    let fields = reader.fields(item, &keys::GROUP)?;
+fn read_group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
+    let fields = reader.mapping_with_keys(item, &keys::GROUP)?;
     for (one, other) in CONFLICTING_KEYS {
         if fields.has(one) && fields.has(other) {
             reader.error(&fields.at.key(other), format!("this key cannot be used in a group with `{one}`"));
@@ -353,7 +372,7 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
     } else {
         (Processes::default(), "root")
     };
-    let root = reader.name(&fields.get(root_key));
+    let root = reader.required_name(&fields.get(root_key));
 
     let (home, failover) = group_hosts(reader, &fields, hosts);
     let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
@@ -363,8 +382,8 @@ fn group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGrou
         home,
         failover,
         auto_failback,
-        after: reader.names(&fields.get("after")),
-        prefers: reader.names(&fields.get("prefers")),
+        after: reader.string_list(&fields.get("after")),
+        prefers: reader.string_list(&fields.get("prefers")),
         rules: rules::read(reader, &fields, &processes),
     };
     Some((group, processes.resources))
@@ -381,9 +400,10 @@ fn group_hosts(reader: &mut Reader, fields: &Field<'_>, hosts: &Hosts) -> (Optio
         host_set.pop_first()
     } else {
         let field = fields.get("home_host");
-        reader.name(&field).and_then(|name| hosts.resolve(reader, &field.at, name))
+        reader.required_name(&field).and_then(|name| hosts.resolve(reader, &field.at, name))
     };
 
+    // Only one of `hosts` and `failover_hosts` is set in a valid group.
     let mut failover: Vec<HostId> = host_set.into_iter().collect();
     let mut listed = BTreeSet::new();
     for item in reader.list(&fields.get("failover_hosts")).unwrap_or_default() {
@@ -403,17 +423,18 @@ fn group_hosts(reader: &mut Reader, fields: &Field<'_>, hosts: &Hosts) -> (Optio
 
 /// Builds the dependency trees. A resource with several parents is placed under the first. Cycles are
 /// reported and broken.
-fn forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
+fn build_forest(reader: &mut Reader, raw: &[RawResource], index: &BTreeMap<ResourceId, usize>) -> Forest {
     let mut forest = Forest {
         parent: vec![None; raw.len()],
         children: vec![Vec::new(); raw.len()],
         extra_parents: BTreeMap::new(),
     };
 
+    // Resources are identified by their position in `raw`.
     for (parent, resource) in raw.iter().enumerate() {
         for (position, (at, name)) in resource.dependents.iter().enumerate() {
             let at = at.item(position);
-            let Some(child) = find(reader, index, &at, name) else { continue };
+            let Some(child) = find_or_report(reader, index, &at, name) else { continue };
             if child == parent {
                 reader.error(&at, format!("{name} depends on itself"));
             } else if forest.parent[child] == Some(parent) {
@@ -474,6 +495,7 @@ impl Forest {
         std::iter::successors(Some(entry), |member| self.parent[*member].filter(|parent| *parent != entry))
             .collect()
     }
+
     /// Returns `root` and all its descendants: each parent before its children, and children in file order.
     pub(super) fn subtree(&self, root: usize) -> Vec<usize> {
         let mut all = Vec::new();
@@ -490,10 +512,10 @@ fn warn_about_ungrouped(
     reader: &mut Reader,
     raw: &[RawResource],
     forest: &Forest,
-    owner: &[Option<GroupId>],
+    group_by_resource: &[Option<GroupId>],
 ) {
     for (number, resource) in raw.iter().enumerate() {
-        if owner[number].is_none() && forest.parent[number].is_none() {
+        if group_by_resource[number].is_none() && forest.parent[number].is_none() {
             let message = match forest.subtree(number).len() {
                 1 => format!("resource {} is not in any group, so it is not managed", resource.spec.id),
                 all => format!(
@@ -508,17 +530,17 @@ fn warn_about_ungrouped(
 }
 
 /// Completes the resources that belong to a group or clone, and drops the others.
-fn resources(
+fn finish_resources(
     raw: Vec<RawResource>,
     forest: &Forest,
-    owner: Vec<Option<GroupId>>,
+    group_by_resource: Vec<Option<GroupId>>,
     mut start_order: StartOrder,
 ) -> Resources {
     let names: Vec<ResourceId> = raw.iter().map(|raw| raw.spec.id.clone()).collect();
 
     let mut resources = Resources::new();
-    for (index, (raw, owner)) in raw.into_iter().zip(owner).enumerate() {
-        let Some(group) = owner else { continue };
+    for (index, (raw, group)) in raw.into_iter().zip(group_by_resource).enumerate() {
+        let Some(group) = group else { continue };
         let resource = Resource {
             identity: Resource::identify(&raw.spec),
             spec: raw.spec,

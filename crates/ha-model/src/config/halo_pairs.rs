@@ -12,24 +12,26 @@ use super::yaml::{Key, Node, Place, Value};
 
 type Entry = (Key, Node);
 
-/// Converts a configuration in the old format. Any other configuration is returned unchanged.
+/// Converts a configuration in HALO's old format, which nests the resources under their hosts and lists
+/// `failover_pairs`. The result has `resources` and `resource_groups` instead. Any other configuration is
+/// returned unchanged.
 pub(super) fn to_current_format(reader: &mut Reader, root: Node) -> Node {
     let Value::Map(entries) = &root.value else { return root };
     if !is_old_format(&root) {
         return root;
     }
 
-    let pairs = pairs(reader, list(root.get("failover_pairs")));
+    let partners_by_host = read_failover_pairs(reader, list(root.get("failover_pairs")));
     let mut collected = Collected::default();
     let mut converted: Vec<Entry> = Vec::new();
     for (key, node) in entries {
         match (key.text.as_str(), &node.value) {
+            // The pairs become the `failover_hosts` of the groups.
             ("failover_pairs", _) => {}
             ("hosts", Value::List(hosts)) => {
-                let hosts = hosts
-                    .iter()
-                    .enumerate()
-                    .map(|(index, host)| collected.take_from_host(reader, index, host, &pairs));
+                let hosts = hosts.iter().enumerate().map(|(index, host)| {
+                    collected.move_resources_out_of_host(reader, index, host, &partners_by_host)
+                });
                 converted.push((key.clone(), Node::new(node.place, Value::List(hosts.collect()))));
             }
             _ => converted.push((key.clone(), node.clone())),
@@ -52,8 +54,8 @@ fn is_old_format(root: &Node) -> bool {
 /// Maps each host, as spelled in the file, to its failover partners.
 type Pairs = BTreeMap<String, Vec<Node>>;
 
-fn pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
-    let mut pairs = Pairs::new();
+fn read_failover_pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
+    let mut partners_by_host = Pairs::new();
     for (index, node) in written.iter().enumerate() {
         let Some([one, other]) = node.items() else {
             let at = Location::new(node.place, "failover_pairs").item(index);
@@ -61,10 +63,13 @@ fn pairs(reader: &mut Reader, written: &[Node]) -> Pairs {
             continue;
         };
         for (host, partner) in [(one, other), (other, one)] {
-            pairs.entry(host.text().unwrap_or_default().to_owned()).or_default().push(partner.clone());
+            partners_by_host
+                .entry(host.text().unwrap_or_default().to_owned())
+                .or_default()
+                .push(partner.clone());
         }
     }
-    pairs
+    partners_by_host
 }
 
 /// The resources and groups collected from the hosts.
@@ -77,7 +82,13 @@ struct Collected {
 impl Collected {
     /// Collects a host's resources, and returns the host without them. Also creates a group for each resource
     /// that requires no other. `index` is the host's position in `hosts`, for error messages.
-    fn take_from_host(&mut self, reader: &mut Reader, index: usize, host: &Node, pairs: &Pairs) -> Node {
+    fn move_resources_out_of_host(
+        &mut self,
+        reader: &mut Reader,
+        index: usize,
+        host: &Node,
+        partners_by_host: &Pairs,
+    ) -> Node {
         let Value::Map(entries) = &host.value else { return host.clone() };
         let resources = host.get("resources").and_then(Node::entries).unwrap_or_default();
 
@@ -87,7 +98,7 @@ impl Collected {
             resources.iter().map(|(key, _)| (key.text.as_str(), Vec::new())).collect();
         for (key, resource) in resources {
             let Some(required) = resource.get("requires").filter(|node| !node.is_null()) else {
-                self.groups.push(group(key, host, pairs));
+                self.groups.push(group(key, host, partners_by_host));
                 continue;
             };
             match required.text().and_then(|name| dependents.get_mut(name)) {
@@ -122,10 +133,10 @@ fn resource(name: &Key, old: &Node, dependents: Vec<Node>) -> Node {
 }
 
 /// Builds the group for a root resource that is nested under `host`.
-fn group(root: &Key, host: &Node, pairs: &Pairs) -> Node {
+fn group(root: &Key, host: &Node, partners_by_host: &Pairs) -> Node {
     let mut entries = vec![entry(root.place, "root", text(&root.text))];
     if let Some(name) = host.get("hostname") {
-        let partners = name.text().and_then(|name| pairs.get(name)).cloned().unwrap_or_default();
+        let partners = name.text().and_then(|name| partners_by_host.get(name)).cloned().unwrap_or_default();
         entries.push(entry(name.place, "home_host", name.value.clone()));
         entries.push(entry(name.place, "failover_hosts", Value::List(partners)));
     }

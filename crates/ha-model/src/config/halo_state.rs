@@ -89,6 +89,7 @@ pub fn import(text: &[u8], now: i64) -> Imported {
     let mut records: Vec<Record> =
         lines[lines.len().saturating_sub(EVENTS)..].iter().map(history_record).collect();
 
+    // HALO stores no flags. An event stays in effect until its opposite follows.
     for line in still_in_effect(&lines, "unmanage", "manage") {
         let flags = GroupFlags { unmanaged: true, ..GroupFlags::default() };
         records.push(Record::GroupFlags { group: GroupId::from(line.object), flags });
@@ -144,7 +145,8 @@ fn fence_records(id: FenceId, line: &Line<'_>) -> [Record; 2] {
     ]
 }
 
-/// Returns all valid records of the file, and warnings about the rest.
+/// Parses HALO's state file, which normally has one record per line. Returns all valid records, and warnings
+/// about the rest. Times after `now` are clamped to it.
 fn parse_lines(text: &str, now: i64) -> (Vec<Line<'_>>, Vec<String>) {
     let mut lines: Vec<Line<'_>> = Vec::new();
     let mut warnings = Warnings::default();
@@ -153,20 +155,20 @@ fn parse_lines(text: &str, now: i64) -> (Vec<Line<'_>>, Vec<String>) {
         if rest.trim().is_empty() {
             continue;
         }
-        if rest.contains('\u{fffd}') {
+        if rest.contains(char::REPLACEMENT_CHARACTER) {
             warnings.add(number, "replaced bytes that are not valid UTF-8");
         }
 
         // A truncated record has no newline, so the next record is on the same line.
         while !rest.is_empty() {
-            let (first, following) = split_before_next_record(rest);
-            match (record(first, now), lines.last_mut()) {
+            let (record_text, following) = split_before_next_record(rest);
+            match (parse_record(record_text, now), lines.last_mut()) {
                 (Ok(line), _) => lines.push(line),
                 // HALO does not escape comments, so a comment can span several lines.
                 (Err(DamagedRecord::NoTimestamp), Some(previous)) => {
                     warnings.add(number, "treated as a continuation of the previous comment");
-                    if previous.comment.len() + first.len() < MAX_FIELD {
-                        previous.comment.extend([" ", first.trim()]);
+                    if previous.comment.len() + record_text.len() < MAX_FIELD {
+                        previous.comment.extend([" ", record_text.trim()]);
                     }
                 }
                 (Err(damage), _) => warnings.add(number, damage),
@@ -197,7 +199,7 @@ fn starts_with_record(text: &str) -> bool {
         })
 }
 
-fn record(text: &str, now: i64) -> Result<Line<'_>, DamagedRecord> {
+fn parse_record(text: &str, now: i64) -> Result<Line<'_>, DamagedRecord> {
     if is_truncated_time(text) {
         return Err(DamagedRecord::Truncated);
     }

@@ -5,6 +5,7 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::fencing::HostFencing;
 use super::model::Host;
 use super::read::{Field, Location, Reader};
 use super::{fencing, keys};
@@ -67,7 +68,7 @@ impl Hosts {
         match self.find(name) {
             Ok(id) => id.cloned(),
             Err(error) => {
-                reader.unknown(at, error.to_string(), name, self.names());
+                reader.error_with_suggestion(at, error.to_string(), name, self.names());
                 None
             }
         }
@@ -105,13 +106,14 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     let mut hosts = Hosts::default();
     let mut host_and_line_by_address: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
     for (position, item) in items.into_iter().enumerate() {
-        let Some(fields) = reader.fields(item, &keys::HOST) else { continue };
+        let Some(fields) = reader.mapping_with_keys(item, &keys::HOST) else { continue };
 
         // The other keys are read even without a `hostname`, so that all errors are reported together.
-        let hostname = reader.name(&fields.get("hostname"));
-        let parsed = host(reader, &fields, hostname, position);
+        let hostname = reader.required_name(&fields.get("hostname"));
+        let parsed = read_host(reader, &fields, hostname, position);
         let Some(hostname) = hostname.map(str::to_owned) else { continue };
-        let Some((host, name)) = parsed else {
+        let Some((host, name_without_port)) = parsed else {
+            // A group that names this host must not cause a second error.
             hosts.invalid_names.insert(hostname);
             continue;
         };
@@ -120,7 +122,8 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
         if let Some(first) = hosts.locations.get(&id) {
             let message = format!("host {id} is already defined in line {}", first.place.line);
             let mut hint = None;
-            if !hosts.by_hostname.contains_key(&hostname) {
+            let differs_only_in_port = !hosts.by_hostname.contains_key(&hostname);
+            if differs_only_in_port {
                 hint = Some(OTHER_PORT_HINT.to_owned());
                 hosts.invalid_names.insert(hostname);
             }
@@ -140,14 +143,14 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
 
         hosts.locations.insert(id.clone(), fields.at);
         hosts.by_hostname.insert(hostname, id.clone());
-        hosts.by_name.entry(name).or_default().push(id.clone());
+        hosts.by_name.entry(name_without_port).or_default().push(id.clone());
         hosts.all.insert(id, Arc::new(host));
     }
     hosts
 }
 
 /// Parses a host. Also returns its `hostname` without the port.
-fn host(
+fn read_host(
     reader: &mut Reader,
     fields: &Field<'_>,
     hostname: Option<&str>,
@@ -155,18 +158,18 @@ fn host(
 ) -> Option<(Host, String)> {
     let name_and_port = match hostname.map(split).transpose() {
         Ok(name_and_port) => name_and_port,
-        Err(error) => reader.refuse(&fields.get("hostname").at, error.to_string(), None),
+        Err(error) => reader.reject(&fields.get("hostname").at, error.to_string(), None),
     };
     let (name, port_in_name) = name_and_port.unwrap_or_default();
 
     let address = address(reader, &fields.get("address")).unwrap_or(name).to_owned();
     let port = port(reader, &fields.get("port"), port_in_name);
-    let (fencing, name_from_fence_agent) = fencing::of_host(reader, fields, name);
+    let HostFencing { levels: fencing, host_name_override } = fencing::of_host(reader, fields, name);
     let self_protection = reader.duration(&fields.get("self_protection"), Duration::from_secs(1));
 
     // Fail only now, so that the errors of the other keys have been reported too.
     name_and_port?;
-    let id = HostId::from(name_from_fence_agent.as_deref().unwrap_or(name));
+    let id = HostId::from(host_name_override.as_deref().unwrap_or(name));
     Some((Host { id, address, port, fencing, self_protection, position }, name.to_owned()))
 }
 
@@ -174,14 +177,14 @@ fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     match split(reader.optional_name(field)?) {
         Ok((name, None)) => Some(name),
         Ok((_, Some(_))) => {
-            reader.refuse(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
+            reader.reject(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
         }
-        Err(error) => reader.refuse(&field.at, error.to_string(), None),
+        Err(error) => reader.reject(&field.at, error.to_string(), None),
     }
 }
 
 fn port(reader: &mut Reader, field: &Field<'_>, in_name: Option<u16>) -> u16 {
-    let port = reader.whole(field, 1..=u16::MAX);
+    let port = reader.integer(field, 1..=u16::MAX);
     if let (Some(port), Some(in_name)) = (port, in_name)
         && port != in_name
     {

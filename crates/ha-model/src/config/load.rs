@@ -46,10 +46,13 @@ pub struct File {
 }
 
 impl File {
-    fn stem(&self) -> Option<&str> {
+    fn file_stem(&self) -> Option<&str> {
         self.name.strip_suffix(".yaml")?.rsplit('/').next()
     }
 }
+
+/// The index of the main file in a [`Place`]. The files of `ha.d` follow it.
+const MAIN_FILE: usize = 0;
 
 const TOML_ERROR: &str =
     "this file is in TOML, the format that HALO used until January 2026; only YAML is supported";
@@ -81,23 +84,28 @@ pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded,
     let mut reader = Reader::new(names.map(str::to_owned).collect());
 
     // Parse all files before giving up, so that their syntax errors are reported together.
-    let root = reader.parse(text, 0);
+    let root = reader.parse(text, MAIN_FILE);
     if root.as_ref().and_then(Node::entries).is_none() && is_toml(text) {
         return Err(vec![Problem::of_file(file, TOML_ERROR).hint(TOML_HINT)]);
     }
-    let extra_roots: Vec<Node> =
-        extra_files.iter().zip(1..).filter_map(|(file, number)| reader.parse(&file.text, number)).collect();
+    let extra_roots: Vec<Node> = extra_files
+        .iter()
+        .zip(MAIN_FILE + 1..)
+        .filter_map(|(file, number)| reader.parse(&file.text, number))
+        .collect();
     let root = match root {
         Some(root) if reader.errors.is_empty() => halo_pairs::to_current_format(&mut reader, root),
         _ => return Err(reader.errors),
     };
 
-    let Some(fields) = reader.fields(Field::new(&root, String::new()), &keys::TOP) else {
+    let Some(fields) = reader.mapping_with_keys(Field::new(&root, String::new()), &keys::TOP) else {
         return Err(reader.errors);
     };
-    let (mut config, locations) = read(&mut reader, &fields, extra_files, &extra_roots);
+    let (mut config, locations) = read_sections(&mut reader, &fields, extra_files, &extra_roots);
     check::check(&mut reader, &config, &locations);
     etcd::check(&mut reader, &config, &locations);
+
+    // With etcd, the configuration is stored there as one text, from which the next leader loads it.
     if config.settings.etcd.is_some() {
         config.source = Some(etcd::source(&root, &extra_roots).into());
     }
@@ -112,13 +120,13 @@ pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded,
         return Err(reader.errors);
     }
 
-    let in_extra_files = locations.resources.iter().filter(|(_, at)| at.place.file > 0);
+    let in_extra_files = locations.resources.iter().filter(|(_, at)| at.place.file != MAIN_FILE);
     Ok(Loaded {
         file: file.to_owned(),
         host_lines: locations.hosts.iter().map(|(id, at)| (id.clone(), at.place.line)).collect(),
         resource_lines: resource_lines(&config, &locations),
         resource_files: in_extra_files.map(|(id, at)| (id.clone(), reader.file(at).to_owned())).collect(),
-        secrets: reader.secrets.into_iter().map(|at| (at.place.line, at.path)).collect(),
+        secrets: reader.inline_secrets.into_iter().map(|at| (at.place.line, at.path)).collect(),
         warnings: reader.warnings,
         config,
     })
@@ -138,9 +146,29 @@ fn resource_lines(config: &Config, locations: &Locations) -> BTreeMap<ResourceId
     lines
 }
 
+/// Returns the top-level keys that the main file lacks although the rest of it needs them.
+fn missing_sections(fields: &Field<'_>, has_targets: bool) -> Vec<&'static str> {
+    let mut required = vec!["hosts"];
+
+    // Groups of processes generate their own resources.
+    if fields.get("resource_groups").node.is_some_and(|groups| !groups::are_processes(groups)) {
+        required.push("resources");
+    }
+
+    // Resources need groups. The exception is a file whose clones only serve targets, because those generate
+    // their own groups.
+    let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
+    if needs_groups {
+        required.push("resource_groups");
+    }
+
+    required.retain(|key| !fields.has(key));
+    required
+}
+
 /// Reads the sections of the main file, and the files of `ha.d`, whose trees are `extra_roots`. Problems go
 /// to `reader`, and the configuration is usable only if there is no error.
-fn read(
+fn read_sections(
     reader: &mut Reader,
     fields: &Field<'_>,
     extra_files: &[File],
@@ -150,19 +178,11 @@ fn read(
     let notify = notify::read(reader, &fields.get("notify"));
     let mut config = Config { settings, notify, ..Config::default() };
 
-    // `resources` and `resource_groups` are optional if the servers run nothing yet, or only file systems.
-    // Clones may exist only to serve targets, which generate their own groups. Process groups need no
-    // `resources`.
     let groups = fields.get("resource_groups");
     let has_targets = fields.has("file_systems") || !extra_files.is_empty();
-    let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
-    let needs_resources = groups.node.is_some_and(|groups| !groups::are_processes(groups));
-    for (key, is_needed) in
-        [("hosts", true), ("resources", needs_resources), ("resource_groups", needs_groups)]
-    {
-        if is_needed && !fields.has(key) {
-            reader.error(&Location::new(Place::default(), key), "this required key is missing");
-        }
+    let missing_sections = missing_sections(fields, has_targets);
+    for key in &missing_sections {
+        reader.error(&Location::new(Place::default(), key), "this required key is missing");
     }
 
     let hosts = host::read(reader, &fields.get("hosts"));
@@ -172,25 +192,25 @@ fn read(
         systems.read(reader, item, None, &hosts);
     }
     for (file, root) in extra_files.iter().zip(extra_roots) {
-        systems.read(reader, Field::new(root, String::new()), file.stem(), &hosts);
+        systems.read(reader, Field::new(root, String::new()), file.file_stem(), &hosts);
     }
 
     // Pools and targets become ordinary resources and groups.
     let written_count = raw.len();
-    let derived_groups = systems.join(reader, &mut raw, &mut index);
-    let derived = raw[written_count..].iter().map(|raw| raw.spec.id.clone()).collect();
-    let resources = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
+    let generated_groups = systems.add_generated_resources(reader, &mut raw, &mut index);
+    let generated = raw[written_count..].iter().map(|raw| raw.spec.id.clone()).collect();
+    let resource_locations = raw.iter().map(|raw| (raw.spec.id.clone(), raw.at.clone())).collect();
 
     // If `resource_groups` is missing, further errors would only be consequences of that.
-    if groups.node.is_some() || !needs_groups {
+    if !missing_sections.contains(&"resource_groups") {
         let clones = clones::read(reader, &fields.get("clones"), &hosts);
         (config.groups, config.resources) =
-            groups::read(reader, &groups, derived_groups, clones, &hosts, raw, &mut index);
+            groups::read(reader, &groups, generated_groups, clones, &hosts, raw, &mut index);
         config.file_systems = systems.resolve(reader, &config);
     }
 
     config.hosts = hosts.all;
-    (config, Locations { hosts: hosts.locations, resources, derived })
+    (config, Locations { hosts: hosts.locations, resources: resource_locations, generated })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod check;
 mod clones;
 mod difference;
 mod etcd;
+mod exclusivity;
 mod fencing;
 mod file_systems;
 mod groups;

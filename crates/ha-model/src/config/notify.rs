@@ -29,7 +29,7 @@ pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Pr
     let mut reader = Reader::new(vec![file.to_owned()]);
     let mut receivers = Vec::new();
     if let Some(root) = reader.parse(text, 0)
-        && let Some(fields) = reader.fields(Field::new(&root, String::new()), &RECEIVERS_FILE)
+        && let Some(fields) = reader.mapping_with_keys(Field::new(&root, String::new()), &RECEIVERS_FILE)
     {
         receivers = read(&mut reader, &fields.get("notify"));
     }
@@ -60,11 +60,11 @@ pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> 
 }
 
 fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
-    let fields = reader.fields(item, &keys::NOTIFY)?;
+    let fields = reader.mapping_with_keys(item, &keys::NOTIFY)?;
     Some(Notify {
         way: delivery_method(reader, &fields)?,
         severity: severity(reader, &fields.get("severity")).unwrap_or(Severity::Warning),
-        per_hour: reader.whole(&fields.get("per_hour"), 1..=3600).unwrap_or(DEFAULT_MESSAGES_PER_HOUR),
+        per_hour: reader.integer(&fields.get("per_hour"), 1..=3600).unwrap_or(DEFAULT_MESSAGES_PER_HOUR),
         about: about(reader, &fields.get("about"))
             .unwrap_or_else(|| Topic::ALL.map(|(_, topic)| topic).into()),
     })
@@ -73,12 +73,12 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
 /// Parses how a receiver is notified, which must be exactly one of `mail`, `webhook` and `program`.
 fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay> {
     // The URL of a webhook may be a secret, so it can be given under `secrets` instead.
-    let mut secrets = secrets(reader, &fields.get("secrets"));
+    let mut secret_files = read_secret_files(reader, &fields.get("secrets"));
     let mut methods = vec!["mail", "webhook", "program"];
-    methods.retain(|method| fields.has(method) || secrets.contains_key(*method));
+    methods.retain(|method| fields.has(method) || secret_files.contains_key(*method));
     let [method] = methods[..] else {
         let message = "a receiver needs exactly one of `mail`, `webhook` and `program`";
-        return reader.refuse(&fields.at, message, None);
+        return reader.reject(&fields.at, message, None);
     };
 
     for (key, required_method) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
@@ -89,13 +89,13 @@ fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay>
 
     Some(match method {
         "mail" => NotifyWay::Mail {
-            to: words(reader, fields, "mail")?,
-            from: words(reader, fields, "from").and_then(|from| from.into_iter().next()),
-            sendmail: file(reader, &fields.get("sendmail")).unwrap_or(DEFAULT_SENDMAIL).to_owned(),
+            to: one_or_more_words(reader, fields, "mail")?,
+            from: one_or_more_words(reader, fields, "from").and_then(|from| from.into_iter().next()),
+            sendmail: absolute_path(reader, &fields.get("sendmail")).unwrap_or(DEFAULT_SENDMAIL).to_owned(),
         },
         "webhook" => NotifyWay::Webhook {
-            url: secrets.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
-            authorization: secrets.remove("authorization"),
+            url: secret_files.remove("webhook").or_else(|| url(reader, &fields.get("webhook")))?,
+            authorization: secret_files.remove("authorization"),
         },
         // Only `program` is left.
         _ => NotifyWay::Program { words: command_line(reader, fields)? },
@@ -103,24 +103,24 @@ fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay>
 }
 
 fn command_line(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
-    let words = words(reader, fields, "program")?;
+    let words = one_or_more_words(reader, fields, "program")?;
     if !words.first().is_some_and(|program| program.starts_with('/')) {
         let hint = Some("to pass arguments, write a list");
-        return reader.refuse(&fields.at.key("program"), "expected the absolute path of a program", hint);
+        return reader.reject(&fields.at.key("program"), "expected the absolute path of a program", hint);
     }
     Some(words)
 }
 
 /// Parses a string or a list of strings. None may be empty or contain a control character. Except under
 /// `program`, none may start with `-`, because it would be read as an option.
-fn words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
+fn one_or_more_words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
     const COMPLAINT: &str = "cannot be used here: it is empty, starts with - or contains a control character";
 
     let Field { at, node } = fields.get(key);
     let node = node?;
     let items = node.items().unwrap_or(std::slice::from_ref(node));
     if !(1..=MAX_WORDS).contains(&items.len()) {
-        return reader.refuse(&at, format!("expected 1 to {MAX_WORDS} strings"), None);
+        return reader.reject(&at, format!("expected 1 to {MAX_WORDS} strings"), None);
     }
 
     let mut words = Vec::new();
@@ -134,10 +134,10 @@ fn words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<Strin
     Some(words)
 }
 
-fn file<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
+fn absolute_path<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     let text = reader.text(field)?;
     if !text.starts_with('/') || text.contains(char::is_control) {
-        return reader.refuse(&field.at, "expected the absolute path of a file", None);
+        return reader.reject(&field.at, "expected the absolute path of a file", None);
     }
     Some(text)
 }
@@ -150,9 +150,9 @@ fn url(reader: &mut Reader, field: &Field<'_>) -> Option<Parameter> {
     Some(Parameter::Plain(url.to_owned()))
 }
 
-fn secrets(reader: &mut Reader, field: &Field<'_>) -> BTreeMap<String, Parameter> {
+fn read_secret_files(reader: &mut Reader, field: &Field<'_>) -> BTreeMap<String, Parameter> {
     let mut secrets = BTreeMap::new();
-    for (name, (at, file)) in reader.texts(field) {
+    for (name, (at, file)) in reader.string_map(field) {
         if !matches!(name.as_str(), "webhook" | "authorization") {
             let hint = "valid keys: webhook (the URL), authorization (the HTTP header)".to_owned();
             reader.error_with_hint(&at, "unknown key", hint);
@@ -183,7 +183,12 @@ fn about(reader: &mut Reader, field: &Field<'_>) -> Option<Vec<Topic>> {
             Some((_, topic)) => topics.push(*topic),
             None => {
                 let message = format!("expected alerts, failovers or fencing, found {}", node.describe());
-                reader.unknown(&item.at, message, text, Topic::ALL.iter().map(|(name, _)| *name));
+                reader.error_with_suggestion(
+                    &item.at,
+                    message,
+                    text,
+                    Topic::ALL.iter().map(|(name, _)| *name),
+                );
             }
         }
     }

@@ -42,7 +42,8 @@ pub trait Installed {
     }
 }
 
-/// Reports each missing or unusable agent and secret file of a configuration once.
+/// Checks that the fence agents, resource agents and secret files of a configuration are usable on the
+/// machine that `installed` describes. Each is reported once, and the problems are sorted by file and line.
 pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Problem> {
     let mut problems = Vec::new();
     // Many hosts or resources use the same agent or file, which is reported only for the first.
@@ -50,8 +51,8 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
 
     for (id, host) in &loaded.config.hosts {
         let line = loaded.host_lines.get(id).copied().unwrap_or(0);
-        for (subject, message) in fencing_problems(host, installed) {
-            if reported.insert(subject) {
+        for (agent_or_file, message) in fencing_problems(host, installed) {
+            if reported.insert(agent_or_file) {
                 let key = format!("hosts[{}]", host.position);
                 problems.push(Problem { line, key, ..Problem::of_file(&loaded.file, message) });
             }
@@ -59,8 +60,8 @@ pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Proble
     }
 
     for (id, resource) in &loaded.config.resources {
-        for (subject, message) in resource_problems(resource, installed) {
-            if reported.insert(subject) {
+        for (agent_or_file, message) in resource_problems(resource, installed) {
+            if reported.insert(agent_or_file) {
                 problems.push(problem_of_resource(loaded, id, message));
             }
         }
@@ -231,8 +232,8 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
     problems
 }
 
-/// Reports each line of `fstab` that mounts a managed device, or mounts on a managed mount point, without an
-/// operator's command.
+/// Reports each line of `fstab` that automatically mounts a device that the HA manager manages, or mounts on
+/// its mount point. The device may be in use on another host at that time.
 fn check_fstab(fstab: &str, managed: &Managed<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (number, line) in (1..).zip(fstab.lines()) {
@@ -284,12 +285,12 @@ fn check_ldev_conf(ldev_conf: &str, managed: &Managed<'_>) -> Vec<Problem> {
 /// Reports the ways in which the pool of `resource` could be imported on two hosts.
 fn check_pool(pool: &str, resource: &str, files: &HostFiles<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if in_cache(files.zpool_cache, pool) {
+    if is_listed_in_zpool_cache(files.zpool_cache, pool) {
         let message = format!(
             "pool {pool} is imported at boot, but is managed as resource {resource}, which risks a double \
              import"
         );
-        let problem = problem_at("/etc/zfs/zpool.cache", 0, pool, message);
+        let problem = problem_at("/etc/zfs/zpool.cache", NO_LINE, pool, message);
         problems.push(problem.hint(format!("run `zpool set cachefile=none {pool}`")));
     }
 
@@ -298,7 +299,7 @@ fn check_pool(pool: &str, resource: &str, files: &HostFiles<'_>) -> Vec<Problem>
             "this service imports pool {pool} at boot, but the pool is managed as resource {resource}, \
              which risks a double import"
         );
-        let problem = problem_at("zfs-import-scan.service", 0, pool, message);
+        let problem = problem_at("zfs-import-scan.service", NO_LINE, pool, message);
         problems.push(problem.hint("run `systemctl disable zfs-import-scan.service`"));
     }
 
@@ -306,11 +307,14 @@ fn check_pool(pool: &str, resource: &str, files: &HostFiles<'_>) -> Vec<Problem>
         if name == pool && multihost.trim() == "off" {
             let message = format!("pool {pool} has no protection against a double import (multihost=off)");
             let hint = format!("give each host a hostid and run `zpool set multihost=on {pool}`");
-            problems.push(problem_at("zpool", 0, pool, message).hint(hint));
+            problems.push(problem_at("zpool", NO_LINE, pool, message).hint(hint));
         }
     }
     problems
 }
+
+/// The line of a problem that concerns a whole file or service.
+const NO_LINE: usize = 0;
 
 fn problem_at(file: &str, line: usize, key: &str, message: String) -> Problem {
     Problem { line, key: key.to_owned(), ..Problem::of_file(file, message) }
@@ -318,7 +322,7 @@ fn problem_at(file: &str, line: usize, key: &str, message: String) -> Problem {
 
 /// Returns whether a pool is listed in a `zpool.cache`. The file is an XDR-encoded name-value list, in which
 /// a string is a 4-byte big-endian length followed by its bytes.
-fn in_cache(cache: &[u8], pool: &str) -> bool {
+fn is_listed_in_zpool_cache(cache: &[u8], pool: &str) -> bool {
     let Ok(length) = u32::try_from(pool.len()) else { return false };
     let mut text = length.to_be_bytes().to_vec();
     text.extend_from_slice(pool.as_bytes());

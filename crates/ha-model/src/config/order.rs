@@ -24,8 +24,9 @@ pub(super) struct StartOrder {
     pub targets: Vec<Arc<[ResourceId]>>,
 }
 
-/// Computes the start order and reports cycles. `parent` and `after` have one element per resource. After a
-/// cycle, the result has no order at all.
+/// Computes which resources must start before each resource. `parent` and `after` have one element per
+/// resource, and name resources by their position in `raw`. A cycle is reported, and the result then has no
+/// order at all.
 pub(super) fn start_order(
     reader: &mut Reader,
     raw: &[RawResource],
@@ -41,6 +42,7 @@ pub(super) fn start_order(
             let at = entry.map(|entry| entry.at.clone()).unwrap_or_default();
             reader.error(&at, format!("the start order has a cycle: {}", names.join(" after ")));
 
+            // The configuration is rejected anyway. An empty order lets the remaining checks run.
             after.iter_mut().for_each(Vec::clear);
             Vec::new()
         }
@@ -88,11 +90,22 @@ fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<
             }
         }
     }
-    let Some(mut current) = unsorted_predecessors.iter().position(|count| *count > 0) else {
-        return Ok(sequence);
-    };
 
-    // Every remaining resource waits for another remaining one, so following predecessors leads into a cycle.
+    match unsorted_predecessors.iter().position(|count| *count > 0) {
+        None => Ok(sequence),
+        Some(unsorted) => Err(find_cycle(unsorted, parent, after, &unsorted_predecessors)),
+    }
+}
+
+/// Returns a cycle among the resources that could not be sorted, with its first resource repeated at the end.
+/// Each of them waits for another one, so following the predecessors of `start` leads into a cycle.
+fn find_cycle(
+    start: usize,
+    parent: &[Option<usize>],
+    after: &[Vec<After>],
+    unsorted_predecessors: &[usize],
+) -> Vec<usize> {
+    let mut current = start;
     let mut path = Vec::new();
     while !path.contains(&current) {
         path.push(current);
@@ -101,7 +114,7 @@ fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<
     }
     let cycle_start = path.iter().position(|step| *step == current).unwrap_or(0);
     path.push(current);
-    Err(path.split_off(cycle_start))
+    path.split_off(cycle_start)
 }
 
 /// The role of a target, in Lustre's start order. A new target cannot start without its MGS, and clients and
@@ -153,6 +166,7 @@ fn earlier_targets(
 
         let configured = raw[index].member.as_ref().map(|member| (member.system.clone(), member.role));
         if let Some((system, role)) = configured.or_else(|| guess_role(&raw[index].spec)) {
+            // The roles are numbered from 1 in their start order. Rank 0 is for other resources.
             ranks[index] = ranks[index].max(role as usize);
             is_mgs[index] = role == Role::Mgs;
             by_system_and_rank.entry(system).or_default().entry(ranks[index]).or_default().push(index);
@@ -165,9 +179,13 @@ fn earlier_targets(
         // One MGS may serve many file systems. If the file system's MGS is unknown, wait for every MGS.
         let has_own_mgs = by_rank.values().flatten().any(|index| is_mgs[*index]);
         let shared_mgs = by_rank.values().flatten().find_map(|index| raw[*index].member.as_ref()?.shared_mgs);
-        let mut foreign_mgs = all_mgs.clone();
-        foreign_mgs.retain(|mgs| shared_mgs.map_or(!has_own_mgs, |shared| shared == *mgs));
+        let foreign_mgs = match shared_mgs {
+            Some(shared) => all_mgs.iter().copied().filter(|mgs| *mgs == shared).collect(),
+            None if has_own_mgs => Vec::new(),
+            None => all_mgs.clone(),
+        };
 
+        // Each target waits for all targets of a lower rank. Those of one rank share the list.
         for (rank, targets) in by_rank {
             let own = by_rank.range(..rank).flat_map(|(_, targets)| targets);
             let foreign = foreign_mgs.iter().filter(|mgs| ranks[**mgs] < *rank);

@@ -15,7 +15,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// limited.
 const MAX_COMMAND_BYTES: usize = 16 << 10;
 /// Levels that a group only passes through, so their processes must exit.
-const TRANSIENT_LEVELS: [&str; 3] = ["plan", "test", "stop"];
+const LEVELS_THAT_MUST_FINISH: [&str; 3] = ["plan", "test", "stop"];
 
 /// The resources and commands generated from a group's processes.
 #[derive(Default)]
@@ -38,13 +38,15 @@ struct Process<'a> {
     timeout: Duration,
 }
 
-/// Parses a group's `processes`. The resources are a generated root and a chain of the processes in the
-/// configured level. The processes of the levels `plan` and `test` become checks, whose results count only in
-/// the mode `test`.
+/// Parses a group's `processes`. Like the run level of init, the group's `level` selects which of them run.
+/// Those become resources. The levels `plan` and `test` hold the commands that check a host, and the level
+/// `stop` holds those that clean up.
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes> {
     let group = GroupId::from(name(reader, fields)?);
     let items = reader.list(&fields.get("processes"))?;
     let all: Vec<Process<'_>> = items.into_iter().filter_map(|item| process(reader, item)).collect();
+
+    // Several commands are passed to the agent in one parameter, whose size is limited.
     if all.iter().map(|process| process.command.len()).sum::<usize>() > MAX_COMMAND_BYTES {
         let message =
             format!("the group's commands exceed {MAX_COMMAND_BYTES} bytes in total; move them into scripts");
@@ -52,7 +54,8 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
     }
     let level = read_level(reader, fields, &group, &all)?;
 
-    // The root runs the commands of the `stop` level when it is stopped.
+    // The group gets a generated root resource, which runs the commands of the `stop` level when it is
+    // stopped. They run one after the other, so their timeouts add up.
     let stop: Vec<String> = in_level(&all, "stop").map(|process| process.command.clone()).collect();
     let root = Task::Root(stop.clone()).spec(group.as_str().into(), &group);
     let stop_timeout = in_level(&all, "stop").map(|process| process.timeout).reduce(|sum, more| sum + more);
@@ -71,13 +74,17 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes>
         }
     }
 
+    Some(Processes { level: Some(level.to_owned()), resources, checks: checks(&all), stop })
+}
+
+/// Returns the commands of the levels `plan` and `test`. Only those in the mode `test` must succeed.
+fn checks(all: &[Process<'_>]) -> Vec<Check> {
     // A process that is in both levels runs only once.
-    let tests = in_level(&all, "test").filter(|process| !process.levels.contains("plan"));
-    let checks = in_level(&all, "plan")
+    let tests = in_level(all, "test").filter(|process| !process.levels.contains("plan"));
+    in_level(all, "plan")
         .chain(tests)
         .map(|process| Check { command: process.command.clone(), counts: process.mode == Mode::Test })
-        .collect();
-    Some(Processes { level: Some(level.to_owned()), resources, checks, stop })
+        .collect()
 }
 
 fn read_level<'a>(
@@ -86,7 +93,7 @@ fn read_level<'a>(
     group: &GroupId,
     all: &[Process<'_>],
 ) -> Option<&'a str> {
-    let level = if fields.has("level") { reader.name(&fields.get("level"))? } else { "start" };
+    let level = if fields.has("level") { reader.required_name(&fields.get("level"))? } else { "start" };
     let at = fields.at.key("level");
     if matches!(level, "plan" | "test") {
         reader.error(&at, format!("a group cannot stay in the level {level}, which runs only as a check"));
@@ -103,7 +110,7 @@ fn in_level<'a>(all: &'a [Process<'a>], level: &'a str) -> impl Iterator<Item = 
 }
 
 fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
-    let name = reader.name(&fields.get("name"))?;
+    let name = reader.required_name(&fields.get("name"))?;
     if !is_name(name) {
         let message = "invalid name: use at most 200 bytes of letters, digits, _, . and -, and do not \
                        start with . or -";
@@ -115,7 +122,7 @@ fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
 /// Parses one process. The default mode is `respawn`, and the default level is `start`. Returns `None` if the
 /// item is not a mapping, or if its name or mode is invalid.
 fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
-    let fields = reader.fields(item, &keys::PROCESS)?;
+    let fields = reader.mapping_with_keys(item, &keys::PROCESS)?;
     let name = name(reader, &fields);
     let command = reader.text(&fields.get("command")).unwrap_or_default().to_owned();
     let mode = reader.text(&fields.get("mode")).unwrap_or("respawn");
@@ -124,7 +131,7 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     }
     let mode = match mode.parse::<Mode>() {
         Ok(mode) => mode,
-        Err(error) => return reader.refuse(&fields.at.key("mode"), error.to_string(), None),
+        Err(error) => return reader.reject(&fields.at.key("mode"), error.to_string(), None),
     };
 
     let mut levels: BTreeSet<_> =
@@ -133,7 +140,7 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
         levels.insert("start".to_owned());
     }
     if let Some(level) =
-        TRANSIENT_LEVELS.iter().find(|level| mode == Mode::Respawn && levels.contains(**level))
+        LEVELS_THAT_MUST_FINISH.iter().find(|level| mode == Mode::Respawn && levels.contains(**level))
     {
         let message = format!("mode respawn is not allowed in the level {level}, whose processes must exit");
         reader.error_with_hint(&fields.at.key("mode"), message, "use mode wait or test".to_owned());

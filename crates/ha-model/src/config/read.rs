@@ -85,7 +85,7 @@ pub(super) struct Reader {
     pub errors: Vec<Problem>,
     pub warnings: Vec<Problem>,
     /// The locations of secrets that are written inline.
-    pub secrets: Vec<Location>,
+    pub inline_secrets: Vec<Location>,
     suggestions: usize,
 }
 
@@ -100,7 +100,7 @@ impl Reader {
     }
 
     /// Formats `of` for a message: `line 4`, or `ha.yaml:4` if the message is reported in another file.
-    pub(super) fn line(&self, of: &Location, reported_at: &Location) -> String {
+    pub(super) fn describe_line(&self, of: &Location, reported_at: &Location) -> String {
         let Place { file, line, .. } = of.place;
         if file == reported_at.place.file {
             format!("line {line}")
@@ -135,7 +135,7 @@ impl Reader {
     }
 
     /// Reports an error and returns `None`, for a value that cannot be used.
-    pub(super) fn refuse<T>(
+    pub(super) fn reject<T>(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -146,7 +146,7 @@ impl Reader {
     }
 
     /// Reports an unknown word, and suggests the most similar of the `known` words.
-    pub(super) fn unknown<'a>(
+    pub(super) fn error_with_suggestion<'a>(
         &mut self,
         at: &Location,
         message: String,
@@ -206,12 +206,12 @@ impl Reader {
     ) -> Option<T> {
         let node = field.node?;
         read(node).or_else(|| {
-            self.refuse(&field.at, format!("expected {expected}, found {}", node.describe()), None)
+            self.reject(&field.at, format!("expected {expected}, found {}", node.describe()), None)
         })
     }
 
     /// Checks that the value is a mapping, and reports keys that are not in `section`.
-    pub(super) fn fields<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
+    pub(super) fn mapping_with_keys<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
         let valid_keys = section.keys.iter().map(|(name, _)| *name);
         for (key, _) in self.value(&field, "a mapping", Node::entries)? {
             if valid_keys.clone().any(|name| name == key.text) || key.text.starts_with("x-") {
@@ -239,7 +239,7 @@ impl Reader {
     /// Reads a string. Numbers and booleans are accepted as written, as in HALO.
     pub(super) fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node?.is_null() {
-            return self.refuse(
+            return self.reject(
                 &field.at,
                 "expected a string, found no value",
                 Some("write \"\" for an empty string"),
@@ -257,12 +257,12 @@ impl Reader {
     ) -> Option<&'a str> {
         match self.text(field)? {
             text if fits(text) => Some(text),
-            _ => self.refuse(&field.at, format!("{} {complaint}", field.node?.describe()), None),
+            _ => self.reject(&field.at, format!("{} {complaint}", field.node?.describe()), None),
         }
     }
 
     /// Reads a required name.
-    pub(super) fn name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub(super) fn required_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node.is_none() {
             self.error(&field.at, "this required key is missing");
         }
@@ -284,7 +284,7 @@ impl Reader {
     }
 
     /// Reads a list of strings with their locations.
-    pub(super) fn names(&mut self, field: &Field<'_>) -> Names {
+    pub(super) fn string_list(&mut self, field: &Field<'_>) -> Names {
         let mut names = Names::new();
         for item in self.list(field).unwrap_or_default() {
             if let Some(text) = self.text(&item) {
@@ -294,11 +294,11 @@ impl Reader {
         names
     }
 
-    /// Like [`Self::names`], but also accepts a single string.
+    /// Like [`Self::string_list`], but also accepts a single string.
     pub(super) fn one_or_more(&mut self, field: &Field<'_>) -> Names {
         match field.node.and_then(Node::text) {
             Some(text) => vec![(field.at.clone(), text.to_owned())],
-            None => self.names(field),
+            None => self.string_list(field),
         }
     }
 
@@ -310,7 +310,7 @@ impl Reader {
         })
     }
 
-    pub(super) fn whole<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
+    pub(super) fn integer<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
     where
         T: std::str::FromStr + PartialOrd + Display,
     {
@@ -327,11 +327,11 @@ impl Reader {
             Some(_) => (format!(" from {} to {}", format_duration(min), format_duration(MAX_DURATION)), None),
             None => (String::new(), Some("use 500ms, 30s, 2m, 1h or a number of seconds")),
         };
-        self.refuse(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
+        self.reject(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
     }
 
     /// Reads a mapping of strings, with the location of each key.
-    pub(super) fn texts(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
+    pub(super) fn string_map(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
         let mut texts = BTreeMap::new();
         for (key, node) in self.value(field, "a mapping", Node::entries).unwrap_or_default() {
             let value = Field::new(node, field.at.key(&sanitized(&key.text)).path);

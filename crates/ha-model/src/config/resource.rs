@@ -78,7 +78,7 @@ pub(super) fn add(
     raw: RawResource,
 ) {
     if let Some(first) = index.get(&raw.spec.id) {
-        let line = reader.line(&all[*first].at, &raw.at);
+        let line = reader.describe_line(&all[*first].at, &raw.at);
         let message = format!("resource {} is already defined in {line}", raw.spec.id);
         return reader.error(&raw.at.key("name"), message);
     }
@@ -94,7 +94,7 @@ pub(super) fn read(
     let mut resources: Vec<RawResource> = Vec::new();
     let mut index = BTreeMap::new();
     for item in reader.list(field).unwrap_or_default() {
-        let Some(raw) = resource(reader, item) else { continue };
+        let Some(raw) = read_resource(reader, item) else { continue };
         add(reader, &mut resources, &mut index, raw);
     }
     (resources, index)
@@ -102,11 +102,11 @@ pub(super) fn read(
 
 /// Parses one resource. Returns `None` only if the item is not a mapping or has no valid name; other errors
 /// are only reported.
-fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
-    let fields = reader.fields(item, &keys::RESOURCE)?;
-    let name = reader.name(&fields.get("name"));
-    let mut kind = kind(reader, &fields.get("kind")).unwrap_or_default();
-    let mut parameters = parameters(reader, &fields, &kind);
+fn read_resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
+    let fields = reader.mapping_with_keys(item, &keys::RESOURCE)?;
+    let name = reader.required_name(&fields.get("name"));
+    let mut kind = read_kind(reader, &fields.get("kind")).unwrap_or_default();
+    let mut parameters = read_parameters(reader, &fields, &kind);
 
     // Expand the shorthand `systemd:UNIT`.
     if let Some(unit) = kind.strip_prefix(SYSTEMD_PREFIX) {
@@ -119,11 +119,11 @@ fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
         kind = SYSTEMD_KIND.to_owned();
     }
 
-    let dependents = reader.names(&fields.get("dependents"));
-    let after = reader.names(&fields.get("after"));
+    let dependents = reader.string_list(&fields.get("dependents"));
+    let after = reader.string_list(&fields.get("after"));
     let spec = ResourceSpec { id: name.unwrap_or_default().into(), kind, parameters };
     let mut raw = RawResource { dependents, after, ..RawResource::new(fields.at.clone(), spec) };
-    read_tuning(reader, &fields, &mut raw);
+    read_operations_and_failures(reader, &fields, &mut raw);
 
     // Fail only now, so that the errors of the other keys have been reported too.
     name?;
@@ -131,17 +131,17 @@ fn resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
 }
 
 /// Parses the keys `operations` and `failures`.
-pub(super) fn read_tuning(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
-    if let Some(fields) = reader.fields(fields.get("operations"), &keys::OPERATIONS) {
+pub(super) fn read_operations_and_failures(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
+    if let Some(fields) = reader.mapping_with_keys(fields.get("operations"), &keys::OPERATIONS) {
         operations(reader, &fields, raw);
     }
-    if let Some(fields) = reader.fields(fields.get("failures"), &keys::FAILURES) {
+    if let Some(fields) = reader.mapping_with_keys(fields.get("failures"), &keys::FAILURES) {
         raw.failures = failures(reader, &fields);
     }
 }
 
-fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
-    let kind = reader.name(field)?;
+fn read_kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
+    let kind = reader.required_name(field)?;
     if BUNDLED_AGENTS.contains(&kind) {
         return Some(format!("coordinatool/{kind}"));
     }
@@ -154,7 +154,7 @@ fn kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
     }
 
     let message = format!("{:?} is not a valid resource agent name", sanitized(kind));
-    reader.refuse(&field.at, message, Some(&hint_for_kind(kind)))
+    reader.reject(&field.at, message, Some(&hint_for_kind(kind)))
 }
 
 fn is_unit_name(text: &str) -> bool {
@@ -181,9 +181,9 @@ fn hint_for_kind(kind: &str) -> String {
 
 /// Parses a resource's parameters. Invalid and reserved ones are reported and left out. `kind` is used only
 /// to warn about missing parameters.
-fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<String, String> {
+fn read_parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<String, String> {
     let at = fields.at.key("parameters");
-    let given = reader.texts(&fields.get("parameters"));
+    let given = reader.string_map(&fields.get("parameters"));
     if given.len() > MAX_PARAMETERS {
         reader.error(&at, format!("a resource can have at most {MAX_PARAMETERS} parameters"));
     }
@@ -191,6 +191,7 @@ fn parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTreeMap<S
 
     let mut parameters = BTreeMap::new();
     for (name, (at, value)) in given {
+        // The resource agent gets each parameter as an environment variable.
         if !is_parameter(&name) {
             let hint =
                 "use only letters, digits and _, because it becomes the variable OCF_RESKEY_NAME".to_owned();
@@ -254,11 +255,11 @@ struct OperationSettings {
 fn operation(reader: &mut Reader, field: Field<'_>, section: &keys::Section) -> OperationSettings {
     const MIN_TIME: Duration = Duration::from_millis(10);
 
-    let Some(fields) = reader.fields(field, section) else { return OperationSettings::default() };
+    let Some(fields) = reader.mapping_with_keys(field, section) else { return OperationSettings::default() };
     OperationSettings {
         timeout: reader.duration(&fields.get("timeout"), MIN_TIME),
         interval: reader.duration(&fields.get("interval"), MIN_TIME),
-        depth: reader.whole(&fields.get("depth"), 0..=u8::MAX).unwrap_or(0),
+        depth: reader.integer(&fields.get("depth"), 0..=u8::MAX).unwrap_or(0),
         failures: monitor_failures(reader, &fields),
     }
 }
@@ -266,8 +267,8 @@ fn operation(reader: &mut Reader, field: Field<'_>, section: &keys::Section) -> 
 fn failures(reader: &mut Reader, fields: &Field<'_>) -> FailurePolicy {
     let default = FailurePolicy::default();
     let policy = FailurePolicy {
-        retries: reader.whole(&fields.get("retries"), 0..=1000).unwrap_or(default.retries),
-        threshold: reader.whole(&fields.get("threshold"), 1..=10_000),
+        retries: reader.integer(&fields.get("retries"), 0..=1000).unwrap_or(default.retries),
+        threshold: reader.integer(&fields.get("threshold"), 1..=10_000),
         window: reader.duration(&fields.get("window"), Duration::from_secs(1)).unwrap_or(default.window),
     };
     if let Some(threshold) = policy.threshold.filter(|threshold| *threshold <= policy.retries) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::nodeset::NodeSet;
 
+use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
 use super::host::{Hosts, UnknownHost};
 use super::model::{Group, Rules, Test};
@@ -13,18 +14,9 @@ use super::processes::Processes;
 use super::read::{Field, Location, Reader};
 use crate::ids::{GroupId, HostId};
 use crate::process::Check;
-use crate::protocol::ResourceSpec;
-use crate::storage;
 
-const MINUTE: Duration = Duration::from_secs(60);
-/// Resource kinds that always use storage exclusively, regardless of their parameters.
-const EXCLUSIVE_KINDS: [&str; 3] = ["lustre/Lustre", "heartbeat/LVM-activate", "heartbeat/Raid1"];
-
-/// Returns whether a resource uses storage that must never be active on two hosts.
-pub(super) fn has_device(spec: &ResourceSpec) -> bool {
-    let names_one = storage::device(spec).or_else(|| storage::pool(spec)).is_some();
-    (names_one && !storage::is_remote(spec)) || EXCLUSIVE_KINDS.contains(&spec.kind.as_str())
-}
+/// The default of both `test_interval` and `test_timeout`.
+const DEFAULT_TEST_TIME: Duration = Duration::from_secs(60);
 
 /// Parses the key `hosts`, expanding `any` and node sets.
 pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTreeSet<HostId> {
@@ -40,7 +32,7 @@ pub(super) fn hosts(reader: &mut Reader, fields: &Field<'_>, all: &Hosts) -> BTr
             Err(error) => Some(error.to_string()),
         };
         if let Some(message) = error {
-            reader.unknown(&at, message, &text, all.names().chain(["any"]));
+            reader.error_with_suggestion(&at, message, &text, all.names().chain(["any"]));
         }
     }
     hosts
@@ -53,18 +45,26 @@ fn add_hosts(set: &NodeSet, all: &Hosts, hosts: &mut BTreeSet<HostId>) -> Result
     Ok(())
 }
 
-/// Parses the placement rules of a group. The checks of its `processes` come before those of `test`. The
-/// names of other groups are checked later, by `resolve`.
+/// Parses the test that a host must pass to run a group. Returns `None` if it has no command. The checks of
+/// the group's `processes` come before those of the key `test`, all of which must succeed.
+fn read_test(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Option<Test> {
+    let mut checks = processes.checks.clone();
+    for (_, command) in reader.one_or_more(&fields.get("test")) {
+        checks.push(Check { command, counts: true });
+    }
+
+    let interval = reader.duration(&fields.get("test_interval"), Duration::ZERO).unwrap_or(DEFAULT_TEST_TIME);
+    let timeout =
+        reader.duration(&fields.get("test_timeout"), Duration::from_millis(10)).unwrap_or(DEFAULT_TEST_TIME);
+    if checks.is_empty() {
+        return None;
+    }
+    Some(Test { checks, cleanup: processes.stop.clone(), interval, timeout })
+}
+
+/// Parses the placement rules of a group. The names of other groups are checked later, by `resolve`.
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Rules {
-    // `counts` means that the result of the command decides the test.
-    let own = reader
-        .one_or_more(&fields.get("test"))
-        .into_iter()
-        .map(|(_, command)| Check { command, counts: true });
-    let checks: Vec<Check> = processes.checks.iter().cloned().chain(own).collect();
-    let interval = reader.duration(&fields.get("test_interval"), Duration::ZERO).unwrap_or(MINUTE);
-    let timeout = reader.duration(&fields.get("test_timeout"), Duration::from_millis(10)).unwrap_or(MINUTE);
-    let test = Test { checks, cleanup: processes.stop.clone(), interval, timeout };
+    let test = read_test(reader, fields, processes);
 
     let mut together = reader.one_or_more(&fields.get("together_with")).into_iter();
     let together_with = together.next().map(|(_, name)| name.into());
@@ -74,10 +74,11 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
 
     let apart = reader.one_or_more(&fields.get("apart_from"));
     Rules {
+        // A group with `hosts` has no home host, and runs on any of them.
         floats: fields.has("hosts"),
         apart_from: apart.into_iter().map(|(_, name)| name.into()).collect(),
         together_with,
-        test: Some(test).filter(|test| !test.checks.is_empty()),
+        test,
         level: processes.level.clone(),
     }
 }
@@ -93,28 +94,33 @@ pub(super) fn resolve(
     // The loop reads a copy, because it changes the other groups.
     for group in groups.clone().values() {
         let at = &locations[group.position];
-        let Rules { floats, apart_from, together_with, .. } = &group.rules;
+        let Rules { floats: has_no_home_host, apart_from, together_with, .. } = &group.rules;
         for other in apart_from.iter().chain(together_with) {
             if *other == group.id || !groups.contains_key(other) {
                 let known = groups.keys().filter(|id| **id != group.id).map(GroupId::as_str);
-                reader.unknown(at, format!("there is no other group {other:?}"), other.as_str(), known);
+                reader.error_with_suggestion(
+                    at,
+                    format!("there is no other group {other:?}"),
+                    other.as_str(),
+                    known,
+                );
             }
         }
 
+        // Each of two groups must avoid the other, whichever starts first.
         for other in apart_from {
             if let Some(other) = groups.get_mut(other) {
                 Arc::make_mut(other).rules.apart_from.insert(group.id.clone());
             }
         }
 
-        if let Some(leader) = together_with.as_ref().and_then(|leader| groups.get(leader))
-            && let Some(reason) = cannot_follow(group, leader, groups)
+        if let Some(companion) = together_with.as_ref().and_then(|companion| groups.get(companion))
+            && let Some(reason) = why_not_together(group, companion, groups)
         {
             reader.error(&at.key("together_with"), reason);
         }
 
-        // A group floats if it has `hosts` in place of a `home_host`.
-        if *floats {
+        if *has_no_home_host {
             check_has_no_device(reader, group, resources, at);
         }
     }
@@ -124,7 +130,7 @@ pub(super) fn resolve(
 /// unnoticed.
 fn check_has_no_device(reader: &mut Reader, group: &Group, resources: &Resources, at: &Location) {
     let mut members = group.members.iter().filter_map(|member| resources.get(member));
-    if let Some(member) = members.find(|member| has_device(&member.spec)) {
+    if let Some(member) = members.find(|member| !Exclusivity::of(&member.spec).allows_group_with_hosts()) {
         let message = format!(
             "`hosts` cannot be used here: {} has a device, so it must be probed on every host that can \
              access the device",
@@ -134,25 +140,25 @@ fn check_has_no_device(reader: &mut Reader, group: &Group, resources: &Resources
     }
 }
 
-/// Returns the reason why `group` cannot always run on the host of `leader`.
-fn cannot_follow(group: &Group, leader: &Group, groups: &Groups) -> Option<String> {
-    let id = &leader.id;
-    if let Some(first) = &leader.rules.together_with {
+/// Returns the reason why `group` cannot always run on the host of `companion`.
+fn why_not_together(group: &Group, companion: &Group, groups: &Groups) -> Option<String> {
+    let id = &companion.id;
+    if let Some(first) = &companion.rules.together_with {
         return Some(format!(
             "{id} has `together_with: {first}` itself; name a group that has no `together_with`"
         ));
     }
 
-    // The leader's other followers run on its host too.
-    let avoids_leaders_host = group.rules.apart_from.iter().any(|other| {
+    // The other groups that stay with the companion run on its host too.
+    let avoids_companions_host = group.rules.apart_from.iter().any(|other| {
         other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
     });
-    if avoids_leaders_host || leader.rules.apart_from.contains(&group.id) {
+    if avoids_companions_host || companion.rules.apart_from.contains(&group.id) {
         return Some("`together_with` contradicts `apart_from`".to_owned());
     }
 
     let own_hosts: BTreeSet<&HostId> = group.hosts().collect();
-    let host = leader.hosts().find(|host| !own_hosts.contains(host))?;
+    let host = companion.hosts().find(|host| !own_hosts.contains(host))?;
     Some(format!("{id} may run on {host}, but {} may not, so they cannot stay together", group.id))
 }
 

@@ -15,7 +15,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Parses the settings. Missing and invalid settings get their defaults.
 pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     let mut settings = Settings::default();
-    let Some(fields) = reader.fields(cluster, &keys::CLUSTER) else { return settings };
+    let Some(fields) = reader.mapping_with_keys(cluster, &keys::CLUSTER) else { return settings };
 
     settings.cluster = reader.optional_name(&fields.get("name")).map_or(settings.cluster, str::to_owned);
     settings.manage = reader.boolean(&fields.get("manage"));
@@ -46,19 +46,20 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
 
     settings.fence_attempts =
         fence_attempts(reader, fields.get("fence_attempts")).unwrap_or(settings.fence_attempts);
-    if let Some(monitor) = reader.fields(fields.get("monitor"), &keys::MONITORS) {
+    if let Some(monitor) = reader.mapping_with_keys(fields.get("monitor"), &keys::MONITORS) {
         settings.monitor_failures = monitor_failures(reader, &monitor).unwrap_or(settings.monitor_failures);
     }
     let radius = reader.value(&fields.get("blast_radius"), "a percentage from 1 to 100", percent);
     settings.blast_radius_percent = radius.unwrap_or(settings.blast_radius_percent);
 
+    // `web` is the highest permission of the web UI, and `barred` names certificates that the API rejects.
     let web = fields.get("web");
     match reader.text(&web).map(str::parse::<Permission>) {
-        Some(Ok(ceiling)) => settings.web = ceiling,
+        Some(Ok(permission)) => settings.web = permission,
         Some(Err(error)) => reader.error(&web.at, error.to_string()),
         None => {}
     }
-    let barred = reader.names(&fields.get("barred"));
+    let barred = reader.string_list(&fields.get("barred"));
     settings.barred = barred.into_iter().map(|(_, name)| name.to_ascii_lowercase()).collect();
 
     settings.etcd = super::etcd::read(reader, &fields);
@@ -70,7 +71,7 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
 
 /// Parses the number of consecutive failed monitors after which a resource counts as failed.
 pub(super) fn monitor_failures(reader: &mut Reader, monitor: &Field<'_>) -> Option<u32> {
-    reader.whole(&monitor.get("failures"), 1..=100)
+    reader.integer(&monitor.get("failures"), 1..=100)
 }
 
 fn fence_attempts(reader: &mut Reader, field: Field<'_>) -> Option<FenceAttempts> {
@@ -80,17 +81,17 @@ fn fence_attempts(reader: &mut Reader, field: Field<'_>) -> Option<FenceAttempts
     }
     if node.entries().is_none() {
         let message = format!("{} is neither `once` nor a mapping", node.describe());
-        return reader.refuse(
+        return reader.reject(
             &field.at,
             message,
             Some("use once, or a mapping such as {count: 3, window: 1h}"),
         );
     }
-    let fields = reader.fields(field, &keys::FENCE_ATTEMPTS)?;
+    let fields = reader.mapping_with_keys(field, &keys::FENCE_ATTEMPTS)?;
     if !fields.has("count") || !fields.has("window") {
-        return reader.refuse(&fields.at, "both `count` and `window` are required", None);
+        return reader.reject(&fields.at, "both `count` and `window` are required", None);
     }
-    let count = reader.whole(&fields.get("count"), 1..=1000);
+    let count = reader.integer(&fields.get("count"), 1..=1000);
     let window = reader.duration(&fields.get("window"), Duration::from_secs(1));
     Some(FenceAttempts::Within { count: count?, window: window? })
 }
@@ -102,6 +103,8 @@ fn percent(node: &Node) -> Option<u8> {
 
 /// Reports heartbeat and proof times that contradict each other.
 fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
+    // A host is lost after `detection_time` without a heartbeat. An agent accepts a start only within
+    // `fresh_time` of the heartbeat that it refers to. A proof that a resource is stopped lasts `proof_age`.
     let Settings { heartbeat_interval, detection_time, fresh_time, proof_age, .. } = *settings;
     let [heartbeat, detection, fresh, proof] =
         [heartbeat_interval, detection_time, fresh_time, proof_age].map(format_duration);

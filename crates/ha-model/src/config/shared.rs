@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::clones::{self, RawClone};
+use super::clones::RawClone;
+use super::exclusivity::Exclusivity;
 use super::groups::{Forest, Resources};
 use super::read::{Location, Reader};
 use super::resource::RawResource;
 use crate::ids::{HostId, ResourceId};
-use crate::protocol::ResourceSpec;
 
 /// An entry of `dependents` that names a resource which already has a parent.
 pub(super) struct ExtraParent {
@@ -34,54 +34,53 @@ enum Unshareable {
     ParentsInOneGroup,
 }
 
-/// Makes each resource with several parents the root of its own tree, or reports why it cannot be shared.
-/// `group_hosts` has the hosts of each group with a `home_host`, by the name of its root. Returns a clone for
-/// each such resource, which the caller must instantiate.
-pub(super) fn detach(
+/// A resource with several parents must run on the hosts of all of them. This cuts each such resource out of
+/// its tree and returns a clone for it, which the caller must instantiate, or reports why that is impossible.
+/// Resources are indexes into `raw`. `group_hosts` has the hosts of each group with a `home_host`, by the
+/// name of its root.
+pub(super) fn turn_into_clones(
     reader: &mut Reader,
     raw: &[RawResource],
     forest: &mut Forest,
     group_hosts: &BTreeMap<&ResourceId, Vec<HostId>>,
 ) -> Vec<Shared> {
     let mut shared = Vec::new();
-    let mut detached = Vec::new();
+    let mut links_to_cut = Vec::new();
     for (&child, extra) in &forest.extra_parents {
         // The first parent is missing if it was part of a cycle, which has been reported.
-        let (Some(first), Some(second)) = (forest.parent[child], extra.first()) else { continue };
-        let parents: Vec<usize> = [first].into_iter().chain(extra.iter().map(|extra| extra.parent)).collect();
+        let (Some(first_parent), Some(second_parent)) = (forest.parent[child], extra.first()) else {
+            continue;
+        };
+        let parents: Vec<usize> =
+            [first_parent].into_iter().chain(extra.iter().map(|extra| extra.parent)).collect();
         let name = &raw[child].spec.id;
 
         match hosts_of_shared(raw, forest, group_hosts, child, &parents) {
             Ok(hosts) => {
-                // A second parent may be a mistake, and only the author knows what an unknown kind does.
+                // Warn anyway. The second parent may be a mistake, and an unknown kind may be exclusive.
                 let message =
                     format!("{name} has several parents, so it runs on each host that runs one of them");
-                reader.warn(&second.at, message, None);
+                reader.warn(&second_parent.at, message, None);
 
-                let clone = RawClone { at: second.at.clone(), root: name.clone(), hosts };
+                let clone = RawClone { at: second_parent.at.clone(), root: name.clone(), hosts };
                 let parents = parents.iter().map(|parent| raw[*parent].spec.id.clone()).collect();
                 shared.push(Shared { clone, parents });
-                detached.push((first, child));
+                links_to_cut.push((first_parent, child));
             }
             Err(reason) => {
-                let line = reader.line(&raw[first].at, &second.at);
-                let message = format!("{name} is already a dependent of {} in {line}", raw[first].spec.id);
-                reader.error_with_hint(&second.at, message, reason.hint(raw));
+                let line = reader.describe_line(&raw[first_parent].at, &second_parent.at);
+                let message =
+                    format!("{name} is already a dependent of {} in {line}", raw[first_parent].spec.id);
+                reader.error_with_hint(&second_parent.at, message, reason.hint(raw));
             }
         }
     }
 
-    for (parent, child) in detached {
+    for (parent, child) in links_to_cut {
         forest.parent[child] = None;
         forest.children[parent].retain(|other| *other != child);
     }
     shared
-}
-
-/// A file does not say that such a resource runs on several hosts, as it does for a clone. Any parameter that names a
-/// device therefore prevents it, also in a resource agent that is not known here.
-fn is_unshareable(spec: &ResourceSpec) -> bool {
-    clones::is_exclusive(spec) || spec.parameters.values().any(|value| value.starts_with("/dev/"))
 }
 
 /// Returns all hosts on which one of the `parents` of `child` may run. Fails if `child` or a resource below
@@ -93,13 +92,16 @@ fn hosts_of_shared(
     child: usize,
     parents: &[usize],
 ) -> Result<BTreeSet<HostId>, Unshareable> {
-    if let Some(member) = forest.subtree(child).into_iter().find(|at| is_unshareable(&raw[*at].spec)) {
-        return Err(Unshareable::Exclusive(member));
+    for member in forest.subtree(child) {
+        if !Exclusivity::of(&raw[member].spec).allows_several_parents() {
+            return Err(Unshareable::Exclusive(member));
+        }
     }
 
     let mut roots = BTreeSet::new();
     let mut all_hosts = BTreeSet::new();
     for &parent in parents {
+        // Find the root of the parent's group.
         let mut root = parent;
         while let Some(above) = forest.parent[root] {
             // A resource that is shared itself belongs to no single group.

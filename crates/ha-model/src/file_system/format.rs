@@ -33,15 +33,16 @@ pub struct Format {
 }
 
 impl Format {
-    /// Returns the specification of a target, or `None` unless it has `format: true`.
+    /// Returns how `mkfs.lustre` must format a target, or `None` unless the target has `format: true`.
     pub fn of(system: &FileSystem, target: &Target) -> Option<Self> {
-        let configured_options = target.format.as_ref()?;
+        let extra_mkfs_options = target.format.as_ref()?;
         let device = target.device_name()?;
 
         let mut arguments = Vec::new();
         if target.is_mgs {
             arguments.push("--mgs".to_owned());
         }
+        // A separate MGT belongs to no file system, and has no index.
         if target.role != Role::Mgt {
             let role = if target.role == Role::Mdt { "--mdt" } else { "--ost" };
             arguments.extend([role.to_owned(), format!("--fsname={}", system.name)]);
@@ -51,7 +52,7 @@ impl Format {
         if device.is_dataset() {
             arguments.push(dataset::BACKEND_ARGUMENT.to_owned());
         }
-        arguments.extend(configured_options.iter().cloned());
+        arguments.extend(extra_mkfs_options.iter().cloned());
 
         Some(Self {
             device,
@@ -191,43 +192,49 @@ pub enum Condition {
     Refused(String),
 }
 
-/// Determines a target's condition from its device's content and the intent stored for the device's serial.
+/// Determines how far the creation of the target `wanted` has come, and thereby whether its device may be
+/// formatted. `intent` is the record that this agent has stored if it began to format that device earlier.
 pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>) -> Condition {
     let path = &wanted.device.path;
     let Some(signature) = &content.signature else { return examine_without_signature(path, content, intent) };
 
     // An agent stores its intent before it writes. A signature without an intent, or with another label than
     // the intent has, is therefore the data of someone else.
-    let Some(FormatIntent { format: made, stage }) = intent else { return foreign(path, signature) };
+    let Some(FormatIntent { format: recorded, stage }) = intent else {
+        return refuse_foreign_data(path, signature);
+    };
+
     // Lustre writes `:` in place of the label's `-` before the first mount, and `=` after a writeconf.
-    let is_fresh = signature.label == with_sign(&made.label, ':');
-    if !is_fresh && signature.label != made.label && signature.label != with_sign(&made.label, '=') {
-        return foreign(path, signature);
+    let has_pre_mount_label = signature.label == with_sign(&recorded.label, ':');
+    let has_writeconf_label = signature.label == with_sign(&recorded.label, '=');
+    let has_own_label = has_pre_mount_label || has_writeconf_label || signature.label == recorded.label;
+    if !has_own_label {
+        return refuse_foreign_data(path, signature);
     }
 
-    if made.label == wanted.label && *stage == Stage::Mounted {
+    if recorded.label == wanted.label && *stage == Stage::Mounted {
         return Condition::Registered;
     }
 
     // An interrupted first mount may have left the target mounted. Any other use of the device is not ours.
     // `MountFailed` sorts before `Mounting` and does not count, because it has written no data.
     let was_mounted = *stage >= Stage::Mounting;
-    let is_as_wanted = made.label == wanted.label && made.arguments == wanted.arguments;
-    if is_as_wanted && was_mounted && content.is_mounted {
+    let is_same_format = recorded.label == wanted.label && recorded.arguments == wanted.arguments;
+    if is_same_format && was_mounted && content.is_mounted {
         return Condition::Formatted { tried: true };
     }
     if let Some(how) = &content.in_use {
-        return in_use(path, how);
+        return refuse_device_in_use(path, how);
     }
 
     // `mkfs.lustre` writes the mount data after the label, so only the mount data shows that it has finished.
-    if is_as_wanted && content.has_mountdata {
-        return Condition::Formatted { tried: *stage != Stage::Formatting || !is_fresh };
+    if is_same_format && content.has_mountdata {
+        return Condition::Formatted { tried: *stage != Stage::Formatting || !has_pre_mount_label };
     }
 
     // The format is incomplete or has other arguments. Repeating it is safe only if the target was never
     // mounted. The label of a fully formatted MGT does not show whether it was mounted outside this agent.
-    let is_unused = is_fresh && !was_mounted && !(made.label == MGS && content.has_mountdata);
+    let is_unused = has_pre_mount_label && !was_mounted && !(recorded.label == MGS && content.has_mountdata);
     if is_unused {
         return Condition::Unused;
     }
@@ -247,7 +254,7 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
     }
 
     if let Some(usage) = &content.in_use {
-        return in_use(path, usage);
+        return refuse_device_in_use(path, usage);
     }
 
     // After a failed mount, the MGS may have the index registered. If the device counted as blank, the
@@ -256,11 +263,11 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
     if was_tried { Condition::Unused } else { Condition::Blank }
 }
 
-fn foreign(path: &str, signature: &Signature) -> Condition {
+fn refuse_foreign_data(path: &str, signature: &Signature) -> Condition {
     Condition::Refused(format!("{path} contains {signature}, which was not created for this target"))
 }
 
-fn in_use(path: &str, how: &str) -> Condition {
+fn refuse_device_in_use(path: &str, how: &str) -> Condition {
     Condition::Refused(format!("{path} is in use: {how}"))
 }
 

@@ -81,13 +81,13 @@ impl<'a> Record<'a> {
         if !matches!(self.field("event")?, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout") {
             return None;
         }
-        let text = self.parameter?;
+        let parameter = self.parameter?;
         let index = self.field("index")?.parse().ok()?;
         let device = self.field("device").unwrap_or_default();
 
-        // Detect the method from the format and not the event name: Lustre 2.10 labels `conf_param` records
-        // as `set_param`.
-        if let Some((name, value)) = text.split_once(", value: ")
+        // `set_param -P` writes `NAME, value: VALUE`, and `conf_param` writes `NAME=VALUE`. The event name
+        // does not tell them apart, because Lustre 2.10 labels `conf_param` records as `set_param`.
+        if let Some((name, value)) = parameter.split_once(", value: ")
             && !name.contains('=')
         {
             return Some(Assignment { index, method: Method::SetParam, device, name, value });
@@ -95,7 +95,7 @@ impl<'a> Record<'a> {
 
         // The record of `sys.jobid_var` contains its value twice (`mgs_write_log_sys` in
         // `lustre/mgs/mgs_llog.c`).
-        let (name, value) = text.split_once('=')?;
+        let (name, value) = parameter.split_once('=')?;
         let value = match value.split_once(", value: ") {
             Some((first, second)) if first == second => first,
             _ => value,

@@ -43,36 +43,46 @@ pub struct Mismatch {
     pub warning: String,
 }
 
-/// Compares the configured NIDs with those of the servers and the mounted targets. `unfinished` is a
-/// `ctool fs nids` command that has not rewritten all targets yet; its new configuration applies from the
-/// moment the command starts. Returns `None` if the configured NIDs are in effect or no mount source is
-/// configured, and otherwise only the first mismatch.
+impl Mismatch {
+    fn new(name: &str, source: Option<String>, cause: &str) -> Self {
+        let warning = format!(
+            "the configured NIDs of {name} are not in effect: {cause}. Run `ctool fs nids {name}`, or \
+             restore the old NIDs in the file system's configuration file and reload"
+        );
+        Self { source, warning }
+    }
+}
+
+/// Checks that the configured NIDs are in effect, and returns the first sign that they are not. Returns
+/// `None` if there is none, or if no mount source is configured. `unfinished` is a `ctool fs nids` command
+/// that has not rewritten all targets yet; its new configuration applies from the moment the command starts.
 pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
     let mounts: Vec<_> = site.mounts().filter(|mount| mount.system == Some(name)).collect();
 
-    let source;
-    let cause;
+    // A target was mounted with other addresses of the MGS, which clients must use too.
     if let Some(mount) = mounts.iter().find(|mount| !uses_configured_mgs(mount.target, system)) {
         let nodes = mount.target.mgs_nodes.join(":");
-        source = Some(format!("{nodes}:/{name}"));
-        cause = format!("{} uses the MGS at {nodes}", mount.target.label);
-    } else if let Some(host) = system.nids.keys().find(|host| lacks_configured_nid(site, system, host)) {
-        source = Some(source_in_effect(site, system));
-        cause = format!("{host} has the NIDs {}", site.nids(host).join(", "));
-    } else {
-        // Only a mounted target shows which NIDs are written on the disks.
-        source = if mounts.is_empty() { None } else { Some(configured_source) };
-        // No mismatch was found, so without an unfinished command the `?` returns `None`.
-        cause = format!("command {} has not rewritten all targets", unfinished?);
+        let cause = format!("{} uses the MGS at {nodes}", mount.target.label);
+        return Some(Mismatch::new(name, Some(format!("{nodes}:/{name}")), &cause));
     }
 
-    let warning = format!(
-        "the configured NIDs of {name} are not in effect: {cause}. Run `ctool fs nids {name}`, or restore \
-         the old NIDs in the file system's configuration file and reload"
-    );
-    Some(Mismatch { source, warning })
+    if let Some(host) = system.nids.keys().find(|host| lacks_configured_nid(site, system, host)) {
+        let cause = format!("{host} has the NIDs {}", site.nids(host).join(", "));
+        return Some(Mismatch::new(name, Some(source_in_effect(site, system)), &cause));
+    }
+
+    if let Some(command) = unfinished {
+        // Only a mounted target shows which NIDs are written on the disks.
+        let source = if mounts.is_empty() { None } else { Some(configured_source) };
+        return Some(Mismatch::new(
+            name,
+            source,
+            &format!("command {command} has not rewritten all targets"),
+        ));
+    }
+    None
 }
 
 fn configured_nids<'a>(system: &'a FileSystem, host: &HostId) -> &'a [String] {

@@ -55,34 +55,34 @@ impl<'a> Mount<'a> {
 
 impl<'a> Site<'a> {
     /// Returns the hosts that responded, with their surveys.
-    pub fn answers(self) -> impl Iterator<Item = (&'a HostId, &'a Survey)> {
+    pub fn responding_hosts(self) -> impl Iterator<Item = (&'a HostId, &'a Survey)> {
         self.surveys.iter().filter_map(|one| Some((&one.host, one.survey.as_ref()?)))
     }
 
     /// Returns a warning for each host that did not respond.
-    pub fn silences(self) -> Vec<String> {
+    pub fn unresponsive_host_warnings(self) -> Vec<String> {
         let errors = self.surveys.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
         errors.map(|(host, error)| format!("cannot read the devices and mounts of {host}: {error}")).collect()
     }
 
     /// Returns the current NIDs of a host.
     pub fn nids(self, host: &HostId) -> &'a [String] {
-        self.answers().find(|(other, _)| *other == host).map_or(&[], |(_, survey)| &survey.nids)
+        self.responding_hosts().find(|(other, _)| *other == host).map_or(&[], |(_, survey)| &survey.nids)
     }
 
     /// Returns all mounted targets.
     pub fn mounts(self) -> impl Iterator<Item = Mount<'a>> {
-        self.answers()
+        self.responding_hosts()
             .flat_map(|(host, survey)| survey.targets.iter().filter_map(|target| Mount::new(host, target)))
     }
 
     /// Returns the mounted targets of a file system in start order. Its MGT is included unless it is
     /// configured as part of another file system.
-    pub fn targets(self, system: &str) -> Vec<Mount<'a>> {
+    pub fn mounted_targets(self, system: &str) -> Vec<Mount<'a>> {
         let mut own: Vec<_> = self.mounts().filter(|mount| mount.system == Some(system)).collect();
         if let Some(mgs) = self.mgs(system)
             && mgs.role == Role::Mgt
-            && self.owner(&mgs).is_none_or(|owner| owner == system)
+            && self.owner_of_mgs(&mgs).is_none_or(|owner| owner == system)
         {
             own.push(mgs);
         }
@@ -108,8 +108,8 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the configured file system whose targets include this MGS.
-    pub fn owner(self, mgs: &Mount<'_>) -> Option<&'a str> {
-        let resource = &self.resource(mgs)?.spec.id;
+    pub fn owner_of_mgs(self, mgs: &Mount<'_>) -> Option<&'a str> {
+        let resource = &self.configured_resource(mgs)?.spec.id;
         let mut systems = self.config.file_systems.values();
         systems
             .find(|system| system.targets.iter().any(|own| own.resource == *resource))
@@ -118,7 +118,7 @@ impl<'a> Site<'a> {
 
     /// Returns the resource that mounts a target. It is matched by device, or else by mount point, because
     /// the device may have another name in the configuration.
-    pub fn resource(self, mount: &Mount<'_>) -> Option<&'a Resource> {
+    pub fn configured_resource(self, mount: &Mount<'_>) -> Option<&'a Resource> {
         let MountedTarget { device, mountpoint, .. } = mount.target;
         let by_device = self
             .target_resources(mount.host)
@@ -140,21 +140,24 @@ impl<'a> Site<'a> {
 
     /// Returns the hosts on which a target may run: those of its group, or else its current host and all
     /// hosts that see its device at the same path.
-    pub fn hosts(self, mount: &Mount<'_>) -> Vec<HostId> {
-        if let Some(group) = self.resource(mount).and_then(|resource| self.config.groups.get(&resource.group))
+    pub fn possible_hosts(self, mount: &Mount<'_>) -> Vec<HostId> {
+        if let Some(group) =
+            self.configured_resource(mount).and_then(|resource| self.config.groups.get(&resource.group))
         {
             return group.hosts().cloned().collect();
         }
-        let others =
-            self.others(mount).into_iter().filter(|(_, paths)| paths.contains(&&*mount.target.device));
+        let others = self
+            .other_hosts_with_device(mount)
+            .into_iter()
+            .filter(|(_, paths)| paths.contains(&&*mount.target.device));
         [mount.host].into_iter().chain(others.map(|(host, _)| host)).cloned().collect()
     }
 
     /// Returns the other hosts that see a target's device, each with its paths to the device.
-    pub fn others(self, mount: &Mount<'_>) -> Vec<(&'a HostId, Vec<&'a str>)> {
+    pub fn other_hosts_with_device(self, mount: &Mount<'_>) -> Vec<(&'a HostId, Vec<&'a str>)> {
         let mut others = Vec::new();
         let Some(serial) = &mount.target.serial else { return others };
-        for (host, survey) in self.answers().filter(|(host, _)| *host != mount.host) {
+        for (host, survey) in self.responding_hosts().filter(|(host, _)| *host != mount.host) {
             let same_device = survey.devices.iter().filter(|device| device.serial.as_ref() == Some(serial));
             let paths: Vec<&str> = same_device.map(|device| device.path.as_str()).collect();
             if !paths.is_empty() {
@@ -166,14 +169,14 @@ impl<'a> Site<'a> {
 
     /// Adds mounted but unconfigured file systems and targets to the engine's list. The result is sorted by
     /// name.
-    pub fn complete(self, known: Vec<FileSystemStatus>) -> Vec<FileSystemStatus> {
+    pub fn add_unconfigured_mounts(self, known: Vec<FileSystemStatus>) -> Vec<FileSystemStatus> {
         let mut all: BTreeMap<_, _> = known.into_iter().map(|system| (system.name.clone(), system)).collect();
         for name in self.mounts().filter_map(|mount| mount.system) {
             all.entry(name.to_owned()).or_insert_with(|| self.unconfigured_system(name));
         }
 
         for system in all.values_mut() {
-            for mount in self.targets(&system.name) {
+            for mount in self.mounted_targets(&system.name) {
                 let name = mount.name(&system.name);
                 match system.targets.iter_mut().find(|target| target.name == name) {
                     // The engine does not probe the targets of a file system that is not in the active
@@ -200,7 +203,7 @@ impl<'a> Site<'a> {
             .filter(|nodes| !nodes.is_empty() && nodes != "0@lo")
             .map(|nodes| format!("{nodes}:/{name}"))
             .next();
-        let mgs = mgs.map(|mgs| mgs.name(self.owner(&mgs).unwrap_or(name)));
+        let mgs = mgs.map(|mgs| mgs.name(self.owner_of_mgs(&mgs).unwrap_or(name)));
         FileSystemStatus {
             name: name.to_owned(),
             configured: false,
@@ -217,8 +220,8 @@ impl<'a> Site<'a> {
             role: mount.role,
             state: TargetState::Running,
             location: Some(mount.host.clone()),
-            hosts: self.hosts(mount),
-            resource: self.resource(mount).map(|resource| resource.spec.id.clone()),
+            hosts: self.possible_hosts(mount),
+            resource: self.configured_resource(mount).map(|resource| resource.spec.id.clone()),
             device: mount.target.device.clone(),
             serial: mount.target.serial.clone(),
             mountpoint: mount.target.mountpoint.clone(),

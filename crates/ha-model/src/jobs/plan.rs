@@ -55,23 +55,23 @@ impl Planned {
 /// # Errors
 /// Fails if the command names an unknown object or is not possible in the current state.
 pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned, Denied> {
-    let site = Site { config, state };
+    let planner = Planner { config, state };
     let mut planned = match order {
-        JobOrder::Create(name) => site.create_targets(EventKind::FsCreate, site.system(name)?)?,
-        JobOrder::Extend(name) => site.extend(site.system(name)?)?,
+        JobOrder::Create(name) => planner.create_targets(EventKind::FsCreate, planner.system(name)?)?,
+        JobOrder::Extend(name) => planner.extend(planner.system(name)?)?,
         JobOrder::Start(name) => {
-            Planned::new(EventKind::FsStart, name, site.starts(site.created_system(name)?, 0))
+            Planned::new(EventKind::FsStart, name, planner.start_jobs(planner.created_system(name)?, 0))
         }
-        JobOrder::Stop(name) => site.stop(site.created_system(name)?),
+        JobOrder::Stop(name) => planner.stop(planner.created_system(name)?),
         JobOrder::Nids { file_system, writeconf } => {
-            site.nids(site.created_system(file_system)?, *writeconf)?
+            planner.change_nids(planner.created_system(file_system)?, *writeconf)?
         }
-        JobOrder::Retire { target, how } => site.retire(target, *how)?,
-        JobOrder::Check { target, repair } => site.check(target, *repair)?,
-        JobOrder::ShutDownSite { except } => site.shut_down(except)?,
-        JobOrder::StartSite { except } => site.start(except)?,
-        JobOrder::Parameter(order) => parameter(site.created_system(&order.file_system)?, order),
-        JobOrder::Plugin { host, action, .. } => site.plugin_action(host, action)?,
+        JobOrder::Retire { target, how } => planner.retire(target, *how)?,
+        JobOrder::Check { target, repair } => planner.check(target, *repair)?,
+        JobOrder::ShutDownSite { except } => planner.shut_down(except)?,
+        JobOrder::StartSite { except } => planner.start(except)?,
+        JobOrder::Parameter(order) => change_parameter(planner.created_system(&order.file_system)?, order),
+        JobOrder::Plugin { host, action, .. } => planner.plugin_action(host, action)?,
     };
 
     planned.jobs.sort_by_key(|job| job.stage);
@@ -90,13 +90,15 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
     let mut new: BTreeSet<&str> =
         names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
     for target in config.file_systems.values().flat_map(|system| &system.targets) {
+        let Some(name) = config.zpool_name_of(target) else { continue };
+        if !new.contains(name) || is_new(target, state) {
+            continue;
+        }
+
         // A target may lack `format` by mistake. That does not show that a pool with `vdevs` has been
         // created.
-        if let Some(pool) = config.zpool_of(target)
-            && !is_new(target, state)
-            && (target.format.is_some() || pool.vdevs.is_empty())
-        {
-            new.remove(pool.name.as_str());
+        if target.format.is_some() || config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty()) {
+            new.remove(name);
         }
     }
     new
@@ -146,16 +148,16 @@ fn stop_stage(target: &Target) -> u32 {
     }
 }
 
-fn lctl_beside(object: &str, stage: u32, target: &Target, arguments: &[&str]) -> Job {
+fn lctl_on_host_of(object: &str, stage: u32, target: &Target, arguments: &[&str]) -> Job {
     let change = Change::Lctl(arguments.iter().map(ToString::to_string).collect());
     Job::new(object, stage, JobGoal::Changed { place: Place::Beside(target.resource.clone()), change })
 }
 
-fn stopped(target: &Target, stage: u32) -> Job {
+fn stop_job(target: &Target, stage: u32) -> Job {
     Job::new(&target.name, stage, JobGoal::Stopped { resource: target.resource.clone(), with_site: false })
 }
 
-fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
+fn offline_job(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
     let Some(device) = target.device_name() else {
         return conflict(format!(
             "Cannot work on the device of {}: the target has no `serial` in the configuration.",
@@ -171,14 +173,20 @@ fn offline(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied
 }
 
 /// Plans a parameter change: the calls on the MGS one after the other, then those on all servers at once.
-fn parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
+fn change_parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
     let Setting { name, value, .. } = &order.setting;
 
+    // A job starts when all jobs of lower stages are done. Each call on the MGS gets a stage of its own, and
+    // the calls on the servers share the last.
     let mut jobs = Vec::new();
     let mut stage = 0;
     for arguments in &order.on_mgs {
-        let place = Place::Beside(system.mgs.resource.clone());
-        jobs.push(Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) }));
+        let on_mgs_host = Place::Beside(system.mgs.resource.clone());
+        jobs.push(Job::new(
+            name,
+            stage,
+            JobGoal::Changed { place: on_mgs_host, change: Change::Lctl(arguments.clone()) },
+        ));
         stage += 1;
     }
     for (host, arguments) in &order.on_servers {
@@ -186,7 +194,8 @@ fn parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
         jobs.push(Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) }));
     }
 
-    // The change enters the history with the last call on the MGS, or else with the first call on a server.
+    // The change is recorded in the history when this job is done: the last call on the MGS, or else the
+    // first call on a server.
     if let Some(job) = jobs.get_mut(order.on_mgs.len().saturating_sub(1)) {
         job.then = Some(Fact::Parameter(system.name.clone(), order.setting.clone()));
     }
@@ -215,11 +224,11 @@ fn describe_format(system: &FileSystem, target: &Target) -> Option<String> {
 fn remove_ost(system: &FileSystem, ost: &Target, how: Retirement) -> Planned {
     let name = ost.name.as_str();
     let mut jobs = vec![
-        lctl_beside(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
-        Job { then: Some(Fact::Retired), ..stopped(ost, 1) },
+        lctl_on_host_of(name, 0, &system.mgs, &["conf_param", &format!("{name}.osc.active=0")]),
+        Job { then: Some(Fact::Retired), ..stop_job(ost, 1) },
     ];
     if how == Retirement::Delete {
-        jobs.push(lctl_beside(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
+        jobs.push(lctl_on_host_of(name, 2, &system.mgs, &["--device", "MGS", "del_ost", "--target", name]));
     }
 
     Planned::new(EventKind::FsRemove, name, jobs)
@@ -227,12 +236,12 @@ fn remove_ost(system: &FileSystem, ost: &Target, how: Retirement) -> Planned {
         .note("the OST's device is not erased; remove the OST from the configuration afterwards".to_owned())
 }
 
-struct Site<'a> {
+struct Planner<'a> {
     config: &'a Config,
     state: &'a State,
 }
 
-impl<'a> Site<'a> {
+impl<'a> Planner<'a> {
     fn system(&self, name: &str) -> Result<&'a FileSystem, Denied> {
         let all = &self.config.file_systems;
         all.get(name)
@@ -243,7 +252,7 @@ impl<'a> Site<'a> {
     /// Returns a file system that has already been created.
     fn created_system(&self, name: &str) -> Result<&'a FileSystem, Denied> {
         let system = self.system(name)?;
-        if self.in_use(system).all(|target| target.role == Role::Mgt) {
+        if self.targets_in_service(system).all(|target| target.role == Role::Mgt) {
             return conflict(format!("{name} has not been created yet; run `ctool fs create {name}`."));
         }
         Ok(system)
@@ -265,7 +274,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the targets of a file system that are neither new nor retired.
-    fn in_use(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a Target> + use<'a> {
+    fn targets_in_service(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a Target> + use<'a> {
         let state = self.state;
         system.targets.iter().filter(|target| !is_new(target, state) && !state.retired.contains(&target.name))
     }
@@ -281,7 +290,7 @@ impl<'a> Site<'a> {
     }
 
     /// Returns the other file systems that share the MGS of `system`.
-    fn neighbours(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a FileSystem> + use<'a> {
+    fn others_sharing_mgs(&self, system: &'a FileSystem) -> impl Iterator<Item = &'a FileSystem> + use<'a> {
         let all = self.config.file_systems.values().map(AsRef::as_ref);
         all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
     }
@@ -305,7 +314,7 @@ impl<'a> Site<'a> {
         let jobs =
             new.iter().map(|target| Job::new(&target.name, 0, JobGoal::InService(system.name.clone())));
         let mut planned = Planned::new(event, &system.name, jobs.collect());
-        self.add_pools(&mut planned, system, &new);
+        self.add_jobs_for_new_pools(&mut planned, system, &new);
 
         planned.notes.extend(new.iter().filter_map(|target| describe_format(system, target)));
         if let Some(source) = system.source() {
@@ -330,20 +339,21 @@ impl<'a> Site<'a> {
     }
 
     /// Adds a job for each new pool that holds one of the `targets`.
-    fn add_pools(&self, planned: &mut Planned, system: &FileSystem, targets: &[&Target]) {
+    fn add_jobs_for_new_pools(&self, planned: &mut Planned, system: &FileSystem, targets: &[&Target]) {
         let new = new_pools(self.config, self.state);
-        let pools = targets.iter().filter_map(|target| self.config.zpool_of(target));
-        let pools: BTreeMap<String, _> = pools.map(|pool| (pool.name.clone(), pool)).collect();
+        let names: BTreeSet<&str> =
+            targets.iter().filter_map(|target| self.config.zpool_name_of(target)).collect();
 
         let mut jobs = Vec::new();
-        for (name, pool) in &pools {
+        for pool in names.into_iter().filter_map(|name| self.config.zpool(name)) {
+            let name = &pool.name;
             if !new.contains(name.as_str()) {
                 planned.notes.push(format!("pool {name} is in service, and its disks stay as they are"));
                 continue;
             }
 
             jobs.push(Job::new(pool_key(name), 0, JobGoal::InService(system.name.clone())));
-            planned.notes.push(match (NewPool::of(pool), pool.hosts.first()) {
+            planned.notes.push(match (NewPool::of(&pool), pool.hosts.first()) {
                 (Some(wanted), Some(home)) => {
                     format!("on {home}, if all disks are blank: {}", PoolChange::CreatePool(wanted))
                 }
@@ -359,11 +369,11 @@ impl<'a> Site<'a> {
 
     /// Returns the jobs that start a file system's targets from stage `first` on, including an MGS that
     /// belongs to another file system.
-    fn starts(&self, system: &'a FileSystem, first: u32) -> Vec<Job> {
+    fn start_jobs(&self, system: &'a FileSystem, first: u32) -> Vec<Job> {
         let foreign_mgs = Some(&system.mgs).filter(|mgs| !system.targets.contains(mgs));
         foreign_mgs
             .into_iter()
-            .chain(self.in_use(system))
+            .chain(self.targets_in_service(system))
             .map(|target| {
                 Job::new(&target.name, first + target.rank(), JobGoal::Running(target.resource.clone()))
             })
@@ -374,8 +384,9 @@ impl<'a> Site<'a> {
         // A separate MGT keeps running for another file system that uses it. A combined MGS stops with its
         // MDT.
         let other_user = self.other_user_of_mgs(system);
-        let targets = self.in_use(system).filter(|target| other_user.is_none() || target.role != Role::Mgt);
-        let jobs = targets.map(|target| stopped(target, stop_stage(target)));
+        let targets =
+            self.targets_in_service(system).filter(|target| other_user.is_none() || target.role != Role::Mgt);
+        let jobs = targets.map(|target| stop_job(target, stop_stage(target)));
         let planned = Planned::new(EventKind::FsStop, &system.name, jobs.collect());
 
         let Some(other) = other_user else { return planned };
@@ -388,19 +399,24 @@ impl<'a> Site<'a> {
         if !system.targets.contains(&system.mgs) {
             return None;
         }
-        self.neighbours(system).find(|other| self.in_use(other).any(|target| !self.is_stopped(target)))
+        self.others_sharing_mgs(system)
+            .find(|other| self.targets_in_service(other).any(|target| !self.is_stopped(target)))
     }
 
     /// Plans a NID change, following lctl-replace_nids(8) and "Regenerating Lustre Configuration Logs" in the
     /// Lustre manual.
-    fn nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
-        let targets = self.targets_for_nid_change(system, writeconf)?;
+    fn change_nids(&self, system: &'a FileSystem, writeconf: bool) -> Result<Planned, Denied> {
+        // A job starts when all jobs of lower stages are done. The stops of the targets come first.
+        const WAIT_FOR_NIDS_STAGE: u32 = RANKS;
+        const TUNEFS_STAGE: u32 = RANKS + 1;
+        const REPLACE_NIDS_STAGE: u32 = RANKS + 2;
+        const FIRST_START_STAGE: u32 = RANKS + 3;
 
-        // Stop the file system, and wait until the administrator has configured the new NIDs. The stops use
-        // the stages below `RANKS`, so the later steps count from there.
-        let mut jobs: Vec<Job> = targets.iter().map(|target| stopped(target, stop_stage(target))).collect();
+        // Stop the file system, and wait until the administrator has configured the new NIDs.
+        let targets = self.targets_for_nid_change(system, writeconf)?;
+        let mut jobs: Vec<Job> = targets.iter().map(|target| stop_job(target, stop_stage(target))).collect();
         for (host, nids) in &system.nids {
-            jobs.push(Job::new(host, RANKS, JobGoal::HasNids(nids.clone())));
+            jobs.push(Job::new(host, WAIT_FOR_NIDS_STAGE, JobGoal::HasNids(nids.clone())));
         }
 
         // Write the NIDs to each target. With a writeconf, the targets register them when they start.
@@ -410,14 +426,18 @@ impl<'a> Site<'a> {
             if writeconf && target.role != Role::Mgt {
                 arguments.push("--writeconf".to_owned());
             }
-            jobs.push(offline(target, RANKS + 1, OfflineWork::Tunefs(arguments))?);
+            jobs.push(offline_job(target, TUNEFS_STAGE, OfflineWork::Tunefs(arguments))?);
         }
         if !writeconf {
-            let served = targets.iter().filter(|target| target.role != Role::Mgt);
-            let nids = served.map(|target| (target.name.clone(), system.nodes(target).join(":")));
-            jobs.push(offline(&system.mgs, RANKS + 2, OfflineWork::ReplaceNids(nids.collect()))?);
+            let mdts_and_osts = targets.iter().filter(|target| target.role != Role::Mgt);
+            let nids = mdts_and_osts.map(|target| (target.name.clone(), system.nodes(target).join(":")));
+            jobs.push(offline_job(
+                &system.mgs,
+                REPLACE_NIDS_STAGE,
+                OfflineWork::ReplaceNids(nids.collect()),
+            )?);
         }
-        jobs.extend(self.starts(system, RANKS + 3));
+        jobs.extend(self.start_jobs(system, FIRST_START_STAGE));
 
         let mut planned = Planned::new(EventKind::FsNids, &system.name, jobs);
         if writeconf {
@@ -439,7 +459,7 @@ impl<'a> Site<'a> {
         system: &'a FileSystem,
         writeconf: bool,
     ) -> Result<Vec<&'a Target>, Denied> {
-        let is_mgs_shared = self.neighbours(system).next().is_some();
+        let is_mgs_shared = self.others_sharing_mgs(system).next().is_some();
         if is_mgs_shared && !writeconf {
             return conflict(format!(
                 "{} is the MGS of several file systems, and replace_nids works only while no other file \
@@ -447,14 +467,19 @@ impl<'a> Site<'a> {
                 system.mgs.name
             ));
         }
-        let targets: Vec<&Target> =
-            self.in_use(system).filter(|target| !(is_mgs_shared && target.role == Role::Mgt)).collect();
+
+        // A shared MGT keeps running for the other file systems.
+        let targets: Vec<&Target> = self
+            .targets_in_service(system)
+            .filter(|target| !(is_mgs_shared && target.role == Role::Mgt))
+            .collect();
 
         let mut hosts = targets.iter().copied().chain([&system.mgs]).flat_map(|target| &target.hosts);
         if let Some(host) = hosts.find(|host| !system.nids.contains_key(*host)) {
             return conflict(format!("The configuration of {} has no `nids` for {host}.", system.name));
         }
 
+        // `tunefs.lustre` can change a dataset only while its pool is imported.
         let mut pools = targets.iter().filter_map(|target| self.config.pool_resource(target));
         if let Some(pool) = pools.find(|pool| self.is_resource_stopped(&pool.spec.id)) {
             let pool = &pool.spec.id;
@@ -469,7 +494,7 @@ impl<'a> Site<'a> {
         if ost.role != Role::Ost {
             return Err(Denied { kind: DeniedKind::Invalid, message: format!("{name} is not an OST.") });
         }
-        if !self.in_use(system).any(|other| other.role == Role::Ost && other != ost) {
+        if !self.targets_in_service(system).any(|other| other.role == Role::Ost && other != ost) {
             return conflict(format!("{name} is the last OST of {}.", system.name));
         }
 
@@ -489,11 +514,12 @@ impl<'a> Site<'a> {
         let limit = format!("{}=0", create_limit(ost));
         let setting = Setting { name: create_limit(ost), value: Some("0".to_owned()), before: None };
         let then = Some(Fact::Parameter(system.name.clone(), setting));
-        let mut jobs = vec![Job { then, ..lctl_beside(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
+        let mut jobs =
+            vec![Job { then, ..lctl_on_host_of(name, 0, &system.mgs, &["set_param", "-P", &limit]) }];
 
         // Also set the value directly, because a permanent setting takes a few seconds to reach the MDTs.
-        let mdts = self.in_use(system).filter(|target| target.role == Role::Mdt);
-        jobs.extend(mdts.map(|mdt| lctl_beside(name, 1, mdt, &["set_param", &limit])));
+        let mdts = self.targets_in_service(system).filter(|target| target.role == Role::Mdt);
+        jobs.extend(mdts.map(|mdt| lctl_on_host_of(name, 1, mdt, &["set_param", &limit])));
 
         Ok(Planned::new(EventKind::FsRetire, name, jobs)
             .note(format!("no new objects will be created on {name}")))
@@ -528,7 +554,11 @@ impl<'a> Site<'a> {
                 target.resource
             ));
         }
-        Ok(Planned::new(EventKind::FsCheck, name, vec![offline(target, 0, OfflineWork::Check { repair })?]))
+        Ok(Planned::new(
+            EventKind::FsCheck,
+            name,
+            vec![offline_job(target, 0, OfflineWork::Check { repair })?],
+        ))
     }
 
     fn hosts_except(&self, except: &[HostId]) -> Result<Vec<&'a HostId>, Denied> {

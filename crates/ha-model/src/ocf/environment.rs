@@ -88,9 +88,9 @@ pub fn variables(
 ) -> Vec<(String, String)> {
     let resource = &operation.resource;
     let (provider, kind) = resource.kind.split_once('/').unwrap_or(("", &resource.kind));
-    let (depth, interval) = match operation.action {
+    // Resource agents recognize a probe as a monitor whose interval is 0.
+    let (depth, interval_ms) = match operation.action {
         Action::Monitor { depth, interval_ms } => (depth, interval_ms),
-        // A probe is a monitor with no interval.
         _ => (0, 0),
     };
 
@@ -102,8 +102,9 @@ pub fn variables(
         ("OCF_RESOURCE_TYPE".into(), kind.into()),
         ("OCF_RESOURCE_PROVIDER".into(), provider.into()),
         ("OCF_EXIT_REASON_PREFIX".into(), "ocf-exit-reason:".into()),
+        // The rest is not in the OCF standard. Resource agents that were written for Pacemaker expect it.
         ("OCF_RESKEY_CRM_meta_timeout".into(), timeout_ms.to_string()),
-        ("OCF_RESKEY_CRM_meta_interval".into(), interval.to_string()),
+        ("OCF_RESKEY_CRM_meta_interval".into(), interval_ms.to_string()),
         ("OCF_RESKEY_CRM_meta_on_node".into(), host.to_string()),
         ("OCF_RESKEY_CRM_meta_name".into(), argument(operation.action).into()),
         ("OCF_RESKEY_crm_feature_set".into(), "3.15.1".into()),

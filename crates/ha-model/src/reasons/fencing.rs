@@ -124,7 +124,7 @@ impl FenceWait {
 
     /// Writes why the group is waiting for `host`, with the command for the operator where one helps.
     pub(super) fn write(&self, f: &mut fmt::Formatter<'_>, host: &HostId) -> fmt::Result {
-        let confirm = confirm_advice(host);
+        let confirm_off_advice = advise_confirm_off(host);
         match self {
             Self::PoweringOff => write!(f, "{host} is being powered off"),
             Self::VerifyingOtherHosts => {
@@ -137,10 +137,13 @@ impl FenceWait {
                 write!(f, "{host} is considered off, because its watchdog timeout has expired")
             }
             Self::AwaitingRetry { error } => {
-                write!(f, "fencing {host} failed and will be retried: {error}; {confirm}")
+                write!(f, "fencing {host} failed and will be retried: {error}; {confirm_off_advice}")
             }
             Self::AwaitingEarlierAttempt => {
-                write!(f, "waiting for a previous manager's attempt to fence {host} to expire; {confirm}")
+                write!(
+                    f,
+                    "waiting for a previous manager's attempt to fence {host} to expire; {confirm_off_advice}"
+                )
             }
             Self::PoweringOn => write!(f, "{host} is being powered on"),
             Self::Unfencing => write!(f, "{host} is being unfenced"),
@@ -149,19 +152,23 @@ impl FenceWait {
             Self::UnknownHost => write!(f, "host {host} is unknown"),
             Self::HostRemoved { group } => write!(
                 f,
-                "{host} is no longer in the configuration, but {group} may still be active there; {confirm}"
+                "{host} is no longer in the configuration, but {group} may still be active there; \
+                 {confirm_off_advice}"
             ),
             Self::HostUnseen { detail, last_fence_error } => {
                 write!(f, "the group may be running on {host} ({detail}); ")?;
                 match last_fence_error {
-                    Some(error) => write!(f, "its fence devices failed to power it off ({error}); {confirm}"),
+                    Some(error) => {
+                        write!(f, "its fence devices failed to power it off ({error}); {confirm_off_advice}")
+                    }
                     None => write!(f, "if the host is dead, run `{}`", fence(host)),
                 }
             }
             Self::NotProvenStopped { group, detail } => {
                 write!(
                     f,
-                    "{host} is down ({detail}), but {group} is not proven to be stopped there; {confirm}"
+                    "{host} is down ({detail}), but {group} is not proven to be stopped there; \
+                     {confirm_off_advice}"
                 )
             }
             Self::HostRefused { detail } => write!(f, "{host} cannot be used: {detail}"),
@@ -173,7 +180,7 @@ impl FenceWait {
             Self::Reconnecting => write!(f, "{host} was lost but is reconnecting"),
             Self::ShuttingDown => write!(f, "{host} is shutting down"),
             Self::DevicesDistrusted { why } => {
-                write!(f, "the fence devices of {host} are not trusted: {why}; {confirm}")
+                write!(f, "the fence devices of {host} are not trusted: {why}; {confirm_off_advice}")
             }
             Self::TooManyFencings { limit } => {
                 write!(f, "waiting to fence {host}: the maximum of {limit} hosts are already being fenced")
@@ -230,18 +237,19 @@ impl FenceBlocker {
         }
     }
 
-    /// Continues the sentence "HOST needs fencing, but".
+    /// Writes why `host` is not fenced automatically, and what the operator can do. The text continues the
+    /// sentence "HOST needs fencing, but".
     fn write(&self, f: &mut fmt::Formatter<'_>, host: &HostId) -> fmt::Result {
-        let confirm = confirm_advice(host);
-        let fence = fence(host);
-        let reset = reset(host);
+        let confirm_off_advice = advise_confirm_off(host);
+        let fence_command = fence(host);
+        let reset_command = reset(host);
 
         match self {
-            Self::NoFenceDevice => write!(f, "has no fence device; {confirm}"),
+            Self::NoFenceDevice => write!(f, "has no fence device; {confirm_off_advice}"),
             Self::UnmanagedGroup { group } => write!(
                 f,
                 "is not fenced automatically because {group} is unmanaged and was active there; to fence it \
-                 anyway, run `{fence}`"
+                 anyway, run `{fence_command}`"
             ),
             Self::NoFailoverHost { obstacles } => {
                 write!(
@@ -253,23 +261,24 @@ impl FenceBlocker {
             }
             Self::LastAttemptFailed { error } => write!(
                 f,
-                "its fence devices failed to power it off ({error}); {confirm}; otherwise repair the devices \
-                 and run `{reset}`"
+                "its fence devices failed to power it off ({error}); {confirm_off_advice}; otherwise repair \
+                 the devices and run `{reset_command}`"
             ),
             Self::NotReset => write!(
                 f,
                 "it has not been reset since it was last fenced; to allow automatic fencing again, run \
-                 `{reset}`"
+                 `{reset_command}`"
             ),
             Self::AttemptLimit { limit } => write!(
                 f,
                 "it has reached the limit of {limit} automatic fencings (`fence_attempts`); to allow another \
-                 one, run `{reset}`"
+                 one, run `{reset_command}`"
             ),
             Self::WidespreadOutage { outage } => {
                 write!(
                     f,
-                    "automatic fencing is suspended because {outage}; to fence it anyway, run `{fence}`"
+                    "automatic fencing is suspended because {outage}; to fence it anyway, run \
+                     `{fence_command}`"
                 )
             }
             Self::HostsReconnecting => {
@@ -320,6 +329,6 @@ fn confirm_off(host: &HostId) -> SuggestedCommand {
     SuggestedCommand::ConfirmOff { host: host.clone() }
 }
 
-fn confirm_advice(host: &HostId) -> String {
+fn advise_confirm_off(host: &HostId) -> String {
     format!("if you have verified that {host} is powered off, run `{}`", confirm_off(host))
 }

@@ -12,40 +12,41 @@ use crate::ocf::Recovery;
 use crate::status::Failure;
 
 impl State {
-    /// Applies one record.
+    /// Changes the state as one record describes. A restarted manager rebuilds its state by applying all
+    /// stored records, so this must depend on nothing else.
     pub fn apply(&mut self, record: &Record) {
-        // This notes when an operator's decision has changed, so that diverged states can be merged. It
-        // compares with the old value, so it must come first.
-        self.stamp_decisions(record);
+        // Each decision of an operator has a version, so that diverged states can be merged. A change is
+        // found by comparing with the old value, so this must come first.
+        self.advance_decision_versions(record);
 
         match record {
-            // The manager and its store.
+            // The manager and its store. `Reign` begins the leadership of a manager.
             Record::Reign { manager, epoch } => {
                 self.manager = Some(*manager);
                 self.epoch = *epoch;
             }
             Record::Clock { at, shift } => self.set_clock(*at, *shift),
             Record::Configuration { text } => self.configuration.clone_from(text),
+            // The end of one write to etcd. The positions show later whether etcd has lost any write.
             Record::Batch { position, detached } => {
                 self.lineage.add(*position);
                 self.detached = *detached;
-                // Records may be missing here and after `WentBack`. `forget_hosts` therefore drops the stored
-                // facts that substitute for checking a host, such as an operator's confirmation that it is
-                // off.
+                // A manager that was detached from etcd may lack the last records of the leader.
                 if *detached {
-                    self.forget_hosts();
+                    self.drop_assumptions_about_hosts();
                 }
             }
+            // etcd has lost records. The manager does not act until an operator resumes it.
             Record::WentBack { why, missing } => {
                 self.went_back.get_or_insert_with(|| why.clone());
                 if let Some(position) = missing {
                     self.missing.add(*position);
                 }
-                self.forget_hosts();
+                self.drop_assumptions_about_hosts();
             }
             Record::Resumed => self.went_back = None,
 
-            // Where resources may be active, and how they have failed.
+            // The hosts on which resources may be active (their candidates), and how resources have failed.
             Record::Candidate { identity, spec, host, address, port } => {
                 let candidate = CandidateHost { spec: spec.clone(), address: address.clone(), port: *port };
                 self.candidates.entry(identity.clone()).or_default().insert(host.clone(), candidate);
@@ -82,6 +83,7 @@ impl State {
             Record::Reset { host } => self.reset_host(host),
             // A host that an operator had confirmed as off has responded again.
             Record::Alive { host } => self.withdraw_confirmation(host),
+            // The reports of all fence devices of a host, or of one, no longer count as a proof.
             Record::Distrusted { host, device: None, why } => {
                 self.distrusted.insert(host.clone(), why.clone());
             }
@@ -186,7 +188,7 @@ impl State {
 
     /// Discards the stored facts that substitute for checking a host. They are unreliable when records may be
     /// missing.
-    fn forget_hosts(&mut self) {
+    fn drop_assumptions_about_hosts(&mut self) {
         self.watchdogs.clear();
         self.joined.clear();
         self.fences.retain(|_, attempts| {

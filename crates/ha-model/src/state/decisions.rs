@@ -2,7 +2,7 @@
 //!
 //! States diverge when etcd is restored from a snapshot, or when a manager detaches with an incomplete copy.
 //! Batch numbers then do not show which state has the later decision about an object, because both states
-//! keep counting. Each decision therefore gets a stamp when its value changes.
+//! keep counting. Each decision therefore gets a new version when its value changes.
 
 use std::collections::BTreeMap;
 
@@ -34,87 +34,93 @@ enum Decision {
 
 /// Orders the changes of one decision. A later leader has a higher epoch, and one leader counts upward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-struct Stamp {
+struct DecisionVersion {
     epoch: Epoch,
     changes: u64,
 }
 
-/// The stamp of each decision that has ever changed, by object name.
+/// The version of each decision that has ever changed, by object name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct DecisionStamps(BTreeMap<Decision, BTreeMap<String, Stamp>>);
+pub struct DecisionVersions(BTreeMap<Decision, BTreeMap<String, DecisionVersion>>);
 
-impl DecisionStamps {
+impl DecisionVersions {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn entry(&mut self, decision: Decision, object: &str) -> &mut Stamp {
+    fn entry(&mut self, decision: Decision, object: &str) -> &mut DecisionVersion {
         self.0.entry(decision).or_default().entry(object.to_owned()).or_default()
     }
 }
 
 impl State {
-    /// Stamps the decisions that `record` changes. Must be called before the record is applied.
-    pub(super) fn stamp_decisions(&mut self, record: &Record) {
+    /// Advances the versions of the decisions that `record` changes. Must be called before the record is
+    /// applied.
+    pub(super) fn advance_decision_versions(&mut self, record: &Record) {
         match record {
-            Record::GroupFlags { group, flags } => self.stamp_group_decisions(group.as_str(), flags),
-            Record::HostFlags { host, flags } => self.stamp_host_decisions(host.as_str(), flags),
+            Record::GroupFlags { group, flags } => self.advance_group_versions(group.as_str(), flags),
+            Record::HostFlags { host, flags } => self.advance_host_versions(host.as_str(), flags),
             Record::ResourceStopped { resource, stopped } if self.stopped.contains(resource) != *stopped => {
-                self.stamp(Decision::ResourceStopped, resource.as_str());
+                self.advance_version(Decision::ResourceStopped, resource.as_str());
             }
             Record::Maintenance { until } if self.maintenance_until != *until => {
-                self.stamp(Decision::ClusterMaintenance, CLUSTER);
+                self.advance_version(Decision::ClusterMaintenance, CLUSTER);
             }
             Record::Configuration { text } if self.configuration != *text => {
-                self.stamp(Decision::Configuration, CLUSTER);
+                self.advance_version(Decision::Configuration, CLUSTER);
             }
             _ => {}
         }
     }
 
-    fn stamp_group_decisions(&mut self, group: &str, new: &GroupFlags) {
+    fn advance_group_versions(&mut self, group: &str, new: &GroupFlags) {
         let old = self.groups.get(group).cloned().unwrap_or_default();
         if old.stopped != new.stopped {
-            self.stamp(Decision::GroupStopped, group);
+            self.advance_version(Decision::GroupStopped, group);
         }
         if old.unmanaged != new.unmanaged {
-            self.stamp(Decision::GroupUnmanaged, group);
+            self.advance_version(Decision::GroupUnmanaged, group);
         }
         if old.maintenance_until != new.maintenance_until {
-            self.stamp(Decision::GroupMaintenance, group);
+            self.advance_version(Decision::GroupMaintenance, group);
         }
     }
 
-    fn stamp_host_decisions(&mut self, host: &str, new: &HostFlags) {
+    fn advance_host_versions(&mut self, host: &str, new: &HostFlags) {
         let old = self.hosts.get(host).cloned().unwrap_or_default();
         if old.deactivated != new.deactivated || old.left != new.left {
-            self.stamp(Decision::HostDeactivated, host);
+            self.advance_version(Decision::HostDeactivated, host);
         }
         if old.maintenance_until != new.maintenance_until {
-            self.stamp(Decision::HostMaintenance, host);
+            self.advance_version(Decision::HostMaintenance, host);
         }
     }
 
-    fn stamp(&mut self, decision: Decision, object: &str) {
-        let stamp = self.decisions.entry(decision, object);
-        *stamp = Stamp { epoch: self.epoch.max(stamp.epoch), changes: stamp.changes.saturating_add(1) };
+    fn advance_version(&mut self, decision: Decision, object: &str) {
+        let version = self.decisions.entry(decision, object);
+        *version = DecisionVersion {
+            epoch: self.epoch.max(version.epoch),
+            changes: version.changes.saturating_add(1),
+        };
     }
 
     /// Adopts each decision that was made later in `other` than in this state. Both states must belong to the
     /// same cluster.
     pub fn adopt_later_decisions(&mut self, other: &Self) {
-        for (decision, stamps) in &other.decisions.0 {
-            for (object, stamp) in stamps {
-                if *stamp > *self.decisions.entry(*decision, object) {
+        for (decision, versions) in &other.decisions.0 {
+            for (object, version) in versions {
+                if *version > *self.decisions.entry(*decision, object) {
                     self.adopt(*decision, object, other);
-                    *self.decisions.entry(*decision, object) = *stamp;
+                    *self.decisions.entry(*decision, object) = *version;
                 }
             }
         }
     }
 
-    /// Copies one decision from `other`, and leaves the other flags of the same object as they are.
+    /// Copies one decision of an operator from the diverged state `other`, such as whether a group is
+    /// stopped. The other decisions about the same `object` (a group, host or resource) stay as they are.
     fn adopt(&mut self, decision: Decision, object: &str, other: &Self) {
+        // `decision` tells whether `object` is a group or a host. The flags of the other kind are not used.
         let our_group = self.groups.get(object).cloned().unwrap_or_default();
         let their_group = other.groups.get(object).cloned().unwrap_or_default();
         let our_host = self.hosts.get(object).cloned().unwrap_or_default();
@@ -133,7 +139,7 @@ impl State {
                 Record::GroupFlags { group: object.into(), flags }
             }
             Decision::GroupMaintenance => {
-                let maintenance_until = self.convert_deadline(other, their_group.maintenance_until);
+                let maintenance_until = self.deadline_on_own_clock(other, their_group.maintenance_until);
                 Record::GroupFlags {
                     group: object.into(),
                     flags: GroupFlags { maintenance_until, ..our_group },
@@ -146,7 +152,7 @@ impl State {
                 Record::HostFlags { host: object.into(), flags }
             }
             Decision::HostMaintenance => {
-                let maintenance_until = self.convert_deadline(other, their_host.maintenance_until);
+                let maintenance_until = self.deadline_on_own_clock(other, their_host.maintenance_until);
                 Record::HostFlags { host: object.into(), flags: HostFlags { maintenance_until, ..our_host } }
             }
 
@@ -154,7 +160,7 @@ impl State {
                 Record::ResourceStopped { resource: object.into(), stopped: other.stopped.contains(object) }
             }
             Decision::ClusterMaintenance => {
-                Record::Maintenance { until: self.convert_deadline(other, other.maintenance_until) }
+                Record::Maintenance { until: self.deadline_on_own_clock(other, other.maintenance_until) }
             }
             Decision::Configuration => Record::Configuration { text: other.configuration.clone() },
             Decision::Unknown => return,
@@ -164,7 +170,7 @@ impl State {
 
     /// Converts a deadline from the clock of `other` to that of this state, so that it keeps its remaining
     /// time.
-    fn convert_deadline(&self, other: &Self, deadline: Option<i64>) -> Option<i64> {
+    fn deadline_on_own_clock(&self, other: &Self, deadline: Option<i64>) -> Option<i64> {
         let shift = self.clock.zip(other.clock).map_or(0, |(ours, theirs)| ours.saturating_sub(theirs));
         deadline.map(|deadline| deadline.saturating_add(shift))
     }
@@ -242,6 +248,6 @@ mod tests {
     #[test]
     fn stamps_of_a_newer_version_are_readable() {
         let text = r#"{"added_later": {"x": {"epoch": 1, "changes": 1}}}"#;
-        assert!(serde_json::from_str::<DecisionStamps>(text).is_ok());
+        assert!(serde_json::from_str::<DecisionVersions>(text).is_ok());
     }
 }

@@ -53,7 +53,8 @@ pub enum JobRecord {
 }
 
 impl State {
-    /// Applies one record about jobs. It only updates the state, and runs no job.
+    /// Applies one record about jobs, which are the parts of a long command such as `ctool fs create`. It
+    /// only updates the state, and runs no job.
     pub(super) fn apply_to_jobs(&mut self, record: &JobRecord) {
         match record {
             // The progress of commands. A command that was dropped from the history has no jobs any more.
@@ -71,7 +72,7 @@ impl State {
                     all.control = *control;
                 }
             }
-            JobRecord::Retry { command } => self.reopen_jobs(*command),
+            JobRecord::Retry { command } => self.retry_unfinished_jobs(*command),
 
             // The results of jobs, which outlast their commands.
             JobRecord::InService { target, serial } => {
@@ -80,6 +81,7 @@ impl State {
             JobRecord::Retired { target } => {
                 self.retired.insert(target.clone());
             }
+            // The target was removed from the configuration, so a new one may get its name.
             JobRecord::Forgotten { target } => {
                 self.in_service.remove(target);
                 self.retired.remove(target);
@@ -106,7 +108,7 @@ impl State {
         steps.drain(..steps.len().saturating_sub(STEPS));
     }
 
-    fn reopen_jobs(&mut self, command: CommandId) {
+    fn retry_unfinished_jobs(&mut self, command: CommandId) {
         let Some(all) = self.jobs.get_mut(&command) else { return };
         all.control = Control::Active;
         all.retried_after = all.last_step;

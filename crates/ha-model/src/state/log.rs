@@ -110,7 +110,8 @@ pub fn read(bytes: &[u8]) -> Result<Recovered, UnsupportedFormat> {
                 state = snapshot.into_owned();
                 has_snapshot = true;
             }
-            // `newer` replaces `change`. It holds a record type that earlier versions would report as damage.
+            // A record type that earlier releases lack is stored in `newer`, which they ignore. `change` is
+            // then only a placeholder without effect.
             Line::Record { change, newer } => state.apply(newer.as_deref().unwrap_or(&change)),
         }
     }

@@ -10,7 +10,7 @@ pub mod log;
 pub mod record;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
-pub use decisions::DecisionStamps;
+pub use decisions::DecisionVersions;
 pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};

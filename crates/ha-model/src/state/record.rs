@@ -8,7 +8,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AbsentHost, DecisionStamps, JobRecord, Lineage, Position};
+use super::{AbsentHost, DecisionVersions, JobRecord, Lineage, Position};
 use crate::command::{Goal, Progress};
 use crate::ids::{
     BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
@@ -318,8 +318,8 @@ pub struct State {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub absent_hosts: BTreeMap<HostId, AbsentHost>,
     /// The order of the operators' decisions.
-    #[serde(skip_serializing_if = "DecisionStamps::is_empty")]
-    pub decisions: DecisionStamps,
+    #[serde(skip_serializing_if = "DecisionVersions::is_empty")]
+    pub decisions: DecisionVersions,
     /// Commands, oldest first.
     pub commands: BTreeMap<CommandId, CommandRecord>,
     /// The highest command id used so far.

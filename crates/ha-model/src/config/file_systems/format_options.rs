@@ -66,7 +66,7 @@ enum InvalidOption {
 /// Returns the valid options for a block device or a dataset, and reports the others.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> Vec<String> {
     let mut options = Vec::new();
-    for (at, option) in reader.names(field) {
+    for (at, option) in reader.string_list(field) {
         if option == SKIP_MMP {
             let message = "mkfs.lustre of Lustre 2.17.0 and older rejects --skipmmp";
             reader.warn(
@@ -99,6 +99,7 @@ fn check(option: &str) -> Result<(), InvalidOption> {
         _ if RESERVED_OPTIONS.contains(&name) => Err(InvalidOption::Reserved),
         _ if !WITH_VALUE.contains(&name) => Err(InvalidOption::Unsupported),
         _ if value.is_empty() => Err(InvalidOption::MissingValue),
+        // These parameters are other ways to set the addresses.
         "--param" if value.contains("mgsnode=") || value.contains("failover.node=") => {
             Err(InvalidOption::Reserved)
         }

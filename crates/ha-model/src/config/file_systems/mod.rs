@@ -1,7 +1,7 @@
 //! Parses file systems from the `file_systems` list and the files in `ha.d`.
 //!
-//! First, their targets become ordinary resources and groups ([`Systems::join`]). After those are resolved,
-//! the file systems are built from them ([`Systems::resolve`]).
+//! First, their targets become ordinary resources and groups ([`Systems::add_generated_resources`]). After
+//! those are resolved, the file systems are built from them ([`Systems::resolve`]).
 
 mod format_options;
 mod hsm;
@@ -39,7 +39,7 @@ struct RawSystem {
     pools: Vec<RawPool>,
     targets: Vec<RawTarget>,
     /// All targets were parsed, so a target that is absent from `targets` is really missing.
-    is_complete: bool,
+    are_all_targets_valid: bool,
 }
 
 /// All file systems, by name.
@@ -47,11 +47,18 @@ struct RawSystem {
 pub(super) struct Systems(BTreeMap<String, RawSystem>);
 
 impl Systems {
-    /// Parses and adds one file system. `stem` is the `NAME` of its file `NAME.yaml` in `ha.d`, which the
-    /// name must match, or `None` for an item of `file_systems`. An invalid target is reported and left out.
-    pub(super) fn read(&mut self, reader: &mut Reader, item: Field<'_>, stem: Option<&str>, hosts: &Hosts) {
-        let Some(fields) = reader.fields(item, &keys::FILE_SYSTEM) else { return };
-        let Some(name) = self.read_name(reader, &fields.get("name"), stem) else { return };
+    /// Parses and adds one file system. `file_stem` is the `NAME` of its file `NAME.yaml` in `ha.d`, which
+    /// the name must match, or `None` for an item of `file_systems`. An invalid target is reported and left
+    /// out.
+    pub(super) fn read(
+        &mut self,
+        reader: &mut Reader,
+        item: Field<'_>,
+        file_stem: Option<&str>,
+        hosts: &Hosts,
+    ) {
+        let Some(fields) = reader.mapping_with_keys(item, &keys::FILE_SYSTEM) else { return };
+        let Some(name) = self.read_name(reader, &fields.get("name"), file_stem) else { return };
 
         if !fields.has("targets") {
             reader.error(&fields.at.key("targets"), "this required key is missing");
@@ -66,9 +73,9 @@ impl Systems {
         let mgs = fields.get("mgs");
         let system = RawSystem {
             shared_mgs: reader.optional_name(&mgs).map(|name| (mgs.at.clone(), name.to_owned())),
-            nids: nids(reader, &fields.get("nids"), hosts),
+            nids: read_nids(reader, &fields.get("nids"), hosts),
             hsm: hsm::read(reader, &fields, name),
-            is_complete: item_count == Some(targets.len()),
+            are_all_targets_valid: item_count == Some(targets.len()),
             pools,
             targets,
             at: fields.at,
@@ -77,21 +84,26 @@ impl Systems {
     }
 
     /// Reads the name of a file system. Returns `None` if it is invalid or already taken.
-    fn read_name<'a>(&self, reader: &mut Reader, field: &Field<'a>, stem: Option<&str>) -> Option<&'a str> {
-        let name = reader.name(field)?;
+    fn read_name<'a>(
+        &self,
+        reader: &mut Reader,
+        field: &Field<'a>,
+        file_stem: Option<&str>,
+    ) -> Option<&'a str> {
+        let name = reader.required_name(field)?;
         if let Err(rule) = check_fsname(name) {
-            return reader.refuse(&field.at, format!("invalid name {name:?}: {rule}"), None);
+            return reader.reject(&field.at, format!("invalid name {name:?}: {rule}"), None);
         }
         if let Some(first) = self.0.get(name) {
-            let line = reader.line(&first.at, &field.at);
-            return reader.refuse(
+            let line = reader.describe_line(&first.at, &field.at);
+            return reader.reject(
                 &field.at,
                 format!("file system {name} is already defined in {line}"),
                 None,
             );
         }
 
-        if stem.is_some_and(|stem| stem != name) {
+        if file_stem.is_some_and(|file_stem| file_stem != name) {
             reader.error(&field.at, format!("the file for file system {name} must be named {name}.yaml"));
         }
         Some(name)
@@ -100,26 +112,21 @@ impl Systems {
     /// Adds the resources generated from pools and targets, records each target's role in its resource, and
     /// returns the generated groups. `index` maps each name to its position in `resources`, and is extended
     /// too.
-    pub(super) fn join(
+    pub(super) fn add_generated_resources(
         &mut self,
         reader: &mut Reader,
         resources: &mut Vec<RawResource>,
         index: &mut BTreeMap<ResourceId, usize>,
     ) -> Vec<RawGroup> {
-        let mut groups = self.join_pools(reader, resources, index);
-        // A resource that names a pool but no device imports that pool.
-        let mut importers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-        for (number, resource) in resources.iter().enumerate() {
-            if let (Some(pool), None) = (storage::pool(&resource.spec), storage::device(&resource.spec)) {
-                importers.entry(pool.to_owned()).or_default().push(number);
-            }
-        }
+        let mut groups = self.add_pool_resources(reader, resources, index);
+        let importers = importers_by_pool(resources);
 
         for raw in self.0.values_mut().flat_map(|system| &mut system.targets) {
-            let Some((resource, placement)) = raw.derived.take() else { continue };
+            // A target that names an existing `resource` generates none.
+            let Some((resource, placement)) = raw.generated.take() else { continue };
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
-                let line = reader.line(&resources[*first].at, &raw.at);
+                let line = reader.describe_line(&resources[*first].at, &raw.at);
                 let hint = format!("if that resource mounts this target, write `resource: {id}`");
                 let message = format!("resource {id} is already defined in {line}");
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
@@ -139,21 +146,25 @@ impl Systems {
             resources.push(resource);
         }
 
-        // The roles determine the start order.
-        for (name, system) in &self.0 {
-            let shared = system.shared_mgs.as_ref().and_then(|(_, other)| self.0.get(other)?.own_mgs());
-            let mgs = shared.and_then(|mgs| index.get(&mgs.resource).copied());
-            for RawTarget { target, .. } in &system.targets {
-                if let Some(at) = index.get(&target.resource) {
-                    resources[*at].member = Some(Member::new(name, target, mgs));
-                }
-            }
-        }
+        self.record_roles(resources, index);
         groups
     }
 
+    /// Records the file system and the role of each target in its resource. They determine the start order.
+    fn record_roles(&self, resources: &mut [RawResource], index: &BTreeMap<ResourceId, usize>) {
+        for (name, system) in &self.0 {
+            let shared_mgs = system.shared_mgs.as_ref().and_then(|(_, owner)| self.0.get(owner)?.own_mgs());
+            let shared_mgs = shared_mgs.and_then(|mgs| index.get(&mgs.resource).copied());
+            for RawTarget { target, .. } in &system.targets {
+                if let Some(&position) = index.get(&target.resource) {
+                    resources[position].member = Some(Member::new(name, target, shared_mgs));
+                }
+            }
+        }
+    }
+
     /// Adds the resources of the pools, and returns their groups.
-    fn join_pools(
+    fn add_pool_resources(
         &mut self,
         reader: &mut Reader,
         resources: &mut Vec<RawResource>,
@@ -161,10 +172,10 @@ impl Systems {
     ) -> Vec<RawGroup> {
         let mut groups = Vec::new();
         for raw in self.0.values_mut().flat_map(|system| &mut system.pools) {
-            let Some((resource, group)) = raw.derived.take() else { continue };
+            let Some((resource, group)) = raw.generated.take() else { continue };
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
-                let line = reader.line(&resources[*first].at, &raw.at);
+                let line = reader.describe_line(&resources[*first].at, &raw.at);
                 let hint = "a pool that already has a resource needs no entry in `zpools`".to_owned();
                 let message = format!("resource {id} is already defined in {line}");
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
@@ -180,32 +191,33 @@ impl Systems {
 
     /// Checks that each pool has a target, and that its disks belong to nothing else. `serials` has the
     /// locations of the targets' serials.
-    fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: Definitions) {
+    fn check_pools(&self, reader: &mut Reader, config: &Config, mut serials: FirstUses) {
         // After an error, a pool may seem unused only because its target was invalid.
-        let is_complete = reader.errors.is_empty();
+        let has_no_errors = reader.errors.is_empty();
         let targets = self.0.values().flat_map(|system| &system.targets);
-        let used: BTreeSet<String> =
-            targets.filter_map(|raw| Some(config.zpool_of(&raw.target)?.name)).collect();
-        let mut users: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
+        let pools_with_target: BTreeSet<&str> =
+            targets.filter_map(|raw| config.zpool_name_of(&raw.target)).collect();
+
+        let mut resources_by_device: BTreeMap<&str, Vec<&Resource>> = BTreeMap::new();
         for resource in config.resources.values() {
             if let Some(device) = storage::device(&resource.spec) {
-                users.entry(device).or_default().push(resource);
+                resources_by_device.entry(device).or_default().push(resource);
             }
         }
 
         for RawPool { at, pool, disks, .. } in self.0.values().flat_map(|system| &system.pools) {
-            if is_complete && !used.contains(&pool.name) {
+            if has_no_errors && !pools_with_target.contains(pool.name.as_str()) {
                 let hint = format!("add a target with `device: {}/NAME` and without `hosts`", pool.name);
                 reader.error_with_hint(at, format!("pool {} holds no target", pool.name), hint);
             }
 
             for (at, DeviceName { serial, path }) in disks {
-                // `add` returns the line of an earlier use of the serial.
-                if let Some(line) = serials.add(reader, serial, at) {
+                if let Some(line) = serials.earlier_line_or_insert(reader, serial, at) {
                     reader.error(&at.key("serial"), format!("serial {serial} is already used in {line}"));
                 }
 
-                let mut users = users.get(path.as_str()).into_iter().flatten();
+                // The same path is another disk on hosts that the pool does not use.
+                let mut users = resources_by_device.get(path.as_str()).into_iter().flatten();
                 if let Some(user) = users.find(|user| config.hosts_of(user).any(|it| pool.hosts.contains(it)))
                 {
                     reader.error(&at.key("device"), format!("{path} is the device of {}", user.spec.id));
@@ -221,15 +233,14 @@ impl Systems {
         config: &Config,
     ) -> BTreeMap<String, Arc<FileSystem>> {
         // A device or a resource can belong to only one target of all file systems.
-        let mut serials = Definitions::default();
-        let mut resources = Definitions::default();
+        let mut serials = FirstUses::default();
+        let mut resources = FirstUses::default();
         for raw in self.0.values_mut().flat_map(|system| &mut system.targets) {
-            raw.complete(reader, config);
+            raw.fill_in_from_resource(reader, config);
             let Target { serial, resource, .. } = &raw.target;
 
-            // `add` returns the line of an earlier use of the same value.
             if let Some(serial) = serial
-                && let Some(line) = serials.add(reader, serial, &raw.serial_at)
+                && let Some(line) = serials.earlier_line_or_insert(reader, serial, &raw.serial_at)
             {
                 reader.error(
                     &raw.serial_at,
@@ -238,7 +249,7 @@ impl Systems {
             }
 
             let at = raw.resource_at.as_ref().unwrap_or(&raw.at);
-            if let Some(line) = resources.add(reader, resource.as_str(), at) {
+            if let Some(line) = resources.earlier_line_or_insert(reader, resource.as_str(), at) {
                 reader.error(at, format!("resource {resource} already mounts the target in {line}"));
             }
         }
@@ -285,7 +296,11 @@ impl Systems {
     fn build(&self, reader: &mut Reader, name: &str, raw: &RawSystem) -> Option<FileSystem> {
         let mut targets: Vec<Target> = raw.targets.iter().map(|raw| raw.target.clone()).collect();
         targets.sort_by_key(|target| (target.rank(), target.index));
-        if raw.is_complete && !targets.iter().any(|target| (target.role, target.index) == (Role::Mdt, 0)) {
+
+        // If a target is invalid, it may be MDT0000, and its error has been reported.
+        if raw.are_all_targets_valid
+            && !targets.iter().any(|target| (target.role, target.index) == (Role::Mdt, 0))
+        {
             reader.error(&raw.at.key("targets"), format!("{name} has no MDT0000"));
         }
 
@@ -297,10 +312,10 @@ impl Systems {
         nids.extend(raw.nids.clone());
 
         // `mkfs.lustre` writes the NIDs of the target's hosts and of the MGS's hosts to the device.
-        let mut reported = BTreeSet::new();
+        let mut reported_hosts = BTreeSet::new();
         for RawTarget { at, target, .. } in raw.targets.iter().filter(|raw| raw.target.format.is_some()) {
             for host in target.hosts.iter().chain(&mgs.hosts) {
-                if !nids.contains_key(host) && reported.insert(host) {
+                if !nids.contains_key(host) && reported_hosts.insert(host) {
                     let message = format!("cannot format {} without the NIDs of {host}", target.name);
                     let hint = "add that host's output of `lctl list_nids` under `nids`".to_owned();
                     reader.error_with_hint(&at.key("format"), message, hint);
@@ -318,19 +333,20 @@ impl Systems {
         name: &str,
         raw: &'a RawSystem,
     ) -> Option<&'a RawSystem> {
+        // A file system with its own MGS can have neither a second one nor the key `mgs`.
         let mut mgs_targets = raw.targets.iter().filter(|raw| raw.target.is_mgs);
         if let Some(first) = mgs_targets.next() {
             let second_at = mgs_targets.next().map(|second| &second.at);
             let shared_at = raw.shared_mgs.as_ref().map(|(at, _)| at);
             if let Some(at) = second_at.or(shared_at) {
-                return reader.refuse(at, format!("{name} already has an MGS: {}", first.target.name), None);
+                return reader.reject(at, format!("{name} already has an MGS: {}", first.target.name), None);
             }
             return Some(raw);
         }
 
         let Some((at, other)) = &raw.shared_mgs else {
             // If a target is invalid, it may be the MGS, and its error has been reported.
-            if raw.is_complete {
+            if raw.are_all_targets_valid {
                 let hint = "add an MGT, set `mgs: true` on MDT0000, or use another file system's MGS with \
                             `mgs: NAME`";
                 reader.error_with_hint(&raw.at.key("targets"), format!("{name} has no MGS"), hint.to_owned());
@@ -340,10 +356,10 @@ impl Systems {
 
         match self.0.get(other) {
             Some(owner) if owner.shared_mgs.is_none() => Some(owner),
-            Some(_) => reader.refuse(at, format!("{other} has no MGS of its own"), None),
+            Some(_) => reader.reject(at, format!("{other} has no MGS of its own"), None),
             None => {
                 let known = self.0.keys().map(String::as_str);
-                reader.unknown(at, format!("there is no file system {other:?}"), other, known);
+                reader.error_with_suggestion(at, format!("there is no file system {other:?}"), other, known);
                 None
             }
         }
@@ -359,16 +375,27 @@ impl RawSystem {
 /// Parses the targets of a file system, without the invalid and repeated ones.
 fn read_targets(reader: &mut Reader, items: Vec<Field<'_>>, system: &str, hosts: &Hosts) -> Vec<RawTarget> {
     let mut targets = Vec::new();
-    let mut names = Definitions::default();
+    let mut names = FirstUses::default();
     for item in items {
         let Some(raw) = target::read(reader, item, system, hosts) else { continue };
         let name = &raw.target.name;
-        match names.add(reader, name, &raw.at) {
+        match names.earlier_line_or_insert(reader, name, &raw.at) {
             Some(line) => reader.error(&raw.at.key("name"), format!("{name} is already defined in {line}")),
             None => targets.push(raw),
         }
     }
     targets
+}
+
+/// Returns the indexes of the resources that import each pool. Such a resource names a pool but no device.
+fn importers_by_pool(resources: &[RawResource]) -> BTreeMap<String, Vec<usize>> {
+    let mut importers: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (position, resource) in resources.iter().enumerate() {
+        if let (Some(pool), None) = (storage::pool(&resource.spec), storage::device(&resource.spec)) {
+            importers.entry(pool.to_owned()).or_default().push(position);
+        }
+    }
+    importers
 }
 
 /// Returns the index of the one resource that imports a pool. `importers` has these indexes by pool.
@@ -383,31 +410,32 @@ fn only_importer(
         Some(_) => {
             let hint =
                 "define the target as a dependent of its pool's resource, and name its `resource` here";
-            reader.refuse(at, format!("several resources import a pool named {pool}"), Some(hint))
+            reader.reject(at, format!("several resources import a pool named {pool}"), Some(hint))
         }
-        None => reader.refuse(at, format!("there is no pool {pool}"), Some("define it in `zpools`")),
+        None => reader.reject(at, format!("there is no pool {pool}"), Some("define it in `zpools`")),
     }
 }
 
 /// The first location of each value that must be unique.
 #[derive(Default)]
-struct Definitions(BTreeMap<String, Location>);
+struct FirstUses(BTreeMap<String, Location>);
 
-impl Definitions {
+impl FirstUses {
     /// Records where `value` is defined. If it was already defined, returns that earlier line for a message.
-    fn add(&mut self, reader: &Reader, value: &str, at: &Location) -> Option<String> {
+    fn earlier_line_or_insert(&mut self, reader: &Reader, value: &str, at: &Location) -> Option<String> {
         if let Some(first) = self.0.get(value) {
-            return Some(reader.line(first, at));
+            return Some(reader.describe_line(first, at));
         }
         self.0.insert(value.to_owned(), at.clone());
         None
     }
 }
 
-/// Parses `nids`: a mapping from hosts to their NIDs.
-fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostId, Vec<String>> {
+/// Parses `nids`: a mapping from hosts to their NIDs. Reports invalid NIDs and repeated hosts, and warns
+/// about a repeated NID. A host without NIDs is left out.
+fn read_nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostId, Vec<String>> {
     let mut nids_by_host = BTreeMap::new();
-    let mut listed = Definitions::default();
+    let mut listed = FirstUses::default();
     for (key, node) in reader.value(field, "a mapping", Node::entries).unwrap_or_default() {
         let field = Field::new(node, field.at.key(&sanitized(&key.text)).path);
         let nids = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };
@@ -415,7 +443,7 @@ fn nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostI
             if !is_nid(nid) {
                 let hint = "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]";
                 reader.error_with_hint(at, format!("\"{}\" is not a NID", sanitized(nid)), hint.to_owned());
-            } else if let Some(line) = listed.add(reader, &canonical_nid(nid), at) {
+            } else if let Some(line) = listed.earlier_line_or_insert(reader, &canonical_nid(nid), at) {
                 reader.warn(at, format!("{nid} is already listed in {line}"), None);
             }
         }

@@ -30,10 +30,10 @@ pub(super) struct RawTarget {
     pub serial_at: Location,
     /// The location of `resource`, or `None` if the resource is generated.
     pub resource_at: Option<Location>,
-    /// Its hosts, device and mount point are empty until [`RawTarget::complete`] is called.
+    /// Its hosts, device and mount point are empty until [`RawTarget::fill_in_from_resource`] is called.
     pub target: Target,
     /// The generated resource, until it is added to the configuration.
-    pub derived: Option<(RawResource, Placement)>,
+    pub generated: Option<(RawResource, Placement)>,
 }
 
 /// The group to which the generated resource of a target belongs.
@@ -44,19 +44,20 @@ pub(super) enum Placement {
 }
 
 /// Parses a target. Returns `None` if it has no valid name. Its hosts, device and mount point stay empty
-/// until `RawTarget::complete` copies them from its resource and group.
+/// until `RawTarget::fill_in_from_resource` copies them from its resource and group, which may be defined
+/// elsewhere.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &Hosts) -> Option<RawTarget> {
-    let fields = reader.fields(item, &keys::TARGET)?;
-    let (role, index) = role(reader, &fields.get("name"), system)?;
+    let fields = reader.mapping_with_keys(item, &keys::TARGET)?;
+    let (role, index) = read_role_and_index(reader, &fields.get("name"), system)?;
     let name = format!("{system}-{}", short_name(role, index));
     let is_mgs = read_is_mgs(reader, &fields.get("mgs"), role);
     let mount_options = mount_options::read(reader, &fields.get("mount_options"));
 
     // A target either names an existing resource, or has the keys from which one is generated.
     let resource = fields.get("resource");
-    let mut derived = None;
+    let mut generated = None;
     if resource.node.is_none() {
-        derived = Some(derive(reader, &fields, &name, &mount_options, hosts));
+        generated = Some(generate_resource(reader, &fields, &name, &mount_options, hosts));
     } else {
         for key in GENERATED_RESOURCE_KEYS.into_iter().filter(|key| fields.has(key)) {
             let message =
@@ -66,6 +67,7 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
     }
 
     let target = Target {
+        // A generated resource has the name of its target.
         resource: reader.optional_name(&resource).unwrap_or(&name).into(),
         name,
         role,
@@ -76,11 +78,11 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &H
         mountpoint: String::new(),
         mount_options,
         serial: reader.optional_name(&fields.get("serial")).map(plain_serial),
-        format: format(reader, &fields),
+        format: read_format_options(reader, &fields),
     };
     let serial_at = fields.get("serial").at;
     let resource_at = if resource.node.is_some() { Some(resource.at) } else { None };
-    Some(RawTarget { at: fields.at, serial_at, resource_at, target, derived })
+    Some(RawTarget { at: fields.at, serial_at, resource_at, target, generated })
 }
 
 fn read_is_mgs(reader: &mut Reader, field: &Field<'_>, role: Role) -> bool {
@@ -97,24 +99,24 @@ fn read_is_mgs(reader: &mut Reader, field: &Field<'_>, role: Role) -> bool {
     is_mgs
 }
 
-fn role(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u16)> {
-    let name = reader.name(field)?;
+fn read_role_and_index(reader: &mut Reader, field: &Field<'_>, system: &str) -> Option<(Role, u16)> {
+    let name = reader.required_name(field)?;
     match parse_target(name) {
         Some((Some(other), ..)) if other != system => {
-            reader.refuse(&field.at, format!("{name} is not a target of {system}"), None)
+            reader.reject(&field.at, format!("{name} is not a target of {system}"), None)
         }
         Some((_, role, index)) => Some((role, index)),
         None => {
             let hint =
                 "use MGT, or MDT or OST followed by four hexadecimal digits up to ffdf, such as OST000a";
-            reader.refuse(&field.at, format!("{name:?} is not a valid target name"), Some(hint))
+            reader.reject(&field.at, format!("{name:?} is not a valid target name"), Some(hint))
         }
     }
 }
 
-fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
+fn read_format_options(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
     let field = fields.get("format");
-    let is_dataset = pool(fields).is_some();
+    let is_dataset = pool_of_device(fields).is_some();
     let options = format_options::read(reader, &fields.get("format_options"), is_dataset);
     if !reader.boolean(&field)? {
         return None;
@@ -122,20 +124,20 @@ fn format(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> {
 
     if fields.has("resource") {
         let hint = "set `hosts` and `device` on the target, and remove its resource and group";
-        reader.refuse(&field.at, "cannot format a target that has `resource`", Some(hint))
+        reader.reject(&field.at, "cannot format a target that has `resource`", Some(hint))
     } else if is_dataset && fields.has("hosts") {
         let hint = "remove `hosts`, and define the pool with its hosts in `zpools`";
-        reader.refuse(&field.at, "cannot format a ZFS dataset that has its own `hosts`", Some(hint))
+        reader.reject(&field.at, "cannot format a ZFS dataset that has its own `hosts`", Some(hint))
     } else if !is_dataset && !fields.has("serial") {
         let hint = "find the serial with `ctool fs discover --devices FSNAME`";
-        reader.refuse(&field.at, "cannot format a device without its `serial`", Some(hint))
+        reader.reject(&field.at, "cannot format a device without its `serial`", Some(hint))
     } else {
         Some(options)
     }
 }
 
 /// Returns the pool of a target whose `device` is a dataset.
-fn pool<'a>(fields: &Field<'a>) -> Option<&'a str> {
+fn pool_of_device<'a>(fields: &Field<'a>) -> Option<&'a str> {
     pool_of(fields.get("device").node?.text()?)
 }
 
@@ -149,41 +151,43 @@ pub(super) fn is_path(text: &str) -> bool {
 }
 
 /// Generates the resource that mounts a target without a `resource` key, and returns where it belongs. A
-/// dataset without `hosts` joins the group of its pool, and any other target gets its own group. `all` are
-/// all configured hosts.
-fn derive(
+/// dataset without `hosts` joins the group of its pool, and any other target gets its own group.
+fn generate_resource(
     reader: &mut Reader,
     fields: &Field<'_>,
     name: &str,
     mount_options: &[String],
-    all: &Hosts,
+    all_hosts: &Hosts,
 ) -> (RawResource, Placement) {
     let field = fields.get("device");
     let device = reader.text_matching(&field, "is neither a plain absolute path nor a dataset", |text| {
         is_path(text) || pool_of(text).is_some()
     });
-    let placement = match pool(fields) {
+    let placement = match pool_of_device(fields) {
         Some(pool) if !fields.has("hosts") => in_pool(reader, fields, pool),
-        _ => own_group(reader, fields, name, device, all),
+        _ => own_group(reader, fields, name, device, all_hosts),
     };
 
     let mountpoint = reader.text_matching(&fields.get("mountpoint"), "is not a plain absolute path", is_path);
-    let mut parameters = BTreeMap::from(
-        [
-            // Fall back to the target's name, so that two targets without a device are not also reported as
-            // duplicates.
-            ("target", device.unwrap_or(name)),
-            ("mountpoint", mountpoint.unwrap_or(&format!("/mnt/lustre/{name}"))),
-            ("make_mountpoint", "true"),
-        ]
-        .map(|(key, value)| (key.to_owned(), value.trim_end_matches('/').to_owned())),
-    );
+    let default_mountpoint = format!("/mnt/lustre/{name}");
+    let mountpoint = mountpoint.unwrap_or(&default_mountpoint);
+    // Fall back to the target's name, so that two targets without a device are not also reported as
+    // duplicates.
+    let device = device.unwrap_or(name);
+
+    // `make_mountpoint` tells the agent to create the directory, which a failover host may lack.
+    let mut parameters = BTreeMap::from([
+        ("target".to_owned(), device.trim_end_matches('/').to_owned()),
+        ("mountpoint".to_owned(), mountpoint.trim_end_matches('/').to_owned()),
+        ("make_mountpoint".to_owned(), "true".to_owned()),
+    ]);
     if !mount_options.is_empty() {
         parameters.insert("mountoptions".to_owned(), format!("-o {}", mount_options.join(",")));
     }
+
     let spec = ResourceSpec { id: name.into(), kind: "lustre/Lustre".to_owned(), parameters };
     let mut raw = RawResource::new(fields.at.clone(), spec);
-    resource::read_tuning(reader, fields, &mut raw);
+    resource::read_operations_and_failures(reader, fields, &mut raw);
     (raw, placement)
 }
 
@@ -196,20 +200,20 @@ fn in_pool(reader: &mut Reader, fields: &Field<'_>, pool: &str) -> Placement {
 }
 
 /// Returns the placement of a target in a group of its own. Reports a missing `hosts` or `device`, and warns
-/// about a device that may not work after a failover. `all` are all configured hosts.
+/// about a device that may not work after a failover.
 fn own_group(
     reader: &mut Reader,
     fields: &Field<'_>,
     name: &str,
     device: Option<&str>,
-    all: &Hosts,
+    all_hosts: &Hosts,
 ) -> Placement {
     for key in ["hosts", "device"].into_iter().filter(|key| !fields.has(key)) {
         let hint = "a target needs either `hosts` and `device`, or `resource`".to_owned();
         reader.error_with_hint(&fields.at.key(key), "this required key is missing", hint);
     }
 
-    let hosts = hosts(reader, &fields.get("hosts"), all);
+    let hosts = hosts(reader, &fields.get("hosts"), all_hosts);
     if let Some(device) = device
         && hosts.len() > 1
     {
@@ -218,7 +222,7 @@ fn own_group(
             let hint = "remove `hosts`, and define the pool with its hosts in `zpools`".to_owned();
             reader.warn(&at, format!("no resource imports the pool of {device} during a failover"), hint);
         }
-        warn_if_unstable(reader, &at, device);
+        warn_if_device_name_is_unstable(reader, &at, device);
     }
     Placement::OwnGroup(Box::new(group(reader, fields, name, hosts)))
 }
@@ -227,24 +231,24 @@ fn own_group(
 pub(super) fn group(reader: &mut Reader, fields: &Field<'_>, name: &str, hosts: Vec<HostId>) -> RawGroup {
     let auto_failback = reader.boolean(&fields.get("auto_failback")).unwrap_or(false);
     let group = RawGroup::plain(fields.at.key("name"), name.into(), hosts, auto_failback);
-    group.preferring(reader.names(&fields.get("prefers")))
+    group.preferring(reader.string_list(&fields.get("prefers")))
 }
 
 /// Warns about a path that does not identify a shared device.
-pub(super) fn warn_if_unstable(reader: &mut Reader, at: &Location, device: &str) {
+pub(super) fn warn_if_device_name_is_unstable(reader: &mut Reader, at: &Location, device: &str) {
     if UNSTABLE_DEVICE_PREFIXES.iter().any(|prefix| device.starts_with(prefix)) {
         let message = format!("{device} may refer to a different device on another host or after a reboot");
         reader.warn(at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
     }
 }
 
-pub(super) fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<HostId> {
+pub(super) fn hosts(reader: &mut Reader, field: &Field<'_>, all_hosts: &Hosts) -> Vec<HostId> {
     if field.node.and_then(|node| node.items()).is_some_and(<[_]>::is_empty) {
         reader.error(&field.at, "the target has no host to run on");
     }
     let mut hosts = Vec::new();
     for (at, name) in reader.one_or_more(field) {
-        match all.resolve(reader, &at, &name) {
+        match all_hosts.resolve(reader, &at, &name) {
             Some(id) if hosts.contains(&id) => reader.error(&at, format!("{id} is already in this list")),
             id => hosts.extend(id),
         }
@@ -254,7 +258,7 @@ pub(super) fn hosts(reader: &mut Reader, field: &Field<'_>, all: &Hosts) -> Vec<
 
 impl RawTarget {
     /// Fills in the hosts, device and mount point from the target's resource and group.
-    pub(super) fn complete(&mut self, reader: &mut Reader, config: &Config) {
+    pub(super) fn fill_in_from_resource(&mut self, reader: &mut Reader, config: &Config) {
         let id = &self.target.resource;
         let Some(resource) = config.resources.get(id) else {
             return self.report_missing_resource(reader, config);
@@ -276,7 +280,12 @@ impl RawTarget {
         let id = &self.target.resource;
         if let Some(at) = &self.resource_at {
             let known = config.resources.keys().map(|id| id.as_str());
-            reader.unknown(at, format!("there is no resource {id} in any group"), id.as_str(), known);
+            reader.error_with_suggestion(
+                at,
+                format!("there is no resource {id} in any group"),
+                id.as_str(),
+                known,
+            );
         } else if reader.errors.is_empty() {
             // Without another error, a generated resource can be missing only because its pool is in no
             // group.

@@ -24,15 +24,16 @@ pub(super) struct RawPool {
     /// Each disk with its location.
     pub disks: Vec<(Location, DeviceName)>,
     /// The generated resource and group, until they are added to the configuration.
-    pub derived: Option<(RawResource, RawGroup)>,
+    pub generated: Option<(RawResource, RawGroup)>,
 }
 
-/// Parses a pool. Returns `None` if it has no valid name.
+/// Parses a pool, and generates the resource that imports it and its group. Returns `None` if the pool has no
+/// valid name. Other errors are only reported. A pool without `vdevs` exists already.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> Option<RawPool> {
-    let fields = reader.fields(item, &keys::ZPOOL)?;
-    let name = reader.name(&fields.get("name"))?;
+    let fields = reader.mapping_with_keys(item, &keys::ZPOOL)?;
+    let name = reader.required_name(&fields.get("name"))?;
     if let Err(rule) = check_name(name) {
-        return reader.refuse(&fields.get("name").at, format!("invalid name {name:?}: {rule}"), None);
+        return reader.reject(&fields.get("name").at, format!("invalid name {name:?}: {rule}"), None);
     }
 
     if !fields.has("hosts") {
@@ -43,43 +44,53 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> O
     let mut disks = Vec::new();
     let mut vdevs = Vec::new();
     for item in reader.list(&fields.get("vdevs")).unwrap_or_default() {
-        vdevs.extend(vdev(reader, item, &mut disks));
+        vdevs.extend(read_vdev(reader, item, &mut disks));
     }
     if fields.has("vdevs") && vdevs.iter().all(|vdev| vdev.class != VdevClass::Data) {
         reader.error(&fields.get("vdevs").at, "a pool needs at least one vdev of the class `data`");
     }
+
+    // After a failover, each path must still lead to the same disk.
     if hosts.len() > 1 {
         for (at, disk) in &disks {
-            target::warn_if_unstable(reader, &at.key("device"), &disk.path);
+            target::warn_if_device_name_is_unstable(reader, &at.key("device"), &disk.path);
         }
     }
 
     let pool = Zpool { name: name.to_owned(), hosts, vdevs, properties: properties(reader, &fields) };
-    let derived = Some(derive(reader, &fields, &pool));
-    Some(RawPool { at: fields.at, pool, disks, derived })
+    let generated = Some(generate_resource(reader, &fields, &pool));
+    Some(RawPool { at: fields.at, pool, disks, generated })
 }
 
 /// Parses one vdev, and appends its disks with their locations to `all_disks`. Returns `None` if its class or
 /// type cannot be parsed. A vdev with other errors is reported but still returned.
-fn vdev(reader: &mut Reader, item: Field<'_>, all_disks: &mut Vec<(Location, DeviceName)>) -> Option<Vdev> {
-    let fields = reader.fields(item, &keys::VDEV)?;
+fn read_vdev(
+    reader: &mut Reader,
+    item: Field<'_>,
+    all_disks: &mut Vec<(Location, DeviceName)>,
+) -> Option<Vdev> {
+    let fields = reader.mapping_with_keys(item, &keys::VDEV)?;
     let class = class(reader, &fields.get("class"))?;
 
-    // There is no default for data: a forgotten line must not cost a pool its redundancy.
+    // Cache and spare devices can only be single disks, so their `type` is optional. The others have no
+    // default, because a forgotten line must not cost a pool its redundancy.
     let field = fields.get("type");
-    let is_single = matches!(class, VdevClass::Cache | VdevClass::Spare);
-    let text = if is_single && field.node.is_none() { "stripe" } else { reader.name(&field)? };
+    let is_cache_or_spare = matches!(class, VdevClass::Cache | VdevClass::Spare);
+    let text =
+        if is_cache_or_spare && field.node.is_none() { "stripe" } else { reader.required_name(&field)? };
     let redundancy = match text.parse::<Redundancy>() {
         Ok(redundancy) => redundancy,
         Err(error) => {
             let hint = error.to_string();
-            return reader.refuse(&field.at, format!("{text:?} is not a vdev type"), Some(&hint));
+            return reader.reject(&field.at, format!("{text:?} is not a vdev type"), Some(&hint));
         }
     };
+
+    // These are the combinations that `zpool create` accepts.
     let is_allowed = match redundancy {
         Redundancy::Stripe => true,
-        Redundancy::Mirror => !is_single,
-        Redundancy::Parity { .. } => !is_single && class != VdevClass::Log,
+        Redundancy::Mirror => !is_cache_or_spare,
+        Redundancy::Parity { .. } => !is_cache_or_spare && class != VdevClass::Log,
     };
     if !is_allowed {
         reader.error(&field.at, format!("a {} vdev cannot have the type {redundancy}", class.name()));
@@ -113,13 +124,13 @@ fn class(reader: &mut Reader, field: &Field<'_>) -> Option<VdevClass> {
 }
 
 fn disk(reader: &mut Reader, item: Field<'_>) -> Option<DeviceName> {
-    let fields = reader.fields(item, &keys::VDEV_DISK)?;
-    let serial = reader.name(&fields.get("serial")).map(plain_serial);
+    let fields = reader.mapping_with_keys(item, &keys::VDEV_DISK)?;
+    let serial = reader.required_name(&fields.get("serial")).map(plain_serial);
 
     let field = fields.get("device");
-    let path = reader.name(&field)?;
+    let path = reader.required_name(&field)?;
     if !is_path(path) {
-        return reader.refuse(&field.at, format!("{path:?} is not a plain absolute path"), None);
+        return reader.reject(&field.at, format!("{path:?} is not a plain absolute path"), None);
     }
     Some(DeviceName { serial: serial?, path: path.to_owned() })
 }
@@ -132,7 +143,7 @@ fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, Strin
     }
 
     let mut properties = BTreeMap::new();
-    for (name, (at, value)) in reader.texts(&field) {
+    for (name, (at, value)) in reader.string_map(&field) {
         let is_name = name.starts_with(|first: char| first.is_ascii_lowercase())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.:@".contains(&byte));
         if !is_name || value.is_empty() || value.contains(char::is_control) {
@@ -149,7 +160,7 @@ fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, Strin
 }
 
 /// Generates the resource that imports a pool, and its group.
-fn derive(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource, RawGroup) {
+fn generate_resource(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource, RawGroup) {
     let mut parameters = BTreeMap::from([("pool".to_owned(), pool.name.clone())]);
     let directory = fields.get("import_directory");
     if let Some(directory) = reader.text_matching(&directory, "is not a plain absolute path", is_path) {
@@ -160,7 +171,7 @@ fn derive(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource
         ResourceSpec { id: pool.name.as_str().into(), kind: "heartbeat/ZFS".to_owned(), parameters };
     pool.attach_to(&mut spec);
     let mut resource = RawResource::new(fields.at.clone(), spec);
-    resource::read_tuning(reader, fields, &mut resource);
+    resource::read_operations_and_failures(reader, fields, &mut resource);
 
     let group = target::group(reader, fields, &pool.name, pool.hosts.clone());
     (resource, group)

@@ -35,25 +35,25 @@ impl From<FileId> for String {
 
 /// A file's modification time in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp(pub i64);
+pub struct ModificationTime(pub i64);
 
 /// A configuration file as it is on a manager's disk.
 #[derive(Debug, Clone)]
 pub struct LocalFile {
     pub text: String,
     pub content: Document,
-    pub stamp: Stamp,
+    pub modified: ModificationTime,
 }
 
 impl LocalFile {
-    pub fn parse(id: &FileId, text: String, stamp: Stamp) -> Result<Self, DocumentError> {
+    pub fn parse(id: &FileId, text: String, modified: ModificationTime) -> Result<Self, DocumentError> {
         let content = match id {
             FileId::Main => Document::parse(&text)?,
             FileId::FileSystem(name) => Some(Document::parse_file_system(&text)?)
                 .filter(|content| content.systems.contains_key(name))
                 .ok_or(DocumentError::FileSystemName)?,
         };
-        Ok(Self { text, content, stamp })
+        Ok(Self { text, content, modified })
     }
 
     fn has_marker(&self, version: VersionNumber) -> bool {
@@ -84,7 +84,8 @@ pub struct Base {
 pub(super) struct BaseFile {
     pub content: Document,
     /// `None` if the file has never matched. It may then hold edits, and is not updated automatically.
-    pub stamp: Option<Stamp>,
+    #[serde(rename = "stamp")]
+    pub modified: Option<ModificationTime>,
     pub rewritten: Option<Rewritten>,
 }
 
@@ -100,7 +101,7 @@ pub(super) struct Rewritten {
 impl BaseFile {
     /// Returns the record of the manager's change, if `file` is the result of that change or was edited from
     /// it.
-    pub(super) fn rewritten_in(&self, file: &LocalFile) -> Option<&Rewritten> {
+    pub(super) fn own_rewrite_in(&self, file: &LocalFile) -> Option<&Rewritten> {
         self.rewritten.as_ref().filter(|rewritten| file.has_marker(rewritten.version))
     }
 }
@@ -120,11 +121,11 @@ impl Base {
         &mut self,
         id: &FileId,
         content: Option<&Document>,
-        stamp: Option<Stamp>,
+        modified: Option<ModificationTime>,
         rewritten: Option<Rewritten>,
     ) {
         match content.cloned() {
-            Some(content) => self.files.insert(id.clone(), BaseFile { content, stamp, rewritten }),
+            Some(content) => self.files.insert(id.clone(), BaseFile { content, modified, rewritten }),
             None => self.files.remove(id),
         };
     }
@@ -132,7 +133,7 @@ impl Base {
     /// Returns the configuration from which an administrator has derived `files`.
     pub fn origin_of(&self, files: &BTreeMap<FileId, LocalFile>) -> Document {
         Document::join(self.files.iter().map(|(id, base)| match (&base.rewritten, files.get(id)) {
-            (Some(rewritten), Some(file)) if base.rewritten_in(file).is_none() => &rewritten.before,
+            (Some(rewritten), Some(file)) if base.own_rewrite_in(file).is_none() => &rewritten.before,
             _ => &base.content,
         }))
     }

@@ -42,21 +42,25 @@ impl Document {
     /// Parses a main configuration file, or [`crate::config::Config::source`]. The `x-` keys and the
     /// `cluster` settings that are local to each manager are left out. The content is not validated.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
+        // Errors of the conversion are dropped with the reader. Loading the configuration reports them.
         let root = halo_pairs::to_current_format(&mut Reader::new(vec![String::new()]), parse(text)?);
-        let Value::Map(entries) = without_extensions(&root).value else {
+        let Value::Map(entries) = without_x_keys(&root).value else {
             return Err(DocumentError::NotAMapping);
         };
 
         let mut document = Self::default();
         for (key, node) in entries {
             match (key.text.as_str(), node.entries()) {
+                // File systems are kept by name, because each may belong in a file of its own.
                 (FILE_SYSTEMS, _) => {
                     for system in node.items().unwrap_or_default() {
                         document.add_system(system.clone())?;
                     }
                 }
+                // The `etcd` settings can differ between managers.
                 (CLUSTER, Some(settings)) => {
-                    let shared: Vec<Entry> = settings.iter().filter(|one| !is_local(one)).cloned().collect();
+                    let shared: Vec<Entry> =
+                        settings.iter().filter(|one| !is_local_to_manager(one)).cloned().collect();
                     if !shared.is_empty() {
                         document.main.push((key, tree::map(shared)));
                     }
@@ -70,7 +74,7 @@ impl Document {
     /// Parses a file of `ha.d`.
     pub(super) fn parse_file_system(text: &str) -> Result<Self, DocumentError> {
         let mut document = Self::default();
-        document.add_system(without_extensions(&parse(text)?))?;
+        document.add_system(without_x_keys(&parse(text)?))?;
         Ok(document)
     }
 
@@ -116,7 +120,7 @@ impl Document {
     pub(super) fn root_with_local_keys(&self, text: &str) -> Result<Node, DocumentError> {
         let file = parse(text)?;
         let settings = file.get(CLUSTER).and_then(Node::entries).unwrap_or_default();
-        let local: Vec<Entry> = settings.iter().filter(|one| is_local(one)).cloned().collect();
+        let local: Vec<Entry> = settings.iter().filter(|one| is_local_to_manager(one)).cloned().collect();
         let mut whole = self.clone();
         match whole.main.iter_mut().find(|(key, _)| key.text == CLUSTER) {
             _ if local.is_empty() => {}
@@ -127,7 +131,7 @@ impl Document {
     }
 }
 
-fn is_local((key, _): &Entry) -> bool {
+fn is_local_to_manager((key, _): &Entry) -> bool {
     key.text.starts_with(LOCAL_PREFIX)
 }
 
@@ -140,7 +144,7 @@ pub(super) fn parse(text: &str) -> Result<Node, DocumentError> {
 }
 
 /// Removes the `x-` keys, by the same rules as for the copy in etcd.
-pub(super) fn without_extensions(root: &Node) -> Node {
+pub(super) fn without_x_keys(root: &Node) -> Node {
     fn filter(node: &Node, has_known_keys: bool) -> Node {
         match &node.value {
             Value::Scalar { .. } => node.clone(),

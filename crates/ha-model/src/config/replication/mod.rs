@@ -14,7 +14,7 @@ mod rewrite;
 mod tree;
 mod update;
 
-pub use base::{Base, FileId, LocalFile, Stamp};
+pub use base::{Base, FileId, LocalFile, ModificationTime};
 pub use changes::{changes, undone_changes};
 pub use document::{Document, DocumentError};
 pub use history::{FilesDifference, History, InForce, Stored, Version, VersionNumber, configuration_line};

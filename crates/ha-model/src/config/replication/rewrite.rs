@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::document::{parse, without_extensions};
+use super::document::{parse, without_x_keys};
 use super::{render, tree};
 use crate::config::yaml::{Node, Place, Value};
 
@@ -21,12 +21,12 @@ pub(super) fn rewrite(text: &str, wanted: &Node) -> String {
 fn edit_lines(text: &str, wanted: &Node) -> Option<String> {
     let lines: Vec<String> = text.lines().map(str::to_owned).collect();
     let written = parse(text).ok()?;
-    let edited = block(&lines, 0..lines.len(), &written, &without_extensions(&written), wanted)?;
+    let edited = edit_block(&lines, 0..lines.len(), &written, &without_x_keys(&written), wanted)?;
     Some(edited.join("\n") + "\n")
 }
 
 fn has_content(text: &str, wanted: &Node) -> bool {
-    parse(text).is_ok_and(|root| tree::same(&without_extensions(&root), wanted))
+    parse(text).is_ok_and(|root| tree::same(&without_x_keys(&root), wanted))
 }
 
 /// An entry of a mapping or an item of a list, as it is written in the file.
@@ -46,50 +46,50 @@ impl<'a> Part<'a> {
 /// Edits the mapping or list that occupies `range`, so that it has the content `new`, and returns the lines
 /// that replace `range`. `written` is its tree with positions, and `old` is the same tree without `x-` keys.
 /// Returns `None` if `new` is empty or of another type, or unless each entry or item starts its own line.
-fn block(
+fn edit_block(
     lines: &[String],
     range: Range<usize>,
     written: &Node,
     old: &Node,
     new: &Node,
 ) -> Option<Vec<String>> {
+    // A part is an entry of a mapping or an item of a list. Its label, such as its key, identifies it in all
+    // three trees.
     let is_list = written.items().is_some();
     let parts = parts(written)?;
     let old: BTreeMap<String, &Node> = children(old, is_list)?.into_iter().collect();
     let new = children(new, is_list).filter(|new| !new.is_empty())?;
     let wanted: BTreeMap<&str, &Node> = new.iter().map(|(label, node)| (label.as_str(), *node)).collect();
 
-    // Whole lines can be replaced only if each part starts a line of its own, at the same indentation.
-    let first = parts.first()?.line;
-    let indent = indentation(lines.get(first)?);
-    let all_start_lines = parts.iter().all(|part| {
-        range.contains(&part.line)
-            && lines.get(part.line).is_some_and(|line| starts_part(line, indent, is_list))
-    });
-    if !all_start_lines || !parts.is_sorted_by(|one, next| one.line < next.line) {
+    let first_line = parts.first()?.line;
+    let indent = indentation(lines.get(first_line)?);
+    if !has_one_part_per_line(lines, &range, &parts, indent, is_list) {
         return None;
     }
 
     // The comments above the first part describe the whole block. Other comments belong to the next part.
     let mut edited: Vec<(&str, Vec<String>)> = Vec::new();
-    let mut consumed = first;
+    let mut next_unread_line = first_line;
     for (index, part) in parts.iter().enumerate() {
         let next = parts.get(index + 1).map_or(range.end, |next| next.line);
         let end = (part.line..next).rfind(|line| !is_comment(&lines[*line]))? + 1;
+        let comments_above = &lines[next_unread_line..part.line];
+        next_unread_line = end;
 
-        // A part that is missing from `old` is an `x-` key, and is kept.
         let body = match (old.get(&part.label), wanted.get(part.label.as_str())) {
-            (Some(_), None) => None,
-            (Some(old), Some(new)) if !tree::same(old, new) && is_list => {
-                Some(changed_item(lines, end, part, old, new))
-            }
+            // The part is removed, together with its comments.
+            (Some(_), None) => continue,
             (Some(old), Some(new)) if !tree::same(old, new) => {
-                Some(changed_entry(lines, end, part, old, new))
+                if is_list {
+                    changed_item(lines, end, part, old, new)
+                } else {
+                    changed_entry(lines, end, part, old, new)
+                }
             }
-            _ => Some(lines[part.line..end].to_vec()),
+            // The part is unchanged, or it is an `x-` key, which `old` lacks.
+            _ => lines[part.line..end].to_vec(),
         };
-        edited.extend(body.map(|body| (part.label.as_str(), [&lines[consumed..part.line], &body].concat())));
-        consumed = end;
+        edited.push((part.label.as_str(), [comments_above, &body].concat()));
     }
 
     // New parts go to the end. Only in a list does the order matter.
@@ -103,7 +103,23 @@ fn block(
     }
 
     let middle: Vec<String> = edited.into_iter().flat_map(|(_, lines)| lines).collect();
-    Some([&lines[range.start..first], &middle, &lines[consumed..range.end]].concat())
+    Some([&lines[range.start..first_line], &middle, &lines[next_unread_line..range.end]].concat())
+}
+
+/// Returns whether each part starts a line of its own within `range`, at the same indentation. Only then can
+/// a part be changed by replacing whole lines.
+fn has_one_part_per_line(
+    lines: &[String],
+    range: &Range<usize>,
+    parts: &[Part<'_>],
+    indent: usize,
+    is_list: bool,
+) -> bool {
+    let all_start_lines = parts.iter().all(|part| {
+        range.contains(&part.line)
+            && lines.get(part.line).is_some_and(|line| starts_part(line, indent, is_list))
+    });
+    all_start_lines && parts.is_sorted_by(|one, next| one.line < next.line)
 }
 
 fn changed_entry(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: &Node) -> Vec<String> {
@@ -112,7 +128,7 @@ fn changed_entry(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new:
     if end == part.line + 1 {
         return vec![render::inline_entry(&part.label, new, indent)];
     }
-    match block(lines, part.line + 1..end, part.written, old, new) {
+    match edit_block(lines, part.line + 1..end, part.written, old, new) {
         Some(below) => [vec![key_line.clone()], below].concat(),
         None => render::entry(&part.label, new, indent),
     }
@@ -131,7 +147,7 @@ fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: 
     without_dash.extend_from_slice(&lines[part.line..end]);
     without_dash[part.line].replace_range(indent..=indent, " ");
 
-    if let Some(mut edited) = block(&without_dash, part.line..end, part.written, old, new)
+    if let Some(mut edited) = edit_block(&without_dash, part.line..end, part.written, old, new)
         && let Some(first) = edited.iter_mut().find(|line| !is_comment(line))
         && indentation(first) > indent
     {

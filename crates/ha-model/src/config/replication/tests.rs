@@ -57,7 +57,7 @@ impl Manager {
 
     fn write(&mut self, id: FileId, text: &str) {
         self.clock += 1;
-        let file = LocalFile::parse(&id, text.to_owned(), Stamp(self.clock)).unwrap();
+        let file = LocalFile::parse(&id, text.to_owned(), ModificationTime(self.clock)).unwrap();
         self.files.insert(id, file);
     }
 

@@ -22,7 +22,7 @@ pub struct Update {
     pub writes: BTreeMap<FileId, Option<String>>,
     /// Files that are outdated, but are kept because they may hold edits.
     pub outdated: Vec<FileId>,
-    /// The base after the writes. A written file gets its stamp in the next plan, when it is found to match.
+    /// The base after the writes. A written file gets its modification time in the next plan.
     pub base: Base,
 }
 
@@ -45,12 +45,14 @@ pub fn plan_update(
         let base_file = base.files.get(id);
         let wanted = wanted_by_file.get(id);
         let base_content = base_file.map(|base_file| &base_file.content);
-        // If the manager has rewritten the file, the base keeps the earlier content, because an editor may
-        // write that text back.
-        let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.rewritten_in(file));
 
-        if file.map(|file| &file.content) == wanted {
-            update.base.set(id, wanted, file.map(|file| file.stamp), rewritten.cloned());
+        // An editor may write back the text from before the manager rewrote the file. To recognize that, the
+        // base keeps the earlier content for as long as the file derives from that rewrite.
+        let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.own_rewrite_in(file));
+
+        let is_up_to_date = file.map(|file| &file.content) == wanted;
+        if is_up_to_date {
+            update.base.set(id, wanted, file.map(|file| file.modified), rewritten.cloned());
             continue;
         }
 
@@ -64,18 +66,15 @@ pub fn plan_update(
             let text = wanted.map(|wanted| new_text(id, file, wanted, version)).transpose()?;
             update.writes.insert(id.clone(), text);
 
-            // The stamp (modification time) is `None` until the next plan finds that the written file
-            // matches.
-            let before = rewritten.map(|earlier| &earlier.before).or(base_content);
-            update.base.set(
-                id,
-                wanted,
-                None,
-                before.map(|before| Rewritten { version, before: before.clone() }),
-            );
+            let earlier_content = rewritten.map(|earlier| &earlier.before).or(base_content);
+            let rewritten = earlier_content.map(|content| Rewritten { version, before: content.clone() });
+            // The time is unknown until the file is written. The next plan records it.
+            let modified = None;
+            update.base.set(id, wanted, modified, rewritten);
         } else if wanted != base_content {
             // The file is kept because it may hold edits, although the configuration in force has changed.
             update.outdated.push(id.clone());
+            // If the version in force has gone back, keep the newer one, so that the file stays protected.
             update.base.version = update.base.version.max(base.version);
         }
     }
@@ -87,7 +86,7 @@ pub fn plan_update(
 fn is_untouched(file: Option<&LocalFile>, base_file: Option<&BaseFile>) -> bool {
     match (file, base_file) {
         (Some(file), Some(base_file)) => {
-            file.content == base_file.content && Some(file.stamp) == base_file.stamp
+            file.content == base_file.content && Some(file.modified) == base_file.modified
         }
         (None, None) => true,
         _ => false,

@@ -15,6 +15,7 @@ pub struct FlowStyleError {
 /// # Errors
 /// Fails if the draft has entries for a key that the file writes in flow style.
 pub fn append(file: &str, draft: &str) -> Result<String, FlowStyleError> {
+    // The added lines get the file's kind of line end. They must not continue its last line.
     let line_end = if file.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
     if let Some(last) = lines.last_mut()
@@ -23,21 +24,22 @@ pub fn append(file: &str, draft: &str) -> Result<String, FlowStyleError> {
         last.push_str(line_end);
     }
 
+    // Add the entries under each key of the draft to the end of the same key in the file.
     let draft: Vec<&str> = draft.lines().collect();
     for key in ["nids:", "zpools:", "targets:"] {
-        let Some(in_draft) = block(&draft, key) else { continue };
+        let Some(draft_entries) = lines_under_key(&draft, key) else { continue };
         if !lines.iter().any(|line| starts_with_key(line, key)) {
             lines.push(format!("{key}{line_end}"));
         }
-        let in_file = block(&lines, key).ok_or(FlowStyleError { key })?;
+        let file_entries = lines_under_key(&lines, key).ok_or(FlowStyleError { key })?;
 
         // YAML requires the same indentation for all entries of a block.
-        let draft_indent = indent(&draft[in_draft.clone()]).unwrap_or(0);
-        let padding = " ".repeat(indent(&lines[in_file.clone()]).unwrap_or(draft_indent));
-        let added = draft[in_draft]
+        let draft_indent = indentation(&draft[draft_entries.clone()]).unwrap_or(0);
+        let padding = " ".repeat(indentation(&lines[file_entries.clone()]).unwrap_or(draft_indent));
+        let added = draft[draft_entries]
             .iter()
             .map(|line| format!("{padding}{}{line_end}", line.get(draft_indent..).unwrap_or(line)));
-        lines.splice(in_file.end..in_file.end, added);
+        lines.splice(file_entries.end..file_entries.end, added);
     }
     Ok(lines.concat())
 }
@@ -51,18 +53,18 @@ fn is_content(line: &str) -> bool {
     !line.trim().is_empty() && !line.trim_start().starts_with('#')
 }
 
-fn indent(lines: &[impl AsRef<str>]) -> Option<usize> {
+fn indentation(lines: &[impl AsRef<str>]) -> Option<usize> {
     let first = lines.iter().map(AsRef::as_ref).find(|line| is_content(line))?;
     Some(first.len() - first.trim_start_matches(' ').len())
 }
 
 /// Returns the line range of the block under a top-level key. Trailing comments are included only if they are
 /// indented as part of the last entry, so that a `# format: true` stays with its target.
-fn block(lines: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
+fn lines_under_key(lines: &[impl AsRef<str>], key: &str) -> Option<Range<usize>> {
     let lines: Vec<&str> = lines.iter().map(|line| line.as_ref().trim_start_matches('\u{feff}')).collect();
     let start =
         1 + lines.iter().position(|line| line.strip_prefix(key).is_some_and(|rest| !is_content(rest)))?;
-    let inside_entry = " ".repeat(indent(&lines[start..]).unwrap_or(0) + 1);
+    let inside_entry = " ".repeat(indentation(&lines[start..]).unwrap_or(0) + 1);
 
     let mut end = start;
     for (index, line) in lines.iter().enumerate().skip(start) {

@@ -16,7 +16,7 @@ type DeviceViews<'a> = Vec<(&'a HostId, &'a Device)>;
 
 /// A device that may be formatted.
 #[derive(Clone)]
-pub(super) struct Free<'a> {
+pub(super) struct FreeDevice<'a> {
     pub serial: &'a str,
     pub device: &'a Device,
     /// The hosts that see the device at `device.path`, in configuration order.
@@ -27,12 +27,15 @@ pub(super) struct Free<'a> {
 
 /// Returns the free devices that the `wanted` hosts see, and a line that explains each skipped device. A
 /// device is not free if any host, wanted or not, reports a use of it.
-pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec<Free<'a>>, Vec<String>) {
+pub(super) fn find<'a>(
+    site: Site<'a>,
+    wanted: impl Fn(&HostId) -> bool,
+) -> (Vec<FreeDevice<'a>>, Vec<String>) {
     let mut skipped = Skipped::default();
 
     // Only the serial shows that several hosts see the same device.
     let mut views_by_serial: BTreeMap<&str, DeviceViews<'a>> = BTreeMap::new();
-    for (host, survey) in site.answers() {
+    for (host, survey) in site.responding_hosts() {
         for device in &survey.devices {
             match &device.serial {
                 Some(serial) => views_by_serial.entry(serial).or_default().push((host, device)),
@@ -46,16 +49,12 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
     let mut path_owners = path_owners(site.config);
     let mut free = Vec::new();
     for (serial, mut views) in views_by_serial {
-        let obstacle = if let Some(owner) = serial_owners.get(serial) {
-            Some(format!("it belongs to the {owner}"))
-        } else if let Some(reason) = why_not(&views) {
-            Some(reason)
-        } else {
-            let owner = views.iter().find_map(|(_, device)| path_owners.get(device.path.as_str()));
-            owner.map(|owner| format!("its path is taken by {owner}"))
+        let obstacle = match serial_owners.get(serial) {
+            Some(owner) => Some(format!("it belongs to the {owner}")),
+            None => why_not(&views).or_else(|| path_conflict(&views, &path_owners)),
         };
 
-        // The other hosts are dropped only now, because they may be using the device.
+        // The hosts that are not wanted are dropped only now, because they may be using the device.
         views.retain(|(host, _)| wanted(host));
         if let Some(reason) = obstacle {
             skipped.add(&views, &reason);
@@ -66,6 +65,13 @@ pub(super) fn find<'a>(site: Site<'a>, wanted: impl Fn(&HostId) -> bool) -> (Vec
         }
     }
     (free, skipped.into_lines())
+}
+
+/// Describes the owner of one of a device's paths. In the configuration, a path identifies one resource on
+/// all hosts, so a second device cannot have it.
+fn path_conflict(views: &DeviceViews<'_>, path_owners: &BTreeMap<&str, String>) -> Option<String> {
+    let owner = views.iter().find_map(|(_, device)| path_owners.get(device.path.as_str()))?;
+    Some(format!("its path is taken by {owner}"))
 }
 
 /// The hosts on which a device was skipped, by the device's path and the reason.
@@ -138,7 +144,7 @@ pub fn why_not(views: &[(&HostId, &Device)]) -> Option<String> {
 
 /// Chooses the single path for a target: the one that most hosts have, preferring a stable link to a kernel
 /// name.
-fn choose_path<'a>(serial: &'a str, views: DeviceViews<'a>) -> Option<Free<'a>> {
+fn choose_path<'a>(serial: &'a str, views: DeviceViews<'a>) -> Option<FreeDevice<'a>> {
     // `max_by_key` returns the last of equal elements, so the reversal makes the first host win a tie.
     let device = views.iter().rev().map(|(_, device)| *device).max_by_key(|device| {
         let host_count = views.iter().filter(|(_, other)| other.path == device.path).count();
@@ -149,5 +155,5 @@ fn choose_path<'a>(serial: &'a str, views: DeviceViews<'a>) -> Option<Free<'a>> 
     let hosts: Vec<_> =
         views.iter().filter(|(_, other)| other.path == device.path).map(|(host, _)| *host).collect();
     let elsewhere = views.iter().filter(|(host, _)| !hosts.contains(host)).copied().collect();
-    Some(Free { serial, device, hosts, elsewhere })
+    Some(FreeDevice { serial, device, hosts, elsewhere })
 }

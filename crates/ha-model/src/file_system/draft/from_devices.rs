@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::free::{self, Free};
+use super::free::{self, FreeDevice};
 use super::pools::{self, PoolLayout};
 use super::text::Text;
 use super::{Draft, Registered};
@@ -57,18 +57,20 @@ fn draft(
         return Err(vec![format!("{name} is already mounted; run `ctool fs import {name}` first")]);
     }
 
-    // The first warnings name the hosts that have not answered.
-    let mut warnings = site.silences();
+    let mut warnings = site.unresponsive_host_warnings();
     let (mut free, mut skipped) = free::find(site, |host| wanted.is_empty() || wanted.contains(host));
     if free.is_empty() {
         return Err([vec!["no device is free".to_owned()], warnings, skipped].concat());
     }
+
+    // Group the devices by their hosts. The length of the path puts `sdz` before `sdaa`.
     free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
     if is_new {
         move_mdt_device_to_front(&mut free, layout);
     }
 
-    // From here on, the first disk of a pool stands for its target.
+    // With ZFS, each target gets a pool of several devices. From here on, `free` has one device per target,
+    // which for a pool is its first disk.
     let mut pools = Vec::new();
     if let Some(layout) = layout {
         pools = match pools::arrange(free, layout, is_new, &mut skipped) {
@@ -81,30 +83,20 @@ fn draft(
             .push(format!("{name} has targets on ZFS, but these are ldiskfs; for ZFS, pass --zfs LAYOUT"));
     }
 
-    // A new file system starts with MDT0000. All other devices become OSTs.
-    let mut target_names = Vec::new();
+    // A server can run only one MGS, so a new file system shares one that may run on the hosts of its MDT.
     let mut mgs_owner = existing;
     if is_new {
-        target_names.push(short_name(Role::Mdt, 0));
-        mgs_owner = shared_mgs(site, &free[0].hosts, &mut warnings);
+        mgs_owner = owner_of_mgs_to_share(site, &free[0].hosts, &mut warnings);
         if free.len() == 1 {
             let why = if layout.is_some() { "too few devices are free" } else { "only one device is free" };
             warnings.push(format!("{name} has no OST: {why}"));
         }
     }
-    let first_index = existing.map_or(0, |system| next_index(site, system, registered));
-    target_names.extend((first_index..=MAX_INDEX).map(|index| short_name(Role::Ost, index)).take(free.len()));
-    if target_names.len() < free.len() {
-        return Err(vec![format!("{name} has too few OST indexes left above its highest index")]);
-    }
 
-    // Formatting a target requires the NIDs of its hosts and of the MGS's hosts.
-    let mut hosts_without_nids: BTreeSet<&HostId> = free.iter().flat_map(|one| one.hosts.clone()).collect();
-    hosts_without_nids.extend(mgs_owner.into_iter().flat_map(|system| &system.mgs.hosts));
-    if let Some(system) = existing {
-        hosts_without_nids.retain(|host| !system.nids.contains_key(*host));
-    }
-    let nids = nids(site, hosts_without_nids)?;
+    let Some(target_names) = name_targets(site, existing, registered, free.len()) else {
+        return Err(vec![format!("{name} has too few OST indexes left above its highest index")]);
+    };
+    let nids = nids_to_configure(site, hosts_without_nids(&free, mgs_owner, existing))?;
     warnings.extend(free.iter().zip(&target_names).flat_map(|(one, name)| failover_warnings(one, name)));
 
     let mut text = Text::default();
@@ -117,11 +109,11 @@ fn draft(
 
     let hosts = balanced_hosts(site, &free);
     // Unless an existing MGS is used, MDT0000 is also the MGS.
-    let with_mgs = mgs_owner.is_none();
+    let first_is_mgs = mgs_owner.is_none();
     if layout.is_some() {
-        pools::write(&mut text, name, &target_names, &pools, &hosts, with_mgs);
+        pools::write(&mut text, name, &target_names, &pools, &hosts, first_is_mgs);
     } else {
-        write_targets(&mut text, &target_names, &free, &hosts, with_mgs);
+        write_targets(&mut text, &target_names, &free, &hosts, first_is_mgs);
     }
 
     if !skipped.is_empty() {
@@ -131,11 +123,43 @@ fn draft(
     Ok(Draft { text: text.0, warnings, extends: !is_new })
 }
 
+/// Returns the names of `count` new targets, or `None` if too few OST indexes are left. A new file system
+/// starts with MDT0000, and all other targets are OSTs.
+fn name_targets(
+    site: Site<'_>,
+    existing: Option<&FileSystem>,
+    registered: &Registered,
+    count: usize,
+) -> Option<Vec<String>> {
+    let (mdt, first_ost) = match existing {
+        Some(system) => (None, next_ost_index(site, system, registered)),
+        None => (Some(short_name(Role::Mdt, 0)), 0),
+    };
+    let osts = (first_ost..=MAX_INDEX).map(|index| short_name(Role::Ost, index));
+    let names: Vec<String> = mdt.into_iter().chain(osts).take(count).collect();
+    if names.len() == count { Some(names) } else { None }
+}
+
+/// Returns the hosts whose NIDs the draft must add. Formatting a target requires the NIDs of its own hosts
+/// and of the MGS's hosts.
+fn hosts_without_nids<'a>(
+    devices: &[FreeDevice<'a>],
+    mgs_owner: Option<&'a FileSystem>,
+    existing: Option<&FileSystem>,
+) -> BTreeSet<&'a HostId> {
+    let mut hosts: BTreeSet<&HostId> = devices.iter().flat_map(|device| device.hosts.clone()).collect();
+    hosts.extend(mgs_owner.into_iter().flat_map(|system| &system.mgs.hosts));
+    if let Some(system) = existing {
+        hosts.retain(|host| !system.nids.contains_key(*host));
+    }
+    hosts
+}
+
 /// Chooses the smallest usable device for the MDT. A shared disk is preferred: on a local disk, one server's
 /// failure would stop the whole file system.
-fn move_mdt_device_to_front(free: &mut [Free<'_>], layout: Option<&PoolLayout>) {
+fn move_mdt_device_to_front(free: &mut [FreeDevice<'_>], layout: Option<&PoolLayout>) {
     let best = (0..free.len()).min_by_key(|index| {
-        let Free { hosts, device, .. } = &free[*index];
+        let FreeDevice { hosts, device, .. } = &free[*index];
         let is_too_small = layout.is_some() && device.size < pools::MIN_DISK_BYTES;
         (is_too_small, hosts.len() == 1, device.size)
     });
@@ -165,13 +189,13 @@ fn write_heading_of_extension(text: &mut Text, name: &str, warnings: &[String]) 
 }
 
 /// Returns the hosts of each new target. Its home is the candidate host that has the fewest targets so far.
-fn balanced_hosts(site: Site<'_>, free: &[Free<'_>]) -> Vec<Vec<HostId>> {
+fn balanced_hosts(site: Site<'_>, free: &[FreeDevice<'_>]) -> Vec<Vec<HostId>> {
     let mut homes: BTreeMap<&HostId, usize> = BTreeMap::new();
     let present = site.config.file_systems.values().flat_map(|system| &system.targets);
     present.filter_map(|target| target.hosts.first()).for_each(|home| *homes.entry(home).or_default() += 1);
 
     let mut all = Vec::new();
-    for Free { hosts, .. } in free {
+    for FreeDevice { hosts, .. } in free {
         let home = (0..hosts.len()).min_by_key(|at| homes.get(hosts[*at])).unwrap_or(0);
         *homes.entry(hosts[home]).or_default() += 1;
         all.push(hosts[home..].iter().chain(&hosts[..home]).copied().cloned().collect());
@@ -182,15 +206,15 @@ fn balanced_hosts(site: Site<'_>, free: &[Free<'_>]) -> Vec<Vec<HostId>> {
 fn write_targets(
     text: &mut Text,
     names: &[String],
-    free: &[Free<'_>],
+    free: &[FreeDevice<'_>],
     hosts: &[Vec<HostId>],
-    with_mgs: bool,
+    first_is_mgs: bool,
 ) {
     text.line("targets:");
-    for (number, ((name, Free { serial, device, .. }), hosts)) in
+    for (number, ((name, FreeDevice { serial, device, .. }), hosts)) in
         names.iter().zip(free).zip(hosts).enumerate()
     {
-        text.target(name, Some(&describe(device, hosts)), with_mgs && number == 0);
+        text.target(name, Some(&describe(device, hosts)), first_is_mgs && number == 0);
         text.hosts(hosts);
         text.key("device", &device.path);
         text.key("serial", serial);
@@ -210,7 +234,11 @@ pub(super) fn describe(device: &Device, hosts: &[HostId]) -> String {
 
 /// Returns a file system whose MGS may run on `hosts`, so that the new file system can share it. A server can
 /// run only one MGS (`server_start_mgs` in `lustre/target/tgt_mount.c`).
-fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>) -> Option<&'a FileSystem> {
+fn owner_of_mgs_to_share<'a>(
+    site: Site<'a>,
+    hosts: &[&HostId],
+    warnings: &mut Vec<String>,
+) -> Option<&'a FileSystem> {
     let mut owners = site.config.file_systems.values().filter(|system| system.targets.contains(&system.mgs));
     if let Some(owner) = owners.find(|system| system.mgs.hosts.iter().any(|host| hosts.contains(&host))) {
         return Some(owner);
@@ -218,7 +246,7 @@ fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>)
 
     // An MGS that is not in the configuration cannot be shared, but is in the way too.
     let mut mounted = site.mounts().filter(|mount| mount.is_mgs());
-    if let Some(mgs) = mounted.find(|mgs| site.hosts(mgs).iter().any(|host| hosts.contains(&host))) {
+    if let Some(mgs) = mounted.find(|mgs| site.possible_hosts(mgs).iter().any(|host| hosts.contains(&host))) {
         warnings.push(format!(
             "{} already runs an MGS, and a server can run only one; import that file system with \
              `ctool fs import`, and share its MGS with `mgs: NAME`",
@@ -230,8 +258,8 @@ fn shared_mgs<'a>(site: Site<'a>, hosts: &[&HostId], warnings: &mut Vec<String>)
 
 /// Returns the OST index above all indexes in the configuration, on the MGS and in device labels. Gaps are
 /// not reused, because they may belong to retired OSTs.
-fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u16 {
-    let devices = site.answers().flat_map(|(_, survey)| &survey.devices);
+fn next_ost_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u16 {
+    let devices = site.responding_hosts().flat_map(|(_, survey)| &survey.devices);
     let labels = devices.filter_map(|device| Some(&device.signature.as_ref()?.label));
     let labels = labels.chain(site.mounts().map(|mount| &mount.target.label));
     let names = system.targets.iter().map(|target| &target.name).chain(registered.keys()).chain(labels);
@@ -248,7 +276,7 @@ fn next_index(site: Site<'_>, system: &FileSystem, registered: &Registered) -> u
 
 /// Returns the NIDs of each host: those configured for another file system, or else all NIDs that the host
 /// reports.
-fn nids<'a>(
+fn nids_to_configure<'a>(
     site: Site<'a>,
     hosts: BTreeSet<&'a HostId>,
 ) -> Result<Vec<(&'a HostId, &'a [String])>, Vec<String>> {
@@ -266,7 +294,7 @@ fn nids<'a>(
     if errors.is_empty() { Ok(all) } else { Err(errors) }
 }
 
-fn failover_warnings(free: &Free<'_>, name: &str) -> Vec<String> {
+fn failover_warnings(free: &FreeDevice<'_>, name: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     for (host, device) in &free.elsewhere {
         warnings.push(format!(

@@ -25,12 +25,11 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         return Err(vec![format!("{name} is already in the configuration")]);
     }
 
-    // The first warnings name the hosts that have not answered.
-    let mut warnings = site.silences();
-    let mut mounts = site.targets(name);
-    let obstacles = obstacles(site, name, &mounts);
-    if !obstacles.is_empty() {
-        return Err([obstacles, warnings].concat());
+    let mut warnings = site.unresponsive_host_warnings();
+    let mut mounts = site.mounted_targets(name);
+    let import_obstacles = import_obstacles(site, name, &mounts);
+    if !import_obstacles.is_empty() {
+        return Err([import_obstacles, warnings].concat());
     }
 
     remove_double_mounts(&mut mounts, name, &mut warnings);
@@ -42,11 +41,12 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         }
     }
 
+    // Clients look for a target only on its service nodes, so a failover to any other host is useless.
     let nodes = service_nodes(site, name, &mounts, registered);
     for mount in &mounts {
         warnings.extend(failover_warnings(site, mount, &mount.name(name), &nodes));
     }
-    let pools = undefined_pools(site, name, &mounts, &nodes);
+    let pools = pools_to_define(site, name, &mounts, &nodes);
     warnings.extend(pools.iter().map(|(pool, hosts)| pool_warning(pool, hosts)));
 
     let mut text = Text::default();
@@ -57,16 +57,14 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     ]);
     text.comments(&warnings);
     text.top("name", name);
+
+    // The MGS may belong to a file system that is already configured.
     let mgs = site.mgs(name);
-    if let Some(owner) = mgs.and_then(|mgs| site.owner(&mgs)) {
+    if let Some(owner) = mgs.and_then(|mgs| site.owner_of_mgs(&mgs)) {
         text.top("mgs", owner);
     }
 
-    // List the NIDs of every host that may run a target, a pool or the MGS.
-    let mut hosts: BTreeSet<HostId> = mounts.iter().chain(&mgs).flat_map(|mount| site.hosts(mount)).collect();
-    hosts.extend(pools.values().flatten().cloned());
-    let importers = mounts.iter().filter_map(|mount| importer(site, mount));
-    hosts.extend(importers.flat_map(|importer| site.config.hosts_of(importer)).cloned());
+    let hosts = involved_hosts(site, &mounts, mgs.as_ref(), &pools);
     let nids = hosts.iter().map(|host| (host, site.nids(host)));
     text.nids(&nids.filter(|(_, nids)| !nids.is_empty()).collect::<Vec<_>>());
 
@@ -82,6 +80,25 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         write_target(&mut text, site, name, mount, &nodes);
     }
     Ok(Draft { text: text.0, warnings, extends: false })
+}
+
+/// Returns every host that may run one of the mounted targets, its pool or its MGS.
+fn involved_hosts(
+    site: Site<'_>,
+    mounts: &[Mount<'_>],
+    mgs: Option<&Mount<'_>>,
+    new_pools: &BTreeMap<&str, Vec<HostId>>,
+) -> BTreeSet<HostId> {
+    let mut hosts = BTreeSet::new();
+    for mount in mounts {
+        hosts.extend(site.possible_hosts(mount));
+        if let Some(importer) = pool_importer(site, mount) {
+            hosts.extend(site.config.hosts_of(importer).cloned());
+        }
+    }
+    hosts.extend(mgs.into_iter().flat_map(|mgs| site.possible_hosts(mgs)));
+    hosts.extend(new_pools.values().flatten().cloned());
+    hosts
 }
 
 /// Keeps only the first mount of each target, and warns about the others. The mounts must be sorted by
@@ -101,12 +118,12 @@ fn remove_double_mounts(mounts: &mut Vec<Mount<'_>>, system: &str, warnings: &mu
 fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>, nodes: &ServiceNodes) {
     text.target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
 
-    if let Some(resource) = site.resource(mount) {
+    if let Some(resource) = site.configured_resource(mount) {
         text.key("resource", resource.spec.id.as_str());
     } else {
         // A dataset has the hosts of its pool.
         if pool_of(&mount.target.device).is_none() {
-            let mut hosts = site.hosts(mount);
+            let mut hosts = site.possible_hosts(mount);
             hosts.retain(|host| !is_left_out(site, mount, &mount.name(system), host, nodes));
             text.hosts(&hosts);
         }
@@ -119,7 +136,7 @@ fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>
     }
 }
 
-fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
+fn import_obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
     if mounts.is_empty() {
         return vec![format!("no target of {name} is mounted")];
     }
@@ -129,7 +146,9 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
     }
     match site.mgs(name) {
         None => all.push(format!("the MGS of {name} is not mounted on any of the hosts")),
-        Some(mgs @ Mount { system: Some(other), .. }) if other != name && site.owner(&mgs).is_none() => {
+        Some(mgs @ Mount { system: Some(other), .. })
+            if other != name && site.owner_of_mgs(&mgs).is_none() =>
+        {
             all.push(format!(
                 "the MGS of {name} is on {}; run `ctool fs import {other}` first",
                 mgs.target.label
@@ -144,46 +163,50 @@ fn obstacles(site: Site<'_>, name: &str, mounts: &[Mount<'_>]) -> Vec<String> {
 /// Returns `None` if the target is not on ZFS, already has a resource, or has no such obstacle.
 fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String> {
     let device = &mount.target.device;
-    if device.starts_with('/') || site.resource(mount).is_some() {
+    let is_block_device = device.starts_with('/');
+    if is_block_device || site.configured_resource(mount).is_some() {
         return None;
     }
 
-    let manual = format!(
+    let advice = format!(
         "define the pool and the target in ha.yaml; `ctool fs discover {}` generates both",
         mount.host
     );
     let target = mount.name(name);
     let Some(pool) = pool_of(device) else {
-        return Some(format!("{target} is on ZFS with the unusual name {device}; {manual}"));
+        return Some(format!("{target} is on ZFS with the unusual name {device}; {advice}"));
     };
 
-    // A pool's group moves all its targets, and its name must be unique.
+    // The pool becomes a group with the pool's name, so that name must be unique. The group moves the whole
+    // pool, so the pool must hold no target that stays unmanaged.
     for other in site.mounts().filter(|other| pool_of(&other.target.device) == Some(pool)) {
         if other.host != mount.host {
             return Some(format!(
-                "{} and {} each have a pool named {pool}; {manual}",
+                "{} and {} each have a pool named {pool}; {advice}",
                 mount.host, other.host
             ));
         }
-        let is_own = site.targets(name).iter().any(|own| own.target == other.target);
-        if !is_own && site.resource(&other).is_none() {
-            return Some(format!("the pool of {target} also holds {}; {manual}", other.target.label));
+        let is_own = site.mounted_targets(name).iter().any(|own| own.target == other.target);
+        if !is_own && site.configured_resource(&other).is_none() {
+            return Some(format!("the pool of {target} also holds {}; {advice}", other.target.label));
         }
     }
 
-    if importer(site, mount).is_some() {
+    // The target can join a resource that imports its pool on this host. Any other resource that uses a pool
+    // of this name would conflict with a new one.
+    if pool_importer(site, mount).is_some() {
         return None;
     }
     let mut resources = site.config.resources.values();
     let user = resources.find(|other| Disk::of(&other.spec) == Some(Disk::Pool(pool.to_owned())))?;
     Some(format!(
-        "{} uses a pool named {pool}, but nothing imports it on {}; {manual}",
+        "{} uses a pool named {pool}, but nothing imports it on {}; {advice}",
         user.spec.id, mount.host
     ))
 }
 
 /// Returns the configured resource that imports the pool of a target.
-fn importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> {
+fn pool_importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> {
     let pool = pool_of(&mount.target.device)?;
     let mut resources = site.config.resources.values().map(AsRef::as_ref);
     resources.find(|resource: &&Resource| {
@@ -194,18 +217,19 @@ fn importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> {
 
 /// Returns the pools that need an entry in `zpools`, with their hosts: the current one, and those that are
 /// service nodes of all targets in the pool.
-fn undefined_pools<'a>(
+fn pools_to_define<'a>(
     site: Site<'a>,
     name: &str,
     mounts: &[Mount<'a>],
     nodes: &ServiceNodes,
 ) -> BTreeMap<&'a str, Vec<HostId>> {
     let mut pools = BTreeMap::new();
-    for mount in
-        mounts.iter().filter(|mount| site.resource(mount).is_none() && importer(site, mount).is_none())
+    for mount in mounts
+        .iter()
+        .filter(|mount| site.configured_resource(mount).is_none() && pool_importer(site, mount).is_none())
     {
         let Some(pool) = pool_of(&mount.target.device) else { continue };
-        let others = site.answers().map(|(host, _)| host).filter(|host| *host != mount.host);
+        let others = site.responding_hosts().map(|(host, _)| host).filter(|host| *host != mount.host);
         let hosts: &mut Vec<HostId> =
             pools.entry(pool).or_insert_with(|| [mount.host].into_iter().chain(others).cloned().collect());
 
@@ -238,7 +262,7 @@ fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &
         let nids = mdt.target.mgs_nodes.iter().flat_map(|node| node.split(','));
         targets.insert(mgt.name(name), nids.filter(|nid| *nid != "0@lo").map(str::to_owned).collect());
     }
-    let hosts = site.answers().map(|(host, survey)| (host.clone(), survey.nids.clone())).collect();
+    let hosts = site.responding_hosts().map(|(host, survey)| (host.clone(), survey.nids.clone())).collect();
     ServiceNodes { targets, hosts }
 }
 
@@ -246,7 +270,7 @@ fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &
 /// a service node.
 fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nodes: &ServiceNodes) -> bool {
     site.config.settings.check_service_nodes
-        && site.resource(mount).is_none()
+        && site.configured_resource(mount).is_none()
         && mount.role != Role::Mgt
         && host != mount.host
         && nodes.is_unreachable(name, host, &BTreeMap::new())
@@ -254,11 +278,11 @@ fn is_left_out(site: Site<'_>, mount: &Mount<'_>, name: &str, host: &HostId, nod
 
 /// Returns warnings about conditions that may prevent a target from failing over.
 fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &ServiceNodes) -> Vec<String> {
-    let hosts = site.hosts(mount);
+    let hosts = site.possible_hosts(mount);
     let mut warnings = Vec::new();
 
     // Only a block device without a resource gets its hosts from the surveys.
-    if site.resource(mount).is_none() && pool_of(&mount.target.device).is_none() {
+    if site.configured_resource(mount).is_none() && pool_of(&mount.target.device).is_none() {
         warnings = device_warnings(site, mount, name, &hosts);
     }
 
@@ -288,7 +312,9 @@ fn device_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, hosts: &[HostI
         warnings.push(format!("{name} can fail over only if {file} is the same file on all its hosts"));
     }
 
-    for (host, paths) in site.others(mount).into_iter().filter(|(host, _)| !hosts.contains(host)) {
+    for (host, paths) in
+        site.other_hosts_with_device(mount).into_iter().filter(|(host, _)| !hosts.contains(host))
+    {
         let paths = paths.join(", ");
         warnings.push(format!(
             "{name} cannot fail over to {host}, where its device is named {paths}; give the device the \

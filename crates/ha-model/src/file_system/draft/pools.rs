@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::free::Free;
+use super::free::FreeDevice;
 use super::from_devices::describe;
 use super::text::{Text, scalar};
 use crate::file_system::zfs::pool::{InvalidVdevType, Redundancy, check_name};
@@ -66,33 +66,33 @@ impl fmt::Display for PoolLayout {
 pub(super) struct DraftedPool<'a> {
     redundancy: Redundancy,
     /// Never empty.
-    pub disks: Vec<Free<'a>>,
+    pub disks: Vec<FreeDevice<'a>>,
 }
 
-/// Arranges devices in pools whose disks have the same size and the same hosts. With `has_mdt`, the first
-/// device goes into the first pool, which is for the MDT. Adds a line to `skipped` for each device that is
-/// left over.
+/// Arranges devices in pools whose disks have the same size and the same hosts. With `needs_mdt_pool`, the
+/// first device goes into the first pool, which is for the MDT. Adds a line to `skipped` for each device that
+/// is left over.
 pub(super) fn arrange<'a>(
-    mut free: Vec<Free<'a>>,
+    mut free: Vec<FreeDevice<'a>>,
     layout: &PoolLayout,
-    has_mdt: bool,
+    needs_mdt_pool: bool,
     skipped: &mut Vec<String>,
 ) -> Result<Vec<DraftedPool<'a>>, TooFewDevices> {
     let small = free.extract_if(.., |one| one.device.size < MIN_DISK_BYTES);
     skipped.extend(small.map(|one| skipped_line(&one, "it is too small for ZFS")));
 
     let mut pools = Vec::new();
-    if has_mdt {
+    if needs_mdt_pool {
         // An MDT reads and writes small blocks, for which RAID-Z is slow and wastes space.
         let mdt_layout = match layout.redundancy {
             Redundancy::Stripe => PoolLayout { redundancy: Redundancy::Stripe, disks: 1 },
             _ => PoolLayout { redundancy: Redundancy::Mirror, disks: 2 },
         };
-        pools.push(take_pool(&mut free, &mdt_layout).ok_or(TooFewDevices::ForMdt)?);
+        pools.push(take_pool_of_first_device(&mut free, &mdt_layout).ok_or(TooFewDevices::ForMdt)?);
     }
 
     while !free.is_empty() {
-        match take_pool(&mut free, layout) {
+        match take_pool_of_first_device(&mut free, layout) {
             Some(pool) => pools.push(pool),
             None => {
                 skipped.push(skipped_line(&free.remove(0), &format!("too few like it are left for {layout}")))
@@ -106,7 +106,10 @@ pub(super) fn arrange<'a>(
 }
 
 /// Removes the first device from `free`, together with enough like it for a pool.
-fn take_pool<'a>(free: &mut Vec<Free<'a>>, layout: &PoolLayout) -> Option<DraftedPool<'a>> {
+fn take_pool_of_first_device<'a>(
+    free: &mut Vec<FreeDevice<'a>>,
+    layout: &PoolLayout,
+) -> Option<DraftedPool<'a>> {
     let first = free.first()?.clone();
     if free.iter().filter(|other| are_alike(&first, other)).count() < layout.disks {
         return None;
@@ -116,40 +119,40 @@ fn take_pool<'a>(free: &mut Vec<Free<'a>>, layout: &PoolLayout) -> Option<Drafte
     Some(DraftedPool { redundancy: layout.redundancy.clone(), disks })
 }
 
-fn are_alike(one: &Free<'_>, other: &Free<'_>) -> bool {
+fn are_alike(one: &FreeDevice<'_>, other: &FreeDevice<'_>) -> bool {
     one.hosts == other.hosts && one.device.size == other.device.size
 }
 
-fn skipped_line(free: &Free<'_>, why: &str) -> String {
+fn skipped_line(free: &FreeDevice<'_>, why: &str) -> String {
     let hosts: Vec<&str> = free.hosts.iter().map(|host| host.as_str()).collect();
     format!("{} on {}: {why}", free.device.path, hosts.join(", "))
 }
 
-/// Writes one pool for each of the `targets`, and then the targets. `hosts` has the hosts of each pool. With
-/// `with_mgs`, the first target is also the MGS.
+/// Writes the YAML of a draft's `zpools` and `targets`. Each target has a pool of its own, and `targets`,
+/// `pools` and `hosts` have one element for each. A target is a dataset in its pool, named in lower case.
 pub(super) fn write(
     text: &mut Text,
     system: &str,
     targets: &[String],
     pools: &[DraftedPool<'_>],
     hosts: &[Vec<HostId>],
-    with_mgs: bool,
+    first_is_mgs: bool,
 ) {
     text.line("zpools:");
     for ((target, pool), hosts) in targets.iter().zip(pools).zip(hosts) {
-        let about = format!("{} x {}", pool.disks.len(), describe(pool.disks[0].device, hosts));
-        text.pool(&pool_name(system, target), Some(&about), hosts);
+        let comment = format!("{} x {}", pool.disks.len(), describe(pool.disks[0].device, hosts));
+        text.pool(&pool_name(system, target), Some(&comment), hosts);
         text.line("  vdevs:");
         text.line(&format!("  - type: {}", scalar(&pool.redundancy.to_string())));
         text.line("    disks:");
-        for Free { serial, device, .. } in &pool.disks {
+        for FreeDevice { serial, device, .. } in &pool.disks {
             text.line(&format!("    - {{device: {}, serial: {}}}", scalar(&device.path), scalar(serial)));
         }
     }
 
     text.line("targets:");
     for (number, target) in targets.iter().take(pools.len()).enumerate() {
-        text.target(target, None, with_mgs && number == 0);
+        text.target(target, None, first_is_mgs && number == 0);
         text.key("device", &format!("{}/{}", pool_name(system, target), target.to_ascii_lowercase()));
         text.line("  format: true");
     }

@@ -4,7 +4,7 @@
 //! group (relative to `lustre/`). Unless a comment names another source, defaults come from the same file or
 //! from the device's setup code.
 
-use Unset::{Fixed, Uniform, Varies};
+use DefaultValue::{Fixed, Uniform, Varies};
 
 use super::conf_param;
 use super::name::{overlap, with_devices};
@@ -17,7 +17,7 @@ use super::value::MAX_VALUE_BYTES;
 
 /// The value of a parameter that is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unset {
+pub(super) enum DefaultValue {
     /// This default, in all versions from 2.12 to 2.17.
     Fixed(&'static str),
     /// The default depends on the version or the storage type, but is the same on similar targets.
@@ -34,7 +34,7 @@ pub(super) struct Entry {
     pub side: Side,
     pub kind: Kind,
     pub unit: &'static str,
-    pub unset: Unset,
+    pub default_value: DefaultValue,
     pub help: &'static str,
 }
 
@@ -43,10 +43,10 @@ const fn entry(
     side: Side,
     kind: Kind,
     unit: &'static str,
-    unset: Unset,
+    default_value: DefaultValue,
     help: &'static str,
 ) -> Entry {
-    Entry { name, side, kind, unit, unset, help }
+    Entry { name, side, kind, unit, default_value, help }
 }
 
 /// The upper bound of parameters without a limit. Lustre stores most of them in 32 bits.
@@ -137,7 +137,7 @@ pub(super) fn find(name: &str, system: &str) -> Option<&'static Entry> {
 
 impl Entry {
     pub(super) fn default(&self) -> Option<&'static str> {
-        if let Fixed(value) = self.unset { Some(value) } else { None }
+        if let Fixed(value) = self.default_value { Some(value) } else { None }
     }
 
     pub(super) fn describe(&self, system: &str) -> Description {

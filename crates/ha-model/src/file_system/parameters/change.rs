@@ -63,9 +63,9 @@ impl Parameters {
     /// # Errors
     /// Fails if the name or value is invalid, which Lustre itself would not report, or if the MGS logs could
     /// not be read.
-    pub fn set(&self, name: &str, typed: &str, force: bool, neighbours: &[String]) -> Result<Plan, Denied> {
+    pub fn set(&self, name: &str, entered: &str, force: bool, neighbours: &[String]) -> Result<Plan, Denied> {
         let value = self
-            .value_to_write(name, typed, force)
+            .value_to_write(name, entered, force)
             .map_err(|error| Denied { kind: DeniedKind::Invalid, message: error.to_string() })?;
         let logs = self.logs_for_change()?;
         let on_mgs = match logs.method() {
@@ -76,28 +76,21 @@ impl Parameters {
         // If the MGS already has this value, it keeps the old record in place, so later overlapping records
         // still override it.
         let new = Permanent { name: name.to_owned(), value: value.clone(), conf_param: None };
-        let later: Vec<&Permanent> = self
+        let later_settings: Vec<&Permanent> = self
             .settings()
             .skip_while(|old| **old != new)
             .skip(1)
             .filter(|old| name::overlap(name, &old.name))
             .collect();
-        let on_servers = self.corrections(name, |live| {
-            Some(effective_setting(later.iter().copied(), live).map_or(&*value, |other| &other.value))
+
+        // The servers get the value directly too, because they apply a setting of the MGS only with a delay.
+        let on_servers = self.set_param_calls_on_servers(name, |live| {
+            Some(
+                effective_setting(later_settings.iter().copied(), live).map_or(&*value, |other| &other.value),
+            )
         });
 
-        let mut notes = Vec::new();
-        for other in &later {
-            notes.push(format!("{}={} was set later and still takes precedence", other.name, other.value));
-        }
-        for old in self.settings() {
-            if !old.belongs_to(name) && name::overlap(name, &old.name) && !later.contains(&old) {
-                notes.push(format!(
-                    "{}={} stays in the MGS logs, but the new setting overrides it where both apply",
-                    old.name, old.value
-                ));
-            }
-        }
+        let mut notes = self.notes_about_overlaps(name, &later_settings);
         if logs.method() == Method::SetParam {
             notes.extend(note_about_neighbours(name, neighbours));
             if name::is_squash_of_mdts(name) {
@@ -107,8 +100,30 @@ impl Parameters {
             }
         }
 
-        let setting = Setting { name: name.to_owned(), value: Some(value), before: self.before(name) };
+        let setting =
+            Setting { name: name.to_owned(), value: Some(value), before: self.value_without_setting(name) };
         Ok(self.plan(setting, on_mgs, on_servers, notes))
+    }
+
+    /// Explains which other settings overlap a new one for `name`, and which of the two applies. Those in
+    /// `later_settings` take precedence over it.
+    fn notes_about_overlaps(&self, name: &str, later_settings: &[&Permanent]) -> Vec<String> {
+        let mut notes = Vec::new();
+        for other in later_settings {
+            notes.push(format!("{}={} was set later and still takes precedence", other.name, other.value));
+        }
+        for old in self.settings() {
+            if !old.is_replaced_by_change_of(name)
+                && name::overlap(name, &old.name)
+                && !later_settings.contains(&old)
+            {
+                notes.push(format!(
+                    "{}={} stays in the MGS logs, but the new setting overrides it where both apply",
+                    old.name, old.value
+                ));
+            }
+        }
+        notes
     }
 
     /// Plans removing a setting from the MGS, and restoring the servers' previous value or the default.
@@ -117,17 +132,21 @@ impl Parameters {
     /// Fails if the parameter is not set, or if the MGS logs could not be read.
     pub fn unset(&self, name: &str, neighbours: &[String]) -> Result<Plan, Denied> {
         let logs = self.logs_for_change()?;
-        let concerned = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
-        let (removed, kept): (Vec<_>, Vec<_>) = concerned.partition(|old| old.setting.belongs_to(name));
+
+        // Several settings can apply to this name. Those with a wider or different pattern are kept.
+        let overlapping = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
+        let (removed, kept): (Vec<_>, Vec<_>) =
+            overlapping.partition(|old| old.setting.is_replaced_by_change_of(name));
         let kept: Vec<&Permanent> = kept.into_iter().map(|old| &old.setting).collect();
         let mut on_mgs = removed.iter().map(|old| removal(old)).collect::<Result<Vec<_>, _>>()?.concat();
 
-        // The MGS does not notify the servers of a removal, so they get the earlier value directly.
+        // The MGS does not notify the servers of a removal, so they get their value directly: that of a kept
+        // setting, or else the one from before the manager set the parameter, or else the default.
         let entry = catalog::find(name, &self.system);
-        let recorded = self.recorded(name);
+        let recorded = self.last_recorded_set(name);
         let before = recorded.and_then(|setting| setting.before.clone());
         let restored = before.as_deref().or_else(|| entry?.default());
-        let on_servers = self.corrections(name, |live| {
+        let on_servers = self.set_param_calls_on_servers(name, |live| {
             effective_setting(kept.iter().copied(), live).map(|other| &*other.value).or(restored)
         });
 
@@ -137,9 +156,14 @@ impl Parameters {
                 format!("{}={} remains set; to remove it, unset that exact name", other.name, other.value)
             })
             .collect();
-        // There is nothing to unset. `knows` tells an unknown name from a parameter that is only not set.
-        if removed.is_empty() && recorded.is_none() && (on_servers.is_empty() || !kept.is_empty()) {
-            self.knows(name).map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
+
+        // Without a setting or a record of one, an unset can still return a value that was changed directly
+        // on a server to its default. It does not do so if another setting covers the name.
+        let has_setting = !removed.is_empty() || recorded.is_some();
+        let resets_servers = !on_servers.is_empty() && kept.is_empty();
+        if !has_setting && !resets_servers {
+            self.check_exists(name)
+                .map_err(|why| Denied { kind: DeniedKind::NotFound, message: why.join("; ") })?;
             return Err(conflict([vec![format!("{name} is not set")], notes].concat().join("; ")));
         }
 
@@ -148,6 +172,8 @@ impl Parameters {
             on_mgs.push(llog::list());
         }
 
+        // Tell the operator where the removed value stays in effect. A name without a dot, such as `at_max`,
+        // belongs to the node and not to one of its mounts.
         let until = if name.contains('.') { "remount" } else { "reload the Lustre modules" };
         if restored.is_none()
             && self.values_of(name).any(|live| effective_setting(kept.iter().copied(), live).is_none())
@@ -167,17 +193,17 @@ impl Parameters {
 
     /// Validates a name and value, and returns the value in the form to write. `force` accepts an unknown
     /// name or an out-of-range value.
-    fn value_to_write(&self, name: &str, typed: &str, force: bool) -> Result<String, InvalidSetting> {
+    fn value_to_write(&self, name: &str, entered: &str, force: bool) -> Result<String, InvalidSetting> {
         if name.len() > MAX_NAME_BYTES {
             return Err(InvalidSetting::NameTooLong(name.to_owned()));
         }
-        value::check(typed)?;
-        let typed = typed.trim().to_owned();
+        value::check(entered)?;
+        let entered = entered.trim().to_owned();
 
         // A parameter outside the catalog has no known range. It exists if a server reports a value for it.
         let Some(entry) = catalog::find(name, &self.system) else {
             if force || self.values_of(name).next().is_some() {
-                return Ok(typed);
+                return Ok(entered);
             }
             return Err(InvalidSetting::UnknownName {
                 parameter: name.to_owned(),
@@ -185,12 +211,12 @@ impl Parameters {
             });
         };
 
-        match entry.kind.normalize(&typed) {
-            // Keep the value as entered: a size in bytes is correct for clients with any page size.
-            Some(_) if entry.kind == Kind::Pages => Ok(typed),
+        match entry.kind.normalize(&entered) {
+            // Normalizing would turn a size into a number of pages. As entered, it suits any page size.
+            Some(_) if entry.kind == Kind::Pages => Ok(entered),
             Some(normalized) => Ok(normalized),
-            None if force => Ok(typed),
-            None => Err(InvalidSetting::OutOfRange { entry, value: typed }),
+            None if force => Ok(entered),
+            None => Err(InvalidSetting::OutOfRange { entry, value: entered }),
         }
     }
 
@@ -199,7 +225,7 @@ impl Parameters {
     }
 
     /// Returns the last recorded change of exactly this name, unless that change was an unset.
-    fn recorded(&self, name: &str) -> Option<&Setting> {
+    fn last_recorded_set(&self, name: &str) -> Option<&Setting> {
         self.changes
             .iter()
             .map(|change| &change.setting)
@@ -208,8 +234,8 @@ impl Parameters {
     }
 
     /// Returns the value that the servers have, or had, while the parameter is not set.
-    fn before(&self, name: &str) -> Option<String> {
-        if let Some(recorded) = self.recorded(name) {
+    fn value_without_setting(&self, name: &str) -> Option<String> {
+        if let Some(recorded) = self.last_recorded_set(name) {
             return recorded.before.clone();
         }
 
@@ -229,14 +255,15 @@ impl Parameters {
     /// Returns one `lctl set_param` call per server whose values differ from `wanted`. Servers apply a new
     /// MGS setting only after a few seconds, do not apply it at all if the MGS already had it, and are never
     /// notified of a removal.
-    fn corrections<'a>(
+    fn set_param_calls_on_servers<'a>(
         &self,
         name: &str,
         wanted: impl Fn(&LiveValue) -> Option<&'a str>,
     ) -> Vec<(HostId, Vec<String>)> {
         let mut calls: BTreeMap<HostId, Vec<String>> = BTreeMap::new();
         for live in self.values_of(name) {
-            let Some(value) = wanted(live).filter(|value| self.same(name, value, &live.value) != Some(true))
+            let Some(value) =
+                wanted(live).filter(|value| self.are_equivalent(name, value, &live.value) != Some(true))
             else {
                 continue;
             };
@@ -268,7 +295,7 @@ fn set_param_calls(logs: &Logs, name: &str, value: &str) -> Result<Vec<Vec<Strin
     // Remove the replaced settings, so that the result does not depend on which log a node reads last.
     for old in &logs.settings {
         let is_overwritten = old.setting.conf_param.is_none() && old.setting.name == name;
-        if old.setting.belongs_to(name) && !is_overwritten {
+        if old.setting.is_replaced_by_change_of(name) && !is_overwritten {
             calls.extend(removal(old)?);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::catalog::{self, Entry, Unset};
+use super::catalog::{self, DefaultValue, Entry};
 use super::logs::Logs;
 use super::status::{Difference, DifferenceKind, LiveValue, ParameterStatus, ParametersStatus, Permanent};
 use super::{Parameters, effective_setting};
@@ -25,7 +25,7 @@ impl Parameters {
     /// # Errors
     /// Fails if it is in none of the catalog, the MGS logs, the recorded changes and the live values. The
     /// error includes a suggestion and lists the hosts that could not be queried.
-    pub fn knows(&self, name: &str) -> Result<(), Vec<String>> {
+    pub fn check_exists(&self, name: &str) -> Result<(), Vec<String>> {
         let ParameterStatus { description, settings, values, changes, .. } = self.parameter(name);
         let is_known =
             description.is_some() || !settings.is_empty() || !values.is_empty() || !changes.is_empty();
@@ -65,15 +65,18 @@ impl Parameters {
             differences.extend(check_removed_manually(change, &changes[index + 1..], settings));
         }
 
-        // Compare the servers with the MGS logs. A standby reads the logs only at its next mount.
+        // Compare the servers with the MGS logs. An idle failover host reads the logs only at its next mount,
+        // so it may differ.
         let mut values_without_setting = Vec::new();
         for live in values {
             let Some(setting) = effective_setting(settings.iter(), live) else {
                 values_without_setting.push(live);
                 continue;
             };
-            let is_standby = self.standbys.contains(&live.host);
-            if !is_standby && self.same(&live.name, &setting.value, &live.value) == Some(false) {
+            let is_idle = self.standbys.contains(&live.host);
+            let is_known_to_differ =
+                self.are_equivalent(&live.name, &setting.value, &live.value) == Some(false);
+            if is_known_to_differ && !is_idle {
                 let expected = format!("the MGS has {}", setting.value);
                 differences.push(on_server(DifferenceKind::NotAsLogged, live, &expected));
             }
@@ -88,7 +91,9 @@ impl Parameters {
     fn check_set_manually(&self, setting: &Permanent) -> Option<Difference> {
         let Permanent { name, value, conf_param } = setting;
         let recorded = match self.last_change(setting).map(|change| (&change.setting.value, &change.by)) {
-            Some((Some(ours), _)) if ours == value || self.same(name, ours, value) == Some(true) => {
+            Some((Some(ours), _))
+                if ours == value || self.are_equivalent(name, ours, value) == Some(true) =>
+            {
                 return None;
             }
             Some((Some(ours), by)) => format!("; {by} had set {ours}"),
@@ -109,7 +114,7 @@ fn check_removed_manually(
     let name = &change.setting.name;
     let value = change.setting.value.as_ref()?;
     let is_replaced = later.iter().any(|later| name::covers(&later.setting.name, name));
-    if is_replaced || settings.iter().any(|setting| setting.belongs_to(name)) {
+    if is_replaced || settings.iter().any(|setting| setting.is_replaced_by_change_of(name)) {
         return None;
     }
 
@@ -120,7 +125,8 @@ fn check_removed_manually(
     })
 }
 
-/// Finds unexpected values among live `values` to which no setting applies.
+/// Finds values that someone has changed directly on a server. No setting on the MGS applies to `values`, so
+/// each should be the default.
 fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Difference> {
     let mut differences = Vec::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -129,17 +135,17 @@ fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Differenc
     }
 
     for live in values {
-        // `unset` describes the value of a parameter that is not set. With `Uniform`, the default is unknown
-        // but the same on similar targets, so the values are compared with each other.
-        let expected = match entry.unset {
-            Unset::Varies => continue,
-            Unset::Fixed(default) => {
+        let expected = match entry.default_value {
+            // The default depends on the machine, so no value is unexpected.
+            DefaultValue::Varies => continue,
+            DefaultValue::Fixed(default) => {
                 if entry.kind.normalize(default) == entry.kind.normalize(&live.value) {
                     continue;
                 }
                 format!("it is not set on the MGS, and its default is {default}")
             }
-            Unset::Uniform => {
+            // The default is unknown but the same on similar targets, so compare the values with each other.
+            DefaultValue::Uniform => {
                 let Some(usual) = more_usual_value(&counts, &live.value) else { continue };
                 format!("it is not set on the MGS, and the value elsewhere is {usual}")
             }

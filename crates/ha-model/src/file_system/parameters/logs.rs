@@ -83,7 +83,7 @@ impl Logs {
 
     /// Hides the `osc.active` setting of a retired target. `ctool fs retire-ost` made that setting, so it
     /// must not be reported as a manual change.
-    pub fn pass_over_retired(&mut self, target: &str) {
+    pub fn hide_retired_target(&mut self, target: &str) {
         let own = format!("{target}.osc.active");
         self.settings.retain(|logged| logged.setting.conf_param.as_ref() != Some(&own));
     }

@@ -95,15 +95,15 @@ impl Parameters {
 
     /// Returns the `lctl` arguments that query the readable parameters among `names`, or `None` if none is
     /// readable.
-    pub fn question(names: &[String]) -> Option<Vec<String>> {
+    pub fn get_param_arguments(names: &[String]) -> Option<Vec<String>> {
         let readable: Vec<String> = names.iter().filter(|name| name::is_readable(name)).cloned().collect();
         if readable.is_empty() { None } else { Some([vec!["get_param".to_owned()], readable].concat()) }
     }
 
-    /// Adds the values that `host` has printed for the `lctl get_param` call that `question` builds from
-    /// `names`. Values with several lines or above `MAX_VALUE_BYTES` are dropped. A value on the line after
-    /// its name is kept, because old Lustre versions print a long value there.
-    pub fn answered(&mut self, host: &HostId, names: &[String], printed: &str) {
+    /// Adds the current values on `host`, from the output of `lctl get_param` for the patterns `names`.
+    /// Values with several lines or above `MAX_VALUE_BYTES` cannot be set, and are dropped. A value on the
+    /// line after its name is kept, because old Lustre versions print a long value there.
+    pub fn add_live_values(&mut self, host: &HostId, names: &[String], printed: &str) {
         // A line that does not start with a requested name continues the previous value.
         let mut parameters: Vec<(&str, Vec<&str>)> = Vec::new();
         for line in printed.lines() {
@@ -141,11 +141,11 @@ impl Parameters {
 
     /// Returns the last recorded change that wrote or removed a setting.
     fn last_change(&self, setting: &Permanent) -> Option<&ParameterChange> {
-        self.changes.iter().rfind(|change| setting.belongs_to(&change.setting.name))
+        self.changes.iter().rfind(|change| setting.is_replaced_by_change_of(&change.setting.name))
     }
 
     /// Returns whether two values of a parameter are equivalent, or `None` if that cannot be determined.
-    fn same(&self, name: &str, one: &str, other: &str) -> Option<bool> {
+    fn are_equivalent(&self, name: &str, one: &str, other: &str) -> Option<bool> {
         value::same(catalog::find(name, &self.system).map(|entry| entry.kind), one, other)
     }
 }
@@ -153,7 +153,7 @@ impl Parameters {
 impl Permanent {
     /// Returns whether setting or unsetting `name` replaces this setting. `conf_param` has one setting per
     /// target where `set_param` has a single pattern.
-    fn belongs_to(&self, name: &str) -> bool {
+    fn is_replaced_by_change_of(&self, name: &str) -> bool {
         if self.conf_param.is_some() {
             return name::covers(name, &self.name);
         }

@@ -40,9 +40,9 @@ const DUMP_NAME_PARTS: [&str; 15] = [
 ///
 /// # Errors
 /// Fails if the name is malformed or ambiguous, or belongs to another file system.
-pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
-    if typed.len() > 2 * MAX_NAME_BYTES || !typed.split('.').all(is_valid_part) {
-        let shown: String = typed.chars().take(MAX_NAME_BYTES).collect();
+pub fn resolve(entered: &str, system: &str) -> Result<String, String> {
+    if entered.len() > 2 * MAX_NAME_BYTES || !entered.split('.').all(is_valid_part) {
+        let shown: String = entered.chars().take(MAX_NAME_BYTES).collect();
         return Err(format!(
             "{shown:?} is not a valid parameter name; use dot-separated parts of letters, digits, `_`, `-` \
              and wildcards"
@@ -50,14 +50,14 @@ pub fn resolve(typed: &str, system: &str) -> Result<String, String> {
     }
 
     // A name of the catalog may be abbreviated to its last parts.
-    let suffix = format!(".{typed}");
+    let suffix = format!(".{entered}");
     let candidates: Vec<&str> =
         CATALOG.iter().map(|entry| entry.name).filter(|short| short.ends_with(&suffix)).collect();
     let name = match candidates[..] {
-        _ if CATALOG.iter().any(|entry| entry.name == typed) => with_devices(typed, system),
-        [] => conf_param::translate(typed, system).unwrap_or_else(|| with_devices(typed, system)),
+        _ if CATALOG.iter().any(|entry| entry.name == entered) => with_devices(entered, system),
+        [] => conf_param::translate(entered, system).unwrap_or_else(|| with_devices(entered, system)),
         [short] => with_devices(short, system),
-        _ => return Err(format!("`{typed}` is ambiguous; use `{}`", candidates.join("` or `"))),
+        _ => return Err(format!("`{entered}` is ambiguous; use `{}`", candidates.join("` or `"))),
     };
 
     if concerns(&name, system) { Ok(name) } else { Err(format!("`{name}` is not a parameter of {system}")) }
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn short_names_are_widened_to_one_file_system() {
-        for (typed, expected) in [
+        for (entered, expected) in [
             ("max_dirty_mb", "osc.fs-*.max_dirty_mb"),
             ("osc.max_dirty_mb", "osc.fs-*.max_dirty_mb"),
             ("osc.*.max_dirty_mb", "osc.*.max_dirty_mb"),
@@ -248,10 +248,10 @@ mod tests {
             ("a=1", "\"a=1\" is not a valid"),
             ("a b", "\"a b\" is not a valid"),
         ] {
-            match resolve(typed, "fs") {
+            match resolve(entered, "fs") {
                 Ok(name) => assert_eq!(name, expected),
                 Err(error) => {
-                    assert!(error.starts_with(expected) && expected.contains(' '), "{typed}: {error}")
+                    assert!(error.starts_with(expected) && expected.contains(' '), "{entered}: {error}")
                 }
             }
         }

@@ -39,7 +39,7 @@ fn site(version: logs::Version, facts: &[&str]) -> Parameters {
     }
     let mut known = Parameters::new("fs", Some(Logs::read("fs", version, &texts)), changes);
     for (host, what) in live {
-        known.answered(&host.into(), &[what.split('=').next().unwrap().to_owned()], what);
+        known.add_live_values(&host.into(), &[what.split('=').next().unwrap().to_owned()], what);
     }
     known
 }
@@ -49,10 +49,10 @@ fn differences(known: &Parameters) -> Vec<status::Difference> {
 }
 
 /// Plans setting `NAME=VALUE` or unsetting `NAME`. Returns the calls and notes, or the error.
-fn outcome(known: &Parameters, typed: &str) -> String {
-    let plan = match typed.split_once('=') {
+fn outcome(known: &Parameters, entered: &str) -> String {
+    let plan = match entered.split_once('=') {
         Some((name, value)) => known.set(&resolve(name, "fs").unwrap(), value, false, &["fs2".to_owned()]),
-        None => known.unset(&resolve(typed, "fs").unwrap(), &[]),
+        None => known.unset(&resolve(entered, "fs").unwrap(), &[]),
     };
     let Plan { order, notes } = match plan {
         Ok(plan) => plan,
@@ -80,7 +80,7 @@ fn a_real_server_differs_from_its_real_log() {
     let names = known.names();
     assert_eq!(names[CATALOG.len()..], ["osc.testfs0-*.no_such"]);
     let printed = "osc.testfs0-OST0000-osc-ffff8881205a3800.max_dirty_mb=428\nmdt.testfs0-MDT0000.hsm_control=enabled\n";
-    known.answered(&"mds".into(), &names, printed);
+    known.add_live_values(&"mds".into(), &names, printed);
     let (by_hand, others): (Vec<_>, Vec<_>) =
         differences(&known).into_iter().partition(|found| found.kind == DifferenceKind::SetByHand);
     assert_eq!((by_hand.len(), others.len()), (5, 1));
@@ -94,7 +94,7 @@ fn a_real_server_differs_from_its_real_log() {
 fn only_values_of_one_line_are_kept() {
     let mut known = Parameters::new("fs", None, Vec::new());
     let printed = "mdt.a.x=1\nmdt.b.x=\nlong\nmdt.c.x=first\nkey=second\nmdt.d.x=\nmdt.a.x=1\n";
-    known.answered(&"h".into(), &["mdt.*.x".to_owned()], printed);
+    known.add_live_values(&"h".into(), &["mdt.*.x".to_owned()], printed);
     assert_eq!(known.values.iter().map(|live| live.value.as_str()).collect::<Vec<_>>(), ["1", "long"]);
 }
 
@@ -160,7 +160,7 @@ fn exactly_the_manual_changes_are_reported() {
 
 #[test]
 fn settings_are_checked_and_reach_all_servers() {
-    for (facts, typed, expected) in [
+    for (facts, entered, expected) in [
         (&[][..], "max_dirty_mb=1G", "set_param -P osc.fs-*.max_dirty_mb=1024"),
         (
             &[],
@@ -198,7 +198,7 @@ fn settings_are_checked_and_reach_all_servers() {
                  precedence",
         ),
     ] {
-        assert_eq!(outcome(&site((2, 17), facts), typed), expected);
+        assert_eq!(outcome(&site((2, 17), facts), entered), expected);
     }
     assert!(site((2, 17), &[]).set("osc.fs-*.no_such", "1", true, &[]).is_ok());
 }
@@ -219,7 +219,7 @@ fn the_first_value_is_remembered_through_later_changes() {
 
 #[test]
 fn unsetting_restores_the_previous_value() {
-    for (facts, typed, expected) in [
+    for (facts, entered, expected) in [
         (
             &[
                 "set mdt.fs-*.hsm.max_requests=9 5",
@@ -266,7 +266,7 @@ fn unsetting_restores_the_previous_value() {
             "refusing to remove fs-OST0001.osc.active: that would deactivate its target permanently",
         ),
     ] {
-        assert_eq!(outcome(&site((2, 17), facts), typed), expected);
+        assert_eq!(outcome(&site((2, 17), facts), entered), expected);
     }
 }
 
@@ -325,7 +325,7 @@ fn edit_does_not_start_from_a_value_of_only_some_targets() {
 
 #[test]
 fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
-    for (facts, typed, expected) in [
+    for (facts, entered, expected) in [
         (
             &["fs-OST0001 fs quota.ost=u", "on a osd-zfs.fs-MDT0000.quota_slave_dt.enabled=u"][..],
             "quota.ost=ug",
@@ -355,7 +355,7 @@ fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
                  Lustre 2.15.2 ignore this name; use the short name to reach them too",
         ),
     ] {
-        assert_eq!(outcome(&site((2, 17), facts), typed), expected);
+        assert_eq!(outcome(&site((2, 17), facts), entered), expected);
     }
     let earlier = [
         "set osd-*.fs-OST*.quota_slave.enabled=u",

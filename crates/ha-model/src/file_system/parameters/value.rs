@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn values_are_normalized_or_rejected() {
-        for (kind, typed, expected) in [
+        for (kind, entered, expected) in [
             (Number(1, 256), "256", "256"),
             (Number(1, 256), "257", ""),
             (Number(1, 256), "010", ""),
@@ -242,7 +242,7 @@ mod tests {
             (Ids, "99", ""),
             (Text(3), "abcd", ""),
         ] {
-            assert_eq!(kind.normalize(typed).unwrap_or_default(), expected, "{kind:?} {typed}");
+            assert_eq!(kind.normalize(entered).unwrap_or_default(), expected, "{kind:?} {entered}");
         }
     }
 

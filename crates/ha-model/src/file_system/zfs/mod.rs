@@ -66,10 +66,12 @@ impl Config {
         }
     }
 
-    /// Returns the entry in `zpools` that a target belongs to.
-    pub fn zpool_of(&self, target: &Target) -> Option<pool::Zpool> {
-        let pool = self.zpool(target.zpool()?)?;
-        let resource = self.pool_resource(target)?;
-        if resource.spec.id.as_str() == pool.name { Some(pool) } else { None }
+    /// Returns the name of the entry in `zpools` that a target belongs to. Unlike [`Self::zpool`], this does
+    /// not parse the entry.
+    pub fn zpool_name_of(&self, target: &Target) -> Option<&str> {
+        let importer = &self.pool_resource(target)?.spec;
+        let is_entry = importer.parameters.contains_key(attribute::ZPOOL_ATTRIBUTE);
+        let name = importer.id.as_str();
+        if is_entry && target.zpool() == Some(name) { Some(name) } else { None }
     }
 }

@@ -156,7 +156,8 @@ pub struct NewPool {
 }
 
 impl NewPool {
-    /// Returns the specification of a pool, or `None` if it has no vdevs.
+    /// Works out the arguments of `zpool create` for a configured pool. Returns `None` for a pool without
+    /// vdevs, which exists already.
     pub fn of(pool: &Zpool) -> Option<Self> {
         if pool.vdevs.is_empty() {
             return None;
@@ -168,17 +169,18 @@ impl NewPool {
         }
         layout.push(pool.name.clone());
 
-        // A keyword applies to all disks up to the next keyword. Single disks therefore come first in their
-        // class, where they cannot become part of a mirror.
+        // In `zpool create`, a keyword such as `log` or `mirror` applies to all disks up to the next one.
+        // Data vdevs and single disks have no keyword. So data comes first, and single disks come first in
+        // their class, where they cannot become part of a mirror.
         let mut vdevs: Vec<&Vdev> = pool.vdevs.iter().collect();
         vdevs.sort_by_key(|vdev| (vdev.class, vdev.redundancy != Redundancy::Stripe));
 
-        let mut class = VdevClass::Data;
+        let mut current_class = VdevClass::Data;
         let mut disks = Vec::new();
         for vdev in vdevs {
-            if vdev.class != class {
-                class = vdev.class;
-                layout.push(class.name().to_owned());
+            if vdev.class != current_class {
+                current_class = vdev.class;
+                layout.push(current_class.name().to_owned());
             }
             if vdev.redundancy != Redundancy::Stripe {
                 layout.push(vdev.redundancy.to_string());

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordinatool_system::program;
-use coordinatool_system::program::{Keep, Output, Run, RunError, Running};
+use crate::program;
+use crate::program::{Keep, Output, Run, RunError, Running};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::process::Command;
 
 /// This environment variable marks the program and its descendants, so that those that left the process group
 /// can be found.
-const CALL_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
+const MARKER_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
 /// The time for which the pipes are still read after the program exits. An escaped child process may keep
 /// them open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
@@ -50,14 +50,15 @@ pub struct Program<'a> {
 /// Runs a program to completion, and then kills its remaining processes. Dropping the future kills all of
 /// them immediately.
 ///
-/// `limit` matters only if the caller is killed: the program is then killed at most two seconds after the
-/// limit. Fails if the program cannot be run. The caller must enforce its own timeout. An unsuccessful exit
-/// status is not an error.
-pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, ProcessError> {
-    let call = next_call();
-    let mut child = Running::start(&mut command(&program, limit, &call), &program.input)
+/// The caller must enforce its own timeout. `orphan_timeout` matters only if the caller is killed: the
+/// program is then killed at most two seconds after that timeout. Fails if the program cannot be run. An
+/// unsuccessful exit status is not an error.
+pub async fn run(program: Program<'_>, orphan_timeout: Duration) -> Result<Run, ProcessError> {
+    // All descendants inherit the marker in their environment, by which dropping `tree` finds and kills them.
+    let marker = new_marker();
+    let mut child = Running::start(&mut command(&program, orphan_timeout, &marker), &program.input)
         .map_err(|source| ProcessError::Start { path: program.path.to_owned(), source })?;
-    let mut tree = ProcessTree { group: child.id(), call: Some(call) };
+    let mut tree = ProcessTree { group: child.id(), marker: Some(marker) };
 
     let mut output = Output::new(Keep::Last(program.max_output_bytes));
     let mut errors = Output::new(Keep::Last(program.max_output_bytes));
@@ -74,25 +75,26 @@ pub async fn run(program: Program<'_>, limit: Duration) -> Result<Run, ProcessEr
         }
     };
 
-    // No process holds the pipes open, so skip the search for escaped children.
+    // Searching /proc for the marker is slow. Skip it if no child is holding the pipes open, unless an
+    // overlooked child could still change something, such as a host's power.
     if are_pipes_closed && !program.changes_state {
-        tree.call = None;
+        tree.marker = None;
     }
 
     let status = status.map_err(|source| ProcessError::Wait { path: program.path.to_owned(), source })?;
     Ok(Run { status, output, errors })
 }
 
-/// Builds the command, in its own process group and marked with the id `call`.
-fn command(program: &Program<'_>, limit: Duration, call: &str) -> Command {
-    let mut command = command_under_timeout(program.path, limit);
+/// Builds the command, in its own process group and marked with `marker`.
+fn command(program: &Program<'_>, orphan_timeout: Duration, marker: &str) -> Command {
+    let mut command = command_under_timeout(program.path, orphan_timeout);
     command
         .args(program.arguments)
         .current_dir("/")
         .envs(program.environment.iter().map(|(name, value)| (name, value)))
         .env("LANG", "C")
         .env("LC_ALL", "C")
-        .env(CALL_VARIABLE, call)
+        .env(MARKER_VARIABLE, marker)
         .process_group(0);
     for name in SYSTEMD_VARIABLES {
         command.env_remove(name);
@@ -100,11 +102,12 @@ fn command(program: &Program<'_>, limit: Duration, call: &str) -> Command {
     command
 }
 
-fn command_under_timeout(path: &Path, limit: Duration) -> Command {
+fn command_under_timeout(path: &Path, orphan_timeout: Duration) -> Command {
     match TIMEOUT_PROGRAMS.into_iter().find(|backstop| Path::new(backstop).exists()) {
         Some(backstop) => {
             let mut command = program::command(backstop);
-            let seconds = (limit.as_secs() + 1 + u64::from(limit.subsec_nanos() > 0)).to_string();
+            let seconds =
+                (orphan_timeout.as_secs() + 1 + u64::from(orphan_timeout.subsec_nanos() > 0)).to_string();
             command.args(["-s", "KILL", &seconds]).arg(path);
             command
         }
@@ -112,7 +115,7 @@ fn command_under_timeout(path: &Path, limit: Duration) -> Command {
     }
 }
 
-fn next_call() -> String {
+fn new_marker() -> String {
     static NEXT: AtomicU64 = AtomicU64::new(0);
     format!("{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed))
 }
@@ -120,9 +123,9 @@ fn next_call() -> String {
 /// A process with all its descendants, killed when this is dropped.
 struct ProcessTree {
     group: Option<Pid>,
-    /// The value of `CALL_VARIABLE`, to find descendants that left the process group. `None` skips that
+    /// The value of `MARKER_VARIABLE`, to find descendants that left the process group. `None` skips that
     /// search.
-    call: Option<String>,
+    marker: Option<String>,
 }
 
 impl ProcessTree {
@@ -137,21 +140,19 @@ impl ProcessTree {
 impl Drop for ProcessTree {
     fn drop(&mut self) {
         self.kill_group();
-        if let Some(call) = self.call.take() {
+        if let Some(marker) = self.marker.take() {
             // Use a thread, because scanning `/proc` is slow on a machine with many processes.
-            let marked = call.clone();
-            if coordinatool_system::threads::spawn_detached("fence-kill", move || kill_marked(&marked))
-                .is_err()
-            {
-                kill_marked(&call);
+            let copy = marker.clone();
+            if crate::threads::spawn_detached("fence-kill", move || kill_marked(&copy)).is_err() {
+                kill_marked(&marker);
             }
         }
     }
 }
 
-/// Kills every process whose environment contains this call id.
-fn kill_marked(call: &str) {
-    let mark = format!("{CALL_VARIABLE}={call}");
+/// Kills every process whose environment contains this marker.
+fn kill_marked(marker: &str) {
+    let mark = format!("{MARKER_VARIABLE}={marker}");
     for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let id = process.file_name().to_str().and_then(|name| name.parse().ok());
         let Some(id) = id.and_then(Pid::from_raw) else { continue };
