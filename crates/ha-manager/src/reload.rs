@@ -8,13 +8,14 @@ use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Loaded;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::Problem;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::handle::Manager;
 use crate::configuration::{ChangeRequest, FileSet, SentFiles, invalid};
 
 /// The result of a reload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Reloaded {
     /// The changes, one per line.
     pub difference: Vec<String>,
@@ -71,7 +72,7 @@ pub(crate) async fn reload_files(
     let versions = manager.versions()?;
     let old = manager.config().await?;
     let source_note = versions.source_note(sent.as_deref());
-    let proposal = versions.propose(sent, old.clone()).await?;
+    let proposal = versions.read_proposal(sent, old.clone()).await?;
     let difference = config::difference(&old, &proposal.config);
     let mut warnings = proposal.warnings.clone();
 

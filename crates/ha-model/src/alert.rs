@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use coordinatool_base::alert::{self as common, AlertId};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::status::{Alert, AlertKind, Severity};
@@ -16,8 +17,9 @@ pub type CommonAlert = common::Alert<AlertKind, SuggestedCommand>;
 
 /// An alert as the API sends it: the common fields, and those of the released [`Alert`]. It dereferences to
 /// the common alert.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
+#[schemars(rename = "Alert", !from)]
 pub struct DetailedAlert {
     #[serde(flatten)]
     pub common: CommonAlert,
@@ -106,7 +108,7 @@ impl From<Alert> for DetailedAlert {
             subject,
             started_ms: since / NANOSECONDS_PER_MILLISECOND,
             text,
-            suggested_action: command.as_deref().and_then(SuggestedCommand::from_command_line),
+            suggested_action: command.as_deref().and_then(SuggestedCommand::decode_released_command_line),
         };
         Self { common, severity, object, command, since }
     }

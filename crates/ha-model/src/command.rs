@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::config::Config;
@@ -87,7 +88,7 @@ pub enum Command {
 }
 
 /// An action on a host's power.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PowerCommand {
     On,
@@ -113,7 +114,7 @@ pub struct Request {
 }
 
 /// The reply to an accepted request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Accepted {
     /// The id of the new command, or `None` for a dry run.
     pub command: Option<CommandId>,
@@ -201,7 +202,7 @@ pub enum DeniedKind {
 }
 
 /// The progress of a command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum Progress {
     Running {
@@ -210,12 +211,28 @@ pub enum Progress {
     },
     /// The command succeeded.
     Done {
-        /// A description of the result.
+        /// A description of the result, or the fixed value `done` if there is nothing more to report.
         result: String,
     },
     Failed {
         reason: String,
     },
+}
+
+impl Progress {
+    /// The `result` of a command that has succeeded and has nothing more to report. Clients compare with this
+    /// value, so it is part of the API and must not change.
+    pub const PLAIN_RESULT: &str = "done";
+
+    /// Returns the progress of a command that has succeeded and has nothing more to report.
+    pub fn plain_success() -> Self {
+        Self::Done { result: Self::PLAIN_RESULT.to_owned() }
+    }
+
+    /// Returns whether the `result` of [`Self::Done`] tells more than that the command has succeeded.
+    pub fn has_details(result: &str) -> bool {
+        !result.is_empty() && result != Self::PLAIN_RESULT
+    }
 }
 
 /// The condition that completes a command.

@@ -7,6 +7,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::reasons::FenceReason;
@@ -188,7 +189,7 @@ impl Event {
 }
 
 /// The facts behind the comment of an event.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventDetail {
     /// For [`EventKind::Lost`]: the host had not responded for this time.
@@ -202,7 +203,7 @@ pub enum EventDetail {
 
 /// An event as the API sends it. It dereferences to the stored event, and each type can be read from the JSON
 /// of the other.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedEvent {
     #[serde(flatten)]
     pub stored: Event,
@@ -218,14 +219,16 @@ impl DetailedEvent {
         match self.detail {
             Some(EventDetail::Silence { silent_ms }) => Some(Duration::from_millis(silent_ms)),
             Some(_) => None,
-            None => stored_silence(&self.stored),
+            // The event was read from the stored state, or sent by a released manager.
+            None => decode_silence_from_frozen_comment(&self.stored),
         }
     }
 }
 
-/// Reads the silence from the stored form of a [`EventKind::Lost`] event, which has it only in the comment.
-/// That comment is therefore part of the format of the state.
-fn stored_silence(event: &Event) -> Option<Duration> {
+/// Decodes the silence from the comment of a [`EventKind::Lost`] event. Stored events and those of released
+/// managers have it nowhere else, so the wording of that comment is frozen as part of their format. A running
+/// manager sends [`EventDetail::Silence`] for the events that it has recorded itself.
+fn decode_silence_from_frozen_comment(event: &Event) -> Option<Duration> {
     if event.kind() != EventKind::Lost {
         return None;
     }

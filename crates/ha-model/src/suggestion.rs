@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupId, HostId};
@@ -9,7 +10,7 @@ use crate::ids::{GroupId, HostId};
 /// A command that fixes a problem, or shows more about it. `Display` gives the command line.
 ///
 /// The names of the variants and fields are part of the API: add new ones, but never rename or reuse one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SuggestedCommand {
     Activate {
@@ -75,7 +76,7 @@ impl SuggestedCommand {
 
     /// Reads the `command` of an alert from a manager that sends only the command line. The oldest managers
     /// call the program `coordinatool-client`. Returns `None` for any other command line.
-    pub(crate) fn from_command_line(line: &str) -> Option<Self> {
+    pub(crate) fn decode_released_command_line(line: &str) -> Option<Self> {
         let words: Vec<&str> = line.split(' ').collect();
         let arguments = match words[..] {
             ["systemctl", "start", "coordinatool-agent"] => return Some(Self::StartAgent),
@@ -172,12 +173,12 @@ mod tests {
             "ctool fs nids fs",
             "ctool fs skip-drain fs",
         ] {
-            let command = SuggestedCommand::from_command_line(line).expect(line);
+            let command = SuggestedCommand::decode_released_command_line(line).expect(line);
             assert_eq!(command.to_string(), line);
             let oldest = line.replace("ctool", "coordinatool-client");
-            assert_eq!(SuggestedCommand::from_command_line(&oldest), Some(command));
+            assert_eq!(SuggestedCommand::decode_released_command_line(&oldest), Some(command));
         }
-        assert_eq!(SuggestedCommand::from_command_line("ctool ha fence"), None);
+        assert_eq!(SuggestedCommand::decode_released_command_line("ctool ha fence"), None);
     }
 
     #[test]

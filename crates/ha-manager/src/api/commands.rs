@@ -11,18 +11,19 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ApiResult;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use super::{Context, Operator, refusals};
 use crate::configuration::ChangeRequest;
 use crate::handle::{CommandDenied, OperatorCommand};
 use crate::reload;
 
 /// The request body of a command. All members are optional.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Body {
     /// The operator's reason, which is recorded in the history.
@@ -226,7 +227,7 @@ pub(super) async fn host(
 pub(super) async fn cluster(
     operator: Operator,
     Path(verb): Path<String>,
-    sent: StandbyFiles,
+    sent: FilesFromStandby,
     bytes: Bytes,
 ) -> ApiResult {
     let body = Body::parse(&bytes)?;
@@ -248,7 +249,7 @@ pub(super) async fn cluster(
 
 async fn reload_config(
     (context, ConnectInfo(caller)): &Operator,
-    StandbyFiles(sent): StandbyFiles,
+    FilesFromStandby(sent): FilesFromStandby,
     body: Body,
 ) -> ApiResult {
     let Body { reason, dry_run, force, .. } = body;

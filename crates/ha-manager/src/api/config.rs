@@ -13,13 +13,14 @@ use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::config::replication::{Stored, VersionNumber};
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::{Problem, good};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::ApiResult;
 use super::Context;
 use super::commands::check_reason;
-use super::sent_files::StandbyFiles;
+use super::sent_files::FilesFromStandby;
 use crate::configuration::{WorkingCopy, blocking, invalid};
 
 /// How long `pull` waits for a version to reach this manager's copy of the state.
@@ -39,10 +40,10 @@ pub(super) async fn history(State(context): State<Context>) -> ApiResult {
 /// `GET /api/v1/ha/config/diff`
 pub(super) async fn diff(
     State(Context { manager, .. }): State<Context>,
-    StandbyFiles(sent): StandbyFiles,
+    FilesFromStandby(sent): FilesFromStandby,
 ) -> ApiResult {
     let versions = manager.versions()?;
-    let proposal = versions.propose(sent, manager.config().await?).await?;
+    let proposal = versions.read_proposal(sent, manager.config().await?).await?;
     Ok(good(StatusCode::OK, versions.compare(proposal).await?.1))
 }
 
@@ -51,9 +52,9 @@ pub(super) fn local_router(files: Arc<WorkingCopy>) -> Router {
     Router::new().route("/api/v1/ha/config/pull", post(pull)).with_state(files)
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct PullBody {
+pub(super) struct PullBody {
     reason: Option<String>,
     dry_run: bool,
     /// The oldest acceptable version.

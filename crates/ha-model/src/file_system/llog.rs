@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The log that `set_param -P` writes to. All file systems of an MGS share it.
@@ -29,7 +30,7 @@ pub fn names(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The two commands that set a parameter permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Method {
     /// `lctl set_param -P`.
@@ -80,13 +81,13 @@ impl<'a> Record<'a> {
         if !matches!(self.field("event")?, "set_param" | "conf_param" | "set_timeout" | "set_ldlm_timeout") {
             return None;
         }
-        let text = self.parameter?;
+        let parameter = self.parameter?;
         let index = self.field("index")?.parse().ok()?;
         let device = self.field("device").unwrap_or_default();
 
-        // Detect the method from the format and not the event name: Lustre 2.10 labels `conf_param` records
-        // as `set_param`.
-        if let Some((name, value)) = text.split_once(", value: ")
+        // `set_param -P` writes `NAME, value: VALUE`, and `conf_param` writes `NAME=VALUE`. The event name
+        // does not tell them apart, because Lustre 2.10 labels `conf_param` records as `set_param`.
+        if let Some((name, value)) = parameter.split_once(", value: ")
             && !name.contains('=')
         {
             return Some(Assignment { index, method: Method::SetParam, device, name, value });
@@ -94,7 +95,7 @@ impl<'a> Record<'a> {
 
         // The record of `sys.jobid_var` contains its value twice (`mgs_write_log_sys` in
         // `lustre/mgs/mgs_llog.c`).
-        let (name, value) = text.split_once('=')?;
+        let (name, value) = parameter.split_once('=')?;
         let value = match value.split_once(", value: ") {
             Some((first, second)) if first == second => first,
             _ => value,

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AbsentHost, DecisionStamps, JobRecord, Lineage, Position};
+use super::{AbsentHost, DecisionVersions, JobRecord, Lineage, Position};
 use crate::command::{Goal, Progress};
 use crate::ids::{
     BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
@@ -230,7 +231,7 @@ pub struct HostFlags {
 }
 
 /// An entry in the event history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
     /// Wall-clock time in nanoseconds.
     pub at: i64,
@@ -317,8 +318,8 @@ pub struct State {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub absent_hosts: BTreeMap<HostId, AbsentHost>,
     /// The order of the operators' decisions.
-    #[serde(skip_serializing_if = "DecisionStamps::is_empty")]
-    pub decisions: DecisionStamps,
+    #[serde(skip_serializing_if = "DecisionVersions::is_empty")]
+    pub decisions: DecisionVersions,
     /// Commands, oldest first.
     pub commands: BTreeMap<CommandId, CommandRecord>,
     /// The highest command id used so far.
