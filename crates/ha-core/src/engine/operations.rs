@@ -17,7 +17,7 @@ use super::event::Effect;
 use super::failures::OperationFailure;
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::parts::resources::{DefinitionId, KnownState, Observation, StateOnHost};
+use super::parts::resources::{DefinitionId, KnownState, Observation, Reprobe, StateOnHost};
 use super::timers::Timer;
 
 /// The timeout that is assumed for an operation whose real timeout is only in the resource agent's metadata
@@ -159,12 +159,22 @@ impl Engine {
 
         self.resources.operation_finished(sent, finished, self.unfinished_deadline(now));
         match sent.action {
+            Action::Probe | Action::Monitor { .. } if self.is_outdated_result(sent, finished) => {
+                self.probe(now, sent.definition, &sent.host);
+            }
             Action::Probe | Action::Monitor { .. } => self.monitor_finished(now, sent, finished),
             Action::Start => self.start_finished(now, sent, &name, finished),
             Action::Stop => self.stop_finished(now, sent, &name, finished),
             Action::Query | Action::Change => {}
         }
         self.touch_definition(sent.definition);
+    }
+
+    /// Returns true if a probe or monitor was sent before its group became managed again, and so may have
+    /// missed a manual change. One that hangs still counts as failed, because it cannot be repeated now.
+    fn is_outdated_result(&self, sent: &PendingOperation, finished: &Finished) -> bool {
+        let known = self.resources.known_on(sent.definition, &sent.host);
+        !finished.unfinished && known.is_some_and(|known| known.reprobe == Some(Reprobe::NotSent))
     }
 
     /// Returns the name of an operation's resource, unless its host is no longer a candidate.

@@ -291,6 +291,21 @@ impl Engine {
         known.is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
     }
 
+    /// Returns true while a group that has become managed again lacks the answer to a probe, and sends those
+    /// that are not pending. An operator may have moved any member, so no member may start or stop until
+    /// then.
+    fn wait_for_reprobes(&mut self, pass: &mut GroupPass<'_>) -> bool {
+        let awaited = self.view().awaited_reprobes(pass.group);
+        for (definition, host) in &awaited {
+            if self.resources.known_on(*definition, host).is_some_and(|known| known.is_quiet()) {
+                self.probe(pass.now, *definition, host);
+            } else {
+                self.wait_for_operation(pass, *definition, host);
+            }
+        }
+        !awaited.is_empty()
+    }
+
     /// Makes sure that a group is reconciled again at `deadline` or earlier.
     pub(super) fn reconcile_by(&mut self, group: &Group, deadline: Mono) {
         self.timers.set_if_earlier(Timer::Group(group.id.clone()), deadline);
@@ -407,6 +422,9 @@ impl Engine {
             }
         }
 
+        if self.wait_for_reprobes(pass) {
+            return false;
+        }
         if !self.wait_for_shared_dependent(pass, member, host) {
             self.send_operation(now, definition, host, Action::Stop);
         }
@@ -570,6 +588,9 @@ impl Engine {
         let proofs = self.gather_proofs(pass, member, host);
         if proofs != Proofs::Complete {
             return proofs;
+        }
+        if self.wait_for_reprobes(pass) {
+            return Proofs::Missing;
         }
         let Some((definition, _)) = self.resources.definition_of(member) else { return proofs };
 

@@ -155,8 +155,8 @@ impl View<'_> {
 }
 
 impl Engine {
-    /// Discards the observed state of a group and probes its members on all candidate hosts, so that no
-    /// action rests on old results.
+    /// Discards the observed state of a group and probes its members on all candidate hosts. The group's
+    /// starts and stops wait for the answers, so that none rests on old results.
     pub(super) fn reprobe_group(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {

@@ -20,6 +20,7 @@ mod operators;
 mod order;
 mod proofs;
 mod reloads;
+mod reprobes;
 mod same_storage;
 mod shared;
 mod shutdowns;

@@ -91,6 +91,26 @@ impl View<'_> {
         !self.members_by_host(group).keys().any(|host| self.in_maintenance(host))
     }
 
+    /// Returns the probes that must still show where the members of a group are, after `ctool ha manage` or
+    /// the end of a maintenance.
+    pub(crate) fn awaited_reprobes(&self, group: &Group) -> Vec<(DefinitionId, HostId)> {
+        let mut awaited = Vec::new();
+        for (id, definition) in group.members.iter().filter_map(|member| self.resources.definition_of(member))
+        {
+            for (host, known) in definition.on.iter().filter(|(_, known)| known.reprobe.is_some()) {
+                // A host that cannot be probed may never answer. The start rule still needs its proof, and
+                // has it fenced if necessary.
+                let can_be_probed = self.hosts.is_up(host)
+                    && known.unfinished.is_empty()
+                    && !self.has_retired_with_same_name(definition, host);
+                if can_be_probed {
+                    awaited.push((id, host.clone()));
+                }
+            }
+        }
+        awaited
+    }
+
     /// Returns true if a host has announced its shutdown, and has not returned from it.
     pub(crate) fn is_shutting_down(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|host| host.departure.is_some())

@@ -54,6 +54,8 @@ pub(crate) struct StateOnHost {
     pub since: Wall,
     /// The operation that is awaiting its result. There is at most one.
     pub pending: Option<(OperationId, Action)>,
+    /// Set until the host has answered a probe that was sent after the group became managed again.
+    pub reprobe: Option<Reprobe>,
     /// Operations from any manager that still have processes, each with its deadline.
     pub unfinished: BTreeMap<OperationId, Mono>,
     /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
@@ -82,6 +84,14 @@ pub(crate) struct StateOnHost {
     pub advised_interval_ms: Option<u64>,
     /// The host is a candidate of an earlier configuration only.
     pub former: bool,
+}
+
+/// The progress of the probe that shows whether an operator has started or stopped a resource manually.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reprobe {
+    /// A probe or monitor that is pending now is older, and may have run before the manual change.
+    NotSent,
+    Sent,
 }
 
 /// A stop that the agent refused to execute: the reason, the time of the first refusal, and the time of the

@@ -15,7 +15,7 @@ use std::ops::Deref;
 use coordinatool_ha_model::ids::{HostId, Identity, OperationId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
-pub(crate) use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
+pub(crate) use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, Reprobe, StateOnHost};
 pub(crate) use observations::Observation;
 
 /// Every definition that is configured or may still be active. Dereferences to their map for reading.

@@ -9,7 +9,7 @@ use coordinatool_ha_model::ids::{HostId, Identity, OperationId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
-use super::{Definition, DefinitionId, KnownState, Resources, StateOnHost};
+use super::{Definition, DefinitionId, KnownState, Reprobe, Resources, StateOnHost};
 use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
@@ -29,6 +29,8 @@ impl Resources {
         known.pending = Some((order, sent.action));
         if matches!(sent.action, Action::Start | Action::Stop) {
             known.since = now;
+        } else if known.reprobe.is_some() {
+            known.reprobe = Some(Reprobe::Sent);
         }
         if sent.action == Action::Start {
             // The resource may be active on this host from now on, whatever the result of the start.
@@ -101,6 +103,7 @@ impl Resources {
         }
         known.requested_at = requested_at;
         known.received_at = now.mono;
+        known.reprobe = None;
 
         match state {
             // From now on, only a successful stop can show that the resource is inactive on this host.
@@ -263,14 +266,18 @@ impl Resources {
         definition.wanted_since = None;
     }
 
-    /// Resets the state to unknown on every host without a pending operation, because the resource may have
-    /// been changed manually.
+    /// Resets the state to unknown and requires a new probe on every host, because the resource may have been
+    /// changed manually.
     pub(crate) fn invalidate(&mut self, definition: DefinitionId, now: Now) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.wanted_since = Some(now.mono);
-        for known in definition.on.values_mut().filter(|known| known.pending.is_none()) {
-            known.state = KnownState::Unknown;
-            known.since = now.wall;
+        for known in definition.on.values_mut() {
+            known.reprobe = Some(Reprobe::NotSent);
+            // The result of a pending start or stop will replace the state.
+            if !known.is_changing() {
+                known.state = KnownState::Unknown;
+                known.since = now.wall;
+            }
         }
     }
 
