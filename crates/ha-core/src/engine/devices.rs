@@ -3,7 +3,7 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::ids::{CallId, HostId};
 use coordinatool_ha_model::state::Record;
 
 use super::event::Effect;
@@ -13,6 +13,12 @@ use super::parts::fencing::{CallOrigin, DeviceSlot};
 use super::timers::Timer;
 
 impl Engine {
+    /// Returns true if an [`Effect::CallDevice`] only checks its device, so that the caller may delay it. The
+    /// action does not show that: a fencing also calls `status`, and must never wait.
+    pub fn is_device_check(&self, call: CallId) -> bool {
+        matches!(self.fencing.origin_of(call), Some(CallOrigin::Check(..) | CallOrigin::Identify(..)))
+    }
+
     pub(super) fn schedule_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let timer = Timer::Devices(host.clone());

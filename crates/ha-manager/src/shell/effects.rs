@@ -54,9 +54,9 @@ impl Shell {
         }
     }
 
-    /// Runs a fence agent in a task of its own, which reports `Event::Fenced`. `Monitor` and `Identify` calls
-    /// first wait until fewer than `MAX_CONCURRENT_CHECKS` of them are running, and `timeout` does not
-    /// include that wait.
+    /// Runs a fence agent in a task of its own, which reports `Event::Fenced`. A check of a device first
+    /// waits until fewer than `MAX_CONCURRENT_CHECKS` checks are running, and `timeout` does not include that
+    /// wait.
     fn call_fence_device(
         &mut self,
         call: CallId,
@@ -71,12 +71,12 @@ impl Shell {
             Store::File(_) => None,
         };
 
+        let is_check = self.engine.is_device_check(call);
         let agents = Rc::clone(&self.agents);
         let checks = Rc::clone(&self.checks);
         let events = self.events.clone();
         let task = tokio::task::spawn_local(async move {
             // Only checks wait for their turn. Fencing never does.
-            let is_check = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
             let _permit = if is_check { checks.acquire().await.ok() } else { None };
             let answer = fence_agent::call_before(deadline, &agents, &device, &host, action, timeout).await;
             let _ = events.send(Event::Fenced { call, answer }).await;

@@ -417,3 +417,16 @@ fn the_events_of_a_failover_have_the_silence_and_the_reason_for_the_fencing() {
     let stored = DetailedEvent::from(lost.stored).silence().unwrap();
     assert!(stored.abs_diff(silence) < Duration::from_millis(100), "{stored:?} {silence:?}");
 }
+
+#[test]
+fn a_periodic_status_call_is_a_check_but_that_of_a_fencing_is_not() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("a device is checked", |harness| !harness.held.is_empty());
+    let (check, ..) = harness.held.remove(0);
+    assert!(harness.engine.is_device_check(check));
+
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    let (fencing, ..) = harness.held.pop().unwrap();
+    assert!(!harness.engine.is_device_check(fencing));
+}

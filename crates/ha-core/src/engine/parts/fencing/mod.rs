@@ -68,6 +68,11 @@ impl Fencing {
         self.checks.get(host)
     }
 
+    /// The receiver of the answer to a call that has not ended yet.
+    pub(crate) fn origin_of(&self, call: CallId) -> Option<&CallOrigin> {
+        self.calls.get(&call)
+    }
+
     /// Fenced hosts that are powered on again once no group needs them to be off.
     pub(crate) fn to_power_on(&self) -> &BTreeSet<HostId> {
         &self.to_power_on
