@@ -11,6 +11,7 @@ use crate::command::{Denied, DeniedKind};
 use crate::config::{Config, Group};
 use crate::events::EventKind;
 use crate::file_system::format::Format;
+use crate::file_system::names::parse_target;
 use crate::file_system::zfs::creation::PoolChange;
 use crate::file_system::zfs::pool::NewPool;
 use crate::file_system::zfs::pool_key;
@@ -28,8 +29,7 @@ pub struct Planned {
     pub event: &'static str,
     /// The file system, target or other object that the command acts on.
     pub object: String,
-    /// The description for the command list. It is stored, and [`unfinished_nid_change`] compares it, so its
-    /// wording must not change.
+    /// The description for the command list.
     pub what: String,
     /// Sorted by stage.
     pub jobs: Vec<Job>,
@@ -105,16 +105,25 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
 /// Returns the latest `ctool fs nids` command of a file system, if it has not written the new NIDs to all
 /// targets and the MGS.
 pub fn unfinished_nid_change(system: &str, state: &State) -> Option<CommandId> {
-    let what = Planned::new(EventKind::FsNids, system, Vec::new()).what;
-    let (id, _) = state.commands.iter().rfind(|(_, command)| command.what == what)?;
+    let (id, command) =
+        state.jobs.iter().rfind(|(_, command)| command.jobs.iter().any(|job| writes_nids_of(job, system)))?;
 
-    let mut rewrites = state
-        .jobs
-        .get(id)?
+    let mut rewrites = command
         .jobs
         .iter()
         .filter(|job| matches!(job.goal, JobGoal::Changed { change: Change::Offline { .. }, .. }));
     if rewrites.any(|job| !job.is_done()) { Some(*id) } else { None }
+}
+
+/// Returns true if a job writes new NIDs to an MDT or OST of a file system. Only `ctool fs nids` has such
+/// jobs.
+fn writes_nids_of(job: &Job, system: &str) -> bool {
+    let JobGoal::Changed { change: Change::Offline { label, work: OfflineWork::Tunefs(_), .. }, .. } =
+        &job.goal
+    else {
+        return false;
+    };
+    parse_target(label).is_some_and(|(owner, ..)| owner == Some(system))
 }
 
 /// Returns the name of the parameter that, when 0, stops all MDTs from creating objects on an OST

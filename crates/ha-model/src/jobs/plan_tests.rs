@@ -121,3 +121,22 @@ fn new_retired_and_deliberately_stopped_targets_are_not_started() {
         "0 a: power on\n1 solo-MDT0000: start\n5 mover: start"
     );
 }
+
+#[test]
+fn an_unfinished_nid_change_is_found_by_its_jobs() {
+    let config = load(SITE, "site").unwrap().config;
+    let mut state = State::default();
+    let nids = JobOrder::Nids { file_system: "solo".into(), writeconf: false };
+    let check = JobOrder::Check { target: "solo-OST0000".into(), repair: false };
+    for (id, order) in [(1, nids), (2, check)] {
+        let jobs = plan(&order, &config, &state).unwrap().jobs;
+        state.jobs.insert(CommandId(id), crate::jobs::job::Jobs { jobs, ..Default::default() });
+    }
+    assert_eq!(unfinished_nid_change("solo", &state), Some(CommandId(1)));
+    assert_eq!(unfinished_nid_change("home", &state), None);
+
+    for job in &mut state.jobs.get_mut(&CommandId(1)).unwrap().jobs {
+        job.end = Some(Ok(()));
+    }
+    assert_eq!(unfinished_nid_change("solo", &state), None);
+}
