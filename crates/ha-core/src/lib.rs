@@ -10,9 +10,10 @@
 //!
 //! Terms that the code uses:
 //!
-//! - An *order* is the message with which a manager requests an operation (start, stop, probe, ...) from an
-//!   agent.
-//! - A manager *seals* an agent by registering its epoch there. The agent then rejects all older managers.
+//! - In released messages and records, `order` is the id of an operation (start, stop, probe, ...), and
+//!   `ToAgent::Order` requests one.
+//! - There, `Seal` and `sealed` stand for the registration of a manager's epoch with an agent. The agent then
+//!   rejects all older managers.
 //! - A *run* is the lifetime of one manager or agent process.
 //! - A *link* is a connection between a manager and an agent.
 //! - The *caller* is the I/O layer that feeds events to a state machine and executes its effects.
@@ -26,3 +27,4 @@ pub mod agent;
 pub mod election;
 pub mod engine;
 pub mod power_change;
+mod released;

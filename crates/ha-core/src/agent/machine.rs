@@ -26,20 +26,20 @@ pub struct Agent {
     pub(super) operations: BTreeMap<OperationId, Operation>,
     /// Starts that succeeded, or may have succeeded, and may still have processes. Those processes are the
     /// running resource.
-    pub(super) started: BTreeMap<ResourceId, Vec<OperationId>>,
+    pub(super) starts_with_processes: BTreeMap<ResourceId, Vec<OperationId>>,
     /// The latest start of each resource that was, or may have been, started in this boot and has not been
     /// stopped since.
-    pub(super) unstopped: BTreeMap<ids::Identity, (OperationId, ResourceSpec)>,
+    pub(super) starts_without_stop: BTreeMap<ids::Identity, (OperationId, ResourceSpec)>,
     /// Results of starts and stops that no manager has acknowledged yet, at most one per resource.
-    pub(super) results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
+    pub(super) unacknowledged_results: BTreeMap<ResourceId, coordinatool_ha_model::protocol::Finished>,
     /// The follow-up action for each record that is being stored, oldest first.
     pub(super) pending_stores: VecDeque<AfterStore>,
-    pub(super) stored: u64,
+    pub(super) stored_count: u64,
     pub(super) heartbeats: Heartbeats,
     /// Set while the host is shutting down.
     pub(super) shutdown: Option<Shutdown>,
     pub(super) recovered: bool,
-    pub(super) out: Effects,
+    pub(super) effects: Effects,
 }
 
 /// A manager's epoch registration. Once it is stored, the agent rejects all older managers.
@@ -107,15 +107,15 @@ impl Agent {
             active_link: None,
             sessions: BTreeMap::new(),
             operations: BTreeMap::new(),
-            started: BTreeMap::new(),
-            unstopped: BTreeMap::new(),
-            results: BTreeMap::new(),
+            starts_with_processes: BTreeMap::new(),
+            starts_without_stop: BTreeMap::new(),
+            unacknowledged_results: BTreeMap::new(),
             pending_stores: VecDeque::new(),
-            stored: 0,
+            stored_count: 0,
             heartbeats: Heartbeats::default(),
             shutdown: None,
             recovered: false,
-            out: Effects::new(),
+            effects: Effects::new(),
         }
     }
 
@@ -132,13 +132,21 @@ impl Agent {
             Event::Connected { link } => self.connected(link),
             Event::Received { link, message } => self.received(now, link, message),
             Event::Disconnected { link } => self.disconnected(link),
-            Event::Exited { order, outcome, reason, took_ms, left_behind, advised_interval_ms, unique } => {
+            Event::Exited {
+                order: operation_id,
+                outcome,
+                reason,
+                took_ms,
+                left_behind,
+                advised_interval_ms,
+                unique,
+            } => {
                 let exit =
                     MainProcessExit { outcome, reason, took_ms, left_behind, advised_interval_ms, unique };
-                self.exited(order, exit);
+                self.main_process_exited(operation_id, exit);
             }
-            Event::Emptied { order } => self.emptied(order),
-            Event::Stored { count, error } => self.stored(now, count, error.as_deref()),
+            Event::Emptied { order: operation_id } => self.last_process_exited(operation_id),
+            Event::Stored { count, error } => self.records_stored(now, count, error.as_deref()),
             Event::Leave => self.begin_shutdown(),
             // The deadlines are checked below, after every event.
             Event::Tick => {}
@@ -146,7 +154,7 @@ impl Agent {
 
         self.exit_if_due(now);
         self.send_due_heartbeats(now);
-        effects.append(&mut self.out);
+        effects.append(&mut self.effects);
     }
 
     /// Returns the time by which the caller must deliver the next [`Event::Tick`].
@@ -155,28 +163,28 @@ impl Agent {
         heartbeats.chain(self.exit_deadline()).min().unwrap_or(Mono::MAX)
     }
 
-    /// Returns the most recently registered epoch. Intended for tests and simulators.
-    pub fn sealed(&self) -> Epoch {
+    /// Returns the highest epoch that a manager has registered, or 0 before the first registration.
+    pub fn registered_epoch(&self) -> Epoch {
         self.registration.as_ref().map(|registration| registration.epoch).unwrap_or_default()
     }
 
     pub(super) fn store(&mut self, record: IntentRecord, then: AfterStore) {
         self.pending_stores.push_back(then);
-        self.out.push(Effect::Store(record));
+        self.effects.push(Effect::Store(record));
     }
 
-    fn stored(&mut self, now: Now, count: u64, error: Option<&str>) {
-        while self.stored < count {
+    fn records_stored(&mut self, now: Now, count: u64, error: Option<&str>) {
+        while self.stored_count < count {
             let Some(follow_up) = self.pending_stores.pop_front() else { return };
-            self.stored += 1;
+            self.stored_count += 1;
 
             // The error applies only to the last record that the event covers.
-            let error = if self.stored == count { error } else { None };
+            let error = if self.stored_count == count { error } else { None };
             match follow_up {
                 AfterStore::Registration(link, registration) => {
                     self.registration_stored(now, link, registration, error)
                 }
-                AfterStore::Intent(order) => self.intent_stored(now, order, error),
+                AfterStore::Intent(operation_id) => self.intent_stored(now, operation_id, error),
                 AfterStore::Other => {}
             }
         }

@@ -27,12 +27,12 @@ pub(super) struct Operation {
     pub(super) spec: protocol::Operation,
     stage: OperationStage,
     /// The operation has no processes left.
-    is_empty: bool,
+    has_no_processes: bool,
 }
 
 impl Operation {
     fn new(spec: protocol::Operation, stage: OperationStage) -> Self {
-        Self { spec, stage, is_empty: false }
+        Self { spec, stage, has_no_processes: false }
     }
 
     /// Returns true for a start that a previous agent process began and whose completion was not observed.
@@ -75,7 +75,7 @@ impl Agent {
         let spec = task::without_secrets(&request.operation);
         if !spec.action.changes() {
             self.operations.insert(id, Operation::new(spec.clone(), OperationStage::Running));
-            self.out.push(Effect::Run { order: id, operation: spec });
+            self.effects.push(Effect::Run { order: id, operation: spec });
             return;
         }
 
@@ -148,8 +148,8 @@ impl Agent {
         Ok(())
     }
 
-    fn refuse(&mut self, link: LinkId, order: OperationId, reason: Refusal) {
-        self.send(link, FromAgent::Refused { order, reason });
+    fn refuse(&mut self, link: LinkId, operation_id: OperationId, reason: Refusal) {
+        self.send(link, FromAgent::Refused { order: operation_id, reason });
     }
 
     /// Executes an operation whose intent was stored, provided that its preconditions still hold.
@@ -172,8 +172,8 @@ impl Agent {
         if let Some(operation) = self.operations.get_mut(&id) {
             operation.stage = OperationStage::Running;
         }
-        self.results.remove(resource);
-        self.out.push(Effect::Run { order: id, operation: request.operation });
+        self.unacknowledged_results.remove(resource);
+        self.effects.push(Effect::Run { order: id, operation: request.operation });
     }
 
     /// Drops an operation that was accepted from `link` but never began.
@@ -186,7 +186,7 @@ impl Agent {
         // A manager that registered in the meantime received this operation as unfinished, so report its
         // completion.
         if self.active_link != Some(link) {
-            self.report_emptied(id, resource);
+            self.report_last_process_exited(id, resource);
         }
     }
 
@@ -194,12 +194,12 @@ impl Agent {
     pub(super) fn started_resources(&self) -> Vec<protocol::ResourceSpec> {
         let starts = self.operations.values().map(|operation| &operation.spec);
         let starts = starts.filter(|spec| spec.action == Action::Start).map(|spec| &spec.resource);
-        self.unstopped.values().map(|(_, spec)| spec).chain(starts).cloned().collect()
+        self.starts_without_stop.values().map(|(_, spec)| spec).chain(starts).cloned().collect()
     }
 
     /// Returns true if the processes of this start count as the running resource.
-    fn start_owns_processes(&self, order: OperationId) -> bool {
-        self.started.values().flatten().any(|start| *start == order)
+    fn start_owns_processes(&self, operation_id: OperationId) -> bool {
+        self.starts_with_processes.values().flatten().any(|start| *start == operation_id)
     }
 
     fn operations_where(&self, wanted: impl Fn(&Operation) -> bool) -> Vec<OperationId> {
@@ -213,11 +213,13 @@ impl Agent {
         }
     }
 
-    fn report_emptied(&mut self, order: OperationId, resource: &ResourceId) {
-        if let Some(result) = self.results.get_mut(resource).filter(|result| result.order == order) {
+    fn report_last_process_exited(&mut self, operation_id: OperationId, resource: &ResourceId) {
+        if let Some(result) =
+            self.unacknowledged_results.get_mut(resource).filter(|result| result.order == operation_id)
+        {
             result.unfinished = false;
         }
-        self.send_to_manager(FromAgent::Emptied { order, resource: resource.clone() });
+        self.send_to_manager(FromAgent::Emptied { order: operation_id, resource: resource.clone() });
     }
 
     /// Returns true if any start or stop is unfinished.
@@ -231,8 +233,8 @@ impl Agent {
     pub(super) fn unfinished(&self) -> Vec<Unfinished> {
         self.operations
             .iter()
-            .map(|(order, operation)| Unfinished {
-                order: *order,
+            .map(|(operation_id, operation)| Unfinished {
+                order: *operation_id,
                 resource: operation.spec.resource.clone(),
                 action: operation.spec.action,
                 outcome: match &operation.stage {
@@ -245,34 +247,34 @@ impl Agent {
 
     /// Sends the results that no manager has acknowledged yet.
     pub(super) fn send_results(&mut self, link: LinkId) {
-        for finished in self.results.values().cloned().collect::<Vec<_>>() {
+        for finished in self.unacknowledged_results.values().cloned().collect::<Vec<_>>() {
             self.send(link, FromAgent::Finished(finished));
         }
     }
 
     /// Kills an operation at the manager's request. Of the inherited operations, only job steps can be
     /// cancelled.
-    pub(super) fn abandon(&mut self, order: OperationId) {
-        let Some(operation) = self.operations.get(&order) else { return };
+    pub(super) fn abandon(&mut self, operation_id: OperationId) {
+        let Some(operation) = self.operations.get(&operation_id) else { return };
         let is_inherited_step =
             operation.stage == OperationStage::Inherited && operation.spec.action == Action::Change;
         if operation.stage == OperationStage::Running || is_inherited_step {
-            self.out.push(Effect::Kill { order });
+            self.effects.push(Effect::Kill { order: operation_id });
         }
     }
 
     /// Drops the results that the manager has acknowledged.
     pub(super) fn forget_results(&mut self, acknowledged: &[OperationId]) {
-        for &order in acknowledged {
-            let had_result = self.results.values().any(|result| result.order == order);
-            self.results.retain(|_, result| result.order != order);
+        for &operation_id in acknowledged {
+            let had_result = self.unacknowledged_results.values().any(|result| result.order == operation_id);
+            self.unacknowledged_results.retain(|_, result| result.order != operation_id);
 
             // Keep the record of a start while its processes are the resource or the resource has not been
             // stopped.
-            let is_active_start =
-                self.start_owns_processes(order) || self.unstopped.values().any(|(start, _)| *start == order);
-            if had_result && !is_active_start && !self.operations.contains_key(&order) {
-                self.store(IntentRecord::Forgotten { order }, AfterStore::Other);
+            let is_active_start = self.start_owns_processes(operation_id)
+                || self.starts_without_stop.values().any(|(start, _)| *start == operation_id);
+            if had_result && !is_active_start && !self.operations.contains_key(&operation_id) {
+                self.store(IntentRecord::Forgotten { order: operation_id }, AfterStore::Other);
             }
         }
     }

@@ -66,7 +66,7 @@ impl Agent {
     /// Closes a connection from the agent's side.
     fn close(&mut self, link: LinkId) {
         self.disconnected(link);
-        self.out.push(Effect::Close { link });
+        self.effects.push(Effect::Close { link });
     }
 
     pub(super) fn send(&mut self, link: LinkId, mut message: FromAgent) {
@@ -80,7 +80,7 @@ impl Agent {
                 _ => {}
             }
         }
-        self.out.push(Effect::Send { link, message });
+        self.effects.push(Effect::Send { link, message });
     }
 
     fn reject(&mut self, link: LinkId, why: Rejected) {
@@ -102,8 +102,10 @@ impl Agent {
                 self.handle_registration(link, &registration, batch)
             }
             ToAgent::Acknowledge { number } => self.acknowledged(now, link, number),
-            ToAgent::Order(order) => self.handle_operation_request(now, link, order),
-            ToAgent::Abandon { order } if self.active_link == Some(link) => self.abandon(order),
+            ToAgent::Order(request) => self.handle_operation_request(now, link, request),
+            ToAgent::Abandon { order: operation_id } if self.active_link == Some(link) => {
+                self.abandon(operation_id)
+            }
             ToAgent::Forget { orders } if self.active_link == Some(link) => self.forget_results(&orders),
             ToAgent::Leave => self.resources_stopped(link),
             ToAgent::Abandon { .. } | ToAgent::Forget { .. } => {}
@@ -146,7 +148,7 @@ impl Agent {
             host: self.identity.host.clone(),
             boot: self.identity.boot.clone(),
             agent: self.identity.run,
-            sealed: self.sealed(),
+            sealed: self.registered_epoch(),
             obeys: registration.map(|registration| registration.manager),
             sealed_by: registration.map(|registration| registration.run),
             batch: registration.and_then(|registration| registration.batch),
@@ -162,6 +164,7 @@ impl Agent {
     fn handle_registration(&mut self, link: LinkId, request: &protocol::Seal, batch: Option<u64>) {
         let Some(session) = self.sessions.get(&link) else { return };
         let Some(hello) = &session.hello else { return };
+        // Ignore a repeated request. The first one is answered when its record is stored.
         if session.is_registering {
             return;
         }
@@ -230,7 +233,7 @@ impl Agent {
         // Another connection may have registered a higher epoch while this record was being written.
         let Registration { epoch, run, .. } = registration;
         if self.registration.as_ref().is_some_and(|current| current.excludes(epoch, run)) {
-            return self.reject(link, Rejected::Epoch { sealed: self.sealed() });
+            return self.reject(link, Rejected::Epoch { sealed: self.registered_epoch() });
         }
 
         // From now on, reject all other connections, even if this one has already closed.
@@ -268,7 +271,7 @@ impl Agent {
 
         // This manager will not renew a lease, so a watchdog that is still armed would reset a healthy host.
         if lease.is_none() {
-            self.out.push(Effect::ReleaseWatchdog);
+            self.effects.push(Effect::ReleaseWatchdog);
         }
     }
 
@@ -289,7 +292,7 @@ impl Agent {
 
         // The lease counts from when the heartbeat was sent. The manager counts from its acknowledgement,
         // which is later, so the agent's lease always expires first.
-        self.out.push(Effect::FeedWatchdogUntil(sent + lease));
+        self.effects.push(Effect::FeedWatchdogUntil(sent + lease));
         if is_first && self.registration.as_ref().is_some_and(|registration| registration.batch.is_some()) {
             self.send(link, FromAgent::Armed);
         }
@@ -304,7 +307,7 @@ impl Agent {
             let interval = session.hello.as_ref().map_or(1000, |hello| hello.heartbeat_ms.max(10));
             session.next_heartbeat = Some(now.mono + Duration::from_millis(interval));
             let number = self.heartbeats.send(now.mono);
-            self.out.push(Effect::Send { link: *link, message: FromAgent::Heartbeat { number } });
+            self.effects.push(Effect::Send { link: *link, message: FromAgent::Heartbeat { number } });
         }
     }
 }

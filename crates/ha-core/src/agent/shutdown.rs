@@ -41,7 +41,7 @@ impl Agent {
             self.send(link, FromAgent::Leaving);
         } else {
             // This manager's protocol version has no shutdown messages.
-            self.out.push(Effect::Exit);
+            self.effects.push(Effect::Exit);
         }
     }
 
@@ -55,13 +55,13 @@ impl Agent {
 
         // The confirmation replaces an off-proof, so it must not be sent while a start or stop is unfinished.
         if is_changing {
-            self.out.push(Effect::Exit);
+            self.effects.push(Effect::Exit);
             return;
         }
 
         shutdown.confirmed = true;
         self.send(link, FromAgent::Left);
-        self.out.push(Effect::ReleaseWatchdog);
+        self.effects.push(Effect::ReleaseWatchdog);
     }
 
     /// Exits once the manager has disconnected after the confirmation, or after the timeout for a manager or
@@ -74,7 +74,7 @@ impl Agent {
         }
         let until = *shutdown.until.get_or_insert(now.mono + SHUTDOWN_MANAGER_TIMEOUT);
         if now.mono >= until || (shutdown.confirmed && self.active_link.is_none()) {
-            self.out.push(Effect::Exit);
+            self.effects.push(Effect::Exit);
         }
     }
 

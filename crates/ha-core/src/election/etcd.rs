@@ -48,7 +48,7 @@ pub enum Change {
 
 /// A response from etcd.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Answer {
+pub struct Response {
     /// The transaction's conditions held, or the lease exists.
     pub succeeded: bool,
     /// The keys and values that were read.
@@ -69,6 +69,9 @@ pub enum Error {
 
 /// Returns the request timeout for a given lease duration. It is short enough to try other etcd members
 /// before the lease expires.
-pub fn patience(lease: Duration) -> Duration {
+pub fn request_timeout(lease: Duration) -> Duration {
     (lease / 4).max(Duration::from_secs(1))
 }
+
+// The released names.
+pub use {Response as Answer, request_timeout as patience};

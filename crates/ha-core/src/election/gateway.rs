@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
+use super::etcd::{Change, Condition, Error, Request, Response, Transaction};
 
 /// Returns the URL path and the body of a request. `prefix` is prepended to every key.
 pub fn encode(prefix: &str, request: &Request) -> (&'static str, String) {
@@ -99,7 +99,7 @@ struct Pair {
 ///
 /// # Errors
 /// Fails if etcd returned an error, or if the body is not an etcd response.
-pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
+pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Response, Error> {
     let mut body: Body = serde_json::from_slice(bytes).map_err(|_| unexpected_response(bytes))?;
     if let Some(first_of_stream) = body.result.take() {
         body = *first_of_stream;
@@ -111,7 +111,7 @@ pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
         None => return Err(unexpected_response(bytes)),
         // An earlier attempt has created the lease, but its response was lost.
         Some("etcdserver: lease already exists") => {
-            return Ok(Answer { succeeded: true, ..Answer::default() });
+            return Ok(Response { succeeded: true, ..Response::default() });
         }
         Some("etcdserver: mvcc: database space exceeded") => return Err(Error::Full),
         Some(message) => return Err(Error::Unavailable(format!("{message:.200}"))),
@@ -120,7 +120,7 @@ pub fn decode(prefix: &str, bytes: &[u8]) -> Result<Answer, Error> {
     let values = decode_values(prefix, &body).ok_or_else(|| unexpected_response(bytes))?;
     let has_lease =
         body.ttl.and_then(|seconds| seconds.parse::<u64>().ok()).is_some_and(|seconds| seconds > 0);
-    Ok(Answer { succeeded: body.succeeded || has_lease, values })
+    Ok(Response { succeeded: body.succeeded || has_lease, values })
 }
 
 /// Returns the keys and values that a transaction has read, or `None` if any of them is malformed.

@@ -8,7 +8,7 @@ use coordinatool_ha_model::state::{Lineage, Position};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::etcd::{Answer, Condition};
+use super::etcd::{Condition, Response};
 
 pub(super) const LEADERSHIP: &str = "reign";
 pub(super) const HEAD: &str = "head";
@@ -72,12 +72,12 @@ pub(super) fn manager(run: ManagerRun) -> String {
     format!("{MANAGERS}/{:016x}", run.0)
 }
 
-pub(super) fn only(key: &str) -> Range<String> {
+pub(super) fn single(key: &str) -> Range<String> {
     key.to_owned()..format!("{key}\0")
 }
 
 /// Returns the range of all keys under `key/`. In ASCII, `0` follows `/`.
-pub(super) fn below(key: &str) -> Range<String> {
+pub(super) fn under_prefix(key: &str) -> Range<String> {
     format!("{key}/")..format!("{key}0")
 }
 
@@ -101,7 +101,7 @@ pub(super) struct InvalidValue {
     source: serde_json::Error,
 }
 
-pub(super) fn decode<T: DeserializeOwned>(answer: &Answer, key: &str) -> Result<Option<T>, InvalidValue> {
+pub(super) fn decode<T: DeserializeOwned>(answer: &Response, key: &str) -> Result<Option<T>, InvalidValue> {
     let value = answer.values.get(key).map(|bytes| serde_json::from_slice(bytes));
     value.transpose().map_err(|source| InvalidValue { key: key.to_owned(), source })
 }

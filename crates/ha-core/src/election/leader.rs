@@ -12,7 +12,7 @@ use coordinatool_ha_model::state::{Position, Record, State, log};
 use coordinatool_ha_model::status::ManagerStatus;
 
 use super::Output;
-use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
+use super::etcd::{Change, Condition, Error, Request, Response, Transaction};
 use super::keys::{BASE, Base, HEAD, Head, LEADERSHIP, LOG, MANAGERS, Member};
 use super::lease::Lease;
 use crate::election::keys;
@@ -83,29 +83,32 @@ enum PendingRequest {
 #[derive(Debug)]
 pub struct Leader {
     lease: Lease,
-    /// The expected values of the etcd keys `reign` and `head`. Any other value means that the leadership is
-    /// lost.
+    /// The expected value of the key [`LEADERSHIP`]. Any other value means that the leadership is lost.
     leadership: Vec<u8>,
+    /// The expected value of the key [`HEAD`], which names the last stored batch of records.
     head: Option<Vec<u8>>,
-    last: Position,
+    /// The last batch that etcd has stored.
+    last_batch: Position,
     /// The lines for the next batch, or `None` if the next write must be a snapshot.
-    unwritten: Option<Vec<u8>>,
+    next_batch: Option<Vec<u8>>,
     log_length: usize,
-    write: Option<Write>,
-    /// The last commit passed to [`Self::append`]. `stored` is the last commit reported as stored.
-    commit: u64,
-    stored: u64,
+    current_write: Option<Write>,
+    /// The last commit passed to [`Self::append`].
+    last_appended_commit: u64,
+    /// The last commit reported as stored.
+    last_stored_commit: u64,
     /// Connections on which a heartbeat acknowledgement feeds the host's watchdog.
-    self_protected: BTreeSet<LinkId>,
-    /// The latest heartbeat of each connection that arrived after the current request was sent. `confirming`
-    /// holds those that arrived before it.
-    unconfirmed: BTreeMap<LinkId, u64>,
-    confirming: BTreeMap<LinkId, u64>,
+    watchdog_links: BTreeSet<LinkId>,
+    /// The latest heartbeat of each connection that arrived after the current request was sent.
+    heartbeats_after_request: BTreeMap<LinkId, u64>,
+    /// The heartbeats that arrived before the current request. Its response lets them be acknowledged.
+    heartbeats_before_request: BTreeMap<LinkId, u64>,
     pending: Option<PendingRequest>,
-    renewed_last: bool,
-    /// When the last transaction completed. `write_due` is the earliest time to retry a write.
+    was_last_request_renewal: bool,
+    /// When the last transaction completed.
     last_response: Mono,
-    write_due: Mono,
+    /// The earliest time to retry a write.
+    write_retry_at: Mono,
     /// An agent was registered with a batch that this manager does not have, so another manager may be
     /// leading.
     may_be_replaced: bool,
@@ -118,19 +121,19 @@ impl Leader {
             lease,
             leadership,
             head,
-            last,
-            unwritten: None,
+            last_batch: last,
+            next_batch: None,
             log_length: 0,
-            write: None,
-            commit: 0,
-            stored: 0,
-            self_protected: BTreeSet::new(),
-            unconfirmed: BTreeMap::new(),
-            confirming: BTreeMap::new(),
+            current_write: None,
+            last_appended_commit: 0,
+            last_stored_commit: 0,
+            watchdog_links: BTreeSet::new(),
+            heartbeats_after_request: BTreeMap::new(),
+            heartbeats_before_request: BTreeMap::new(),
             pending: None,
-            renewed_last: false,
+            was_last_request_renewal: false,
             last_response: Mono(0),
-            write_due: Mono(0),
+            write_retry_at: Mono(0),
             may_be_replaced: false,
             members: Vec::new(),
         }
@@ -138,18 +141,18 @@ impl Leader {
 
     /// Queues a commit. A commit without records counts as stored once etcd confirms the leadership.
     pub fn append(&mut self, commit: u64, records: &[Record]) {
-        self.commit = commit;
+        self.last_appended_commit = commit;
         self.may_be_replaced |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
 
-        // Leaving `unwritten` as `None` makes the next write a snapshot, which includes these records.
-        let Some(mut lines) = self.unwritten.take() else { return };
+        // Leaving `next_batch` as `None` makes the next write a snapshot, which includes these records.
+        let Some(mut lines) = self.next_batch.take() else { return };
         let Ok(new_lines) = log::lines(records) else { return };
         lines.extend(new_lines);
 
         let fits_in_batch = lines.len() + BATCH_TRAILER_BYTES <= MAX_VALUE_BYTES;
         let fits_in_log = self.log_length + lines.len() <= MAX_LOG_BYTES;
         if fits_in_batch && fits_in_log {
-            self.unwritten = Some(lines);
+            self.next_batch = Some(lines);
         }
     }
 
@@ -158,21 +161,23 @@ impl Leader {
     /// returned as `Released::TooLate`, and must not be executed.
     pub fn admit(&mut self, now: Mono, effect: Effect) -> Option<Released> {
         match &effect {
+            // With a watchdog lease, the host resets itself unless its heartbeats are acknowledged.
             Effect::Send { link, message: ToAgent::Hello(hello) } if hello.lease_ms.is_some() => {
-                self.self_protected.insert(*link);
+                self.watchdog_links.insert(*link);
             }
-            // The agent stores the batch number, from which a later leader can detect that etcd has lost
-            // records.
+            // Add the last batch number to the registration of the epoch. The agent stores it, so that a
+            // later leader can detect that etcd has lost records.
             Effect::Send { link, message: ToAgent::Seal(seal) } => {
-                let message = ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last.batch) };
+                let message =
+                    ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last_batch.batch) };
                 return Some(Released::InTime(Effect::Send { link: *link, message }));
             }
             // A successor counts the watchdog time from its own start. So acknowledge a heartbeat only after
             // etcd confirms that there is no successor yet.
             Effect::Send { link, message: ToAgent::Acknowledge { number } }
-                if self.self_protected.contains(link) =>
+                if self.watchdog_links.contains(link) =>
             {
-                self.unconfirmed.insert(*link, *number);
+                self.heartbeats_after_request.insert(*link, *number);
                 return None;
             }
             Effect::Close { link } => self.disconnected(*link),
@@ -181,8 +186,7 @@ impl Leader {
 
         // This process may have stalled since etcd confirmed the decision, and a successor may be acting.
         let is_too_late = effect.changes_a_host() && !self.lease.is_valid(now);
-        // `Duration::MAX` makes `too_late` return the event that replaces the effect.
-        if is_too_late && let Some(instead) = effect.too_late(Duration::MAX) {
+        if is_too_late && let Some(instead) = effect.event_if_dropped() {
             return Some(Released::TooLate(effect, instead));
         }
         Some(Released::InTime(effect))
@@ -195,8 +199,8 @@ impl Leader {
 
     /// Drops the state of a closed agent connection.
     pub fn disconnected(&mut self, link: LinkId) {
-        self.self_protected.remove(&link);
-        self.unconfirmed.remove(&link);
+        self.watchdog_links.remove(&link);
+        self.heartbeats_after_request.remove(&link);
     }
 
     /// Returns true if another manager is registered and could take over.
@@ -206,7 +210,7 @@ impl Leader {
 
     /// Returns the other managers that hold a lease.
     pub fn standbys(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|member| member.run != self.last.run)
+        self.members.iter().filter(|member| member.run != self.last_batch.run)
     }
 
     pub fn lease_length(&self) -> Duration {
@@ -214,7 +218,7 @@ impl Leader {
     }
 
     pub(super) fn run(&self) -> ManagerRun {
-        self.last.run
+        self.last_batch.run
     }
 
     pub(super) fn leadership(&self) -> &[u8] {
@@ -225,7 +229,7 @@ impl Leader {
     pub fn managers(&self) -> Vec<ManagerStatus> {
         let mut managers = Vec::new();
         for Member { run, host, address } in self.members.iter().cloned() {
-            managers.push(ManagerStatus { host, address, leads: run == self.last.run });
+            managers.push(ManagerStatus { host, address, leads: run == self.last_batch.run });
         }
         managers.sort_by_key(|manager| (!manager.leads, manager.host.clone()));
         managers
@@ -237,17 +241,17 @@ impl Leader {
     }
 
     fn has_unstored_records(&self) -> bool {
-        self.write.is_some() || self.unwritten.as_ref().is_none_or(|lines| !lines.is_empty())
+        self.current_write.is_some() || self.next_batch.as_ref().is_none_or(|lines| !lines.is_empty())
     }
 
     fn transaction_due(&self) -> Mono {
         // Heartbeats and commits without records wait for a confirmation of the leadership.
-        let is_awaited =
-            !self.unconfirmed.is_empty() || (self.commit > self.stored && !self.has_unstored_records());
+        let is_awaited = !self.heartbeats_after_request.is_empty()
+            || (self.last_appended_commit > self.last_stored_commit && !self.has_unstored_records());
         let interval = if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
 
         let confirmation_due = self.last_response + interval;
-        if self.has_unstored_records() { confirmation_due.min(self.write_due) } else { confirmation_due }
+        if self.has_unstored_records() { confirmation_due.min(self.write_retry_at) } else { confirmation_due }
     }
 
     /// Returns the next etcd request, if one is due. `state` must include all appended records. Only one
@@ -259,23 +263,28 @@ impl Leader {
         }
 
         // Alternate between lease renewals and transactions, so that a slow etcd starves neither.
-        let is_turn_of_transaction = self.renewed_last && now >= self.transaction_due();
-        self.renewed_last = now >= self.lease.due() && !is_turn_of_transaction;
-        if self.renewed_last {
+        let is_turn_of_transaction = self.was_last_request_renewal && now >= self.transaction_due();
+        let renews = now >= self.lease.due() && !is_turn_of_transaction;
+        self.was_last_request_renewal = renews;
+        if renews {
             self.pending = Some(PendingRequest::Lease);
             return Some(self.lease.renew(now));
         }
+        Some(Request::Transaction(self.begin_transaction(now, state)))
+    }
 
-        if self.write.is_none() && self.has_unstored_records() {
-            self.write = self.begin_write(state);
+    /// Returns the next write if one is due, or else a transaction that only confirms the leadership.
+    fn begin_transaction(&mut self, now: Mono, state: &State) -> Transaction {
+        if self.current_write.is_none() && self.has_unstored_records() {
+            self.current_write = self.begin_write(state);
         }
 
         // Every transaction confirms the leadership by what it reads. A write succeeds only if this manager
         // still leads and etcd still has all earlier batches.
-        let reads = vec![keys::only(LEADERSHIP), keys::only(HEAD), keys::below(MANAGERS)];
+        let reads = vec![keys::single(LEADERSHIP), keys::single(HEAD), keys::under_prefix(MANAGERS)];
         let mut transaction = Transaction { reads, ..Transaction::default() };
-        if let Some(write) = &self.write
-            && now >= self.write_due
+        if let Some(write) = &self.current_write
+            && now >= self.write_retry_at
         {
             transaction.conditions = vec![
                 keys::unchanged(LEADERSHIP, Some(&self.leadership)),
@@ -284,22 +293,22 @@ impl Leader {
             write.add_to(&mut transaction);
             self.pending = Some(PendingRequest::Write);
         } else {
-            self.pending = Some(PendingRequest::Confirmation(self.commit));
+            self.pending = Some(PendingRequest::Confirmation(self.last_appended_commit));
         }
 
         // The response confirms only the heartbeats that arrived before the request.
-        self.confirming.append(&mut self.unconfirmed);
-        Some(Request::Transaction(transaction))
+        self.heartbeats_before_request.append(&mut self.heartbeats_after_request);
+        transaction
     }
 
     /// Turns the unwritten records into the next batch, or the whole state into a snapshot.
     fn begin_write(&mut self, state: &State) -> Option<Write> {
-        let position = Position { batch: self.last.batch.saturating_add(1), ..self.last };
+        let position = Position { batch: self.last_batch.batch.saturating_add(1), ..self.last_batch };
         let trailer = log::lines(&[Record::Batch { position, detached: false }]).ok()?;
-        let is_snapshot = self.unwritten.is_none();
-        let mut lines = self.unwritten.take().or_else(|| log::file(state).ok())?;
+        let is_snapshot = self.next_batch.is_none();
+        let mut lines = self.next_batch.take().or_else(|| log::file(state).ok())?;
         lines.extend(trailer);
-        self.unwritten = Some(Vec::new());
+        self.next_batch = Some(Vec::new());
 
         let snapshot = if is_snapshot {
             self.log_length = 0;
@@ -310,11 +319,16 @@ impl Leader {
             self.log_length = (self.log_length + lines.len()).min(MAX_LOG_BYTES);
             None
         };
-        Some(Write { commit: self.commit, head: Head { position, epoch: state.epoch }, lines, snapshot })
+        Some(Write {
+            commit: self.last_appended_commit,
+            head: Head { position, epoch: state.epoch },
+            lines,
+            snapshot,
+        })
     }
 
     /// Processes the result of the request in flight.
-    pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Output> {
+    pub fn answered(&mut self, now: Mono, answer: Result<Response, Error>) -> Vec<Output> {
         let Some(pending) = self.pending.take() else { return Vec::new() };
         if pending != PendingRequest::Lease {
             self.last_response = now;
@@ -322,7 +336,7 @@ impl Leader {
 
         match (pending, answer) {
             (_, Err(error)) => self.handle_failure(now, &error).into_iter().collect(),
-            (PendingRequest::Lease, Ok(Answer { succeeded: false, .. })) => {
+            (PendingRequest::Lease, Ok(Response { succeeded: false, .. })) => {
                 vec![LeadershipLoss::LeaseExpired.into()]
             }
             (PendingRequest::Lease, Ok(_)) => {
@@ -337,11 +351,11 @@ impl Leader {
 
     fn handle_failure(&mut self, now: Mono, error: &Error) -> Option<Output> {
         // All heartbeats wait for the next request. A connection's newer heartbeat replaces its older one.
-        self.confirming.append(&mut self.unconfirmed);
-        self.unconfirmed = std::mem::take(&mut self.confirming);
+        self.heartbeats_before_request.append(&mut self.heartbeats_after_request);
+        self.heartbeats_after_request = std::mem::take(&mut self.heartbeats_before_request);
 
         let is_full = *error == Error::Full;
-        self.write_due = now + if is_full { self.lease.interval() } else { MIN_REQUEST_INTERVAL };
+        self.write_retry_at = now + if is_full { self.lease.interval() } else { MIN_REQUEST_INTERVAL };
 
         // While the lease is valid, an unavailable etcd is retried without a report.
         let has_lease_expired = !self.lease.is_valid(now);
@@ -359,25 +373,26 @@ impl Leader {
     fn handle_response(
         &mut self,
         pending: PendingRequest,
-        answer: &Answer,
+        answer: &Response,
     ) -> Result<Vec<Output>, LeadershipLoss> {
         if answer.values.get(LEADERSHIP) != Some(&self.leadership) {
             return Err(LeadershipLoss::Replaced);
         }
         // The head names the last stored batch. It must be that of the current write, or else unchanged.
         let head = answer.values.get(HEAD);
-        let written = self.write.take_if(|write| head == Some(&keys::encode(&write.head)));
+        let written = self.current_write.take_if(|write| head == Some(&keys::encode(&write.head)));
         if written.is_none() && head != self.head.as_ref() {
             return Err(LeadershipLoss::RecordsLost);
         }
 
+        // This manager still leads.
         self.may_be_replaced = false;
-        let members = answer.values.range(keys::below(MANAGERS));
+        let members = answer.values.range(keys::under_prefix(MANAGERS));
         self.members = members.filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
 
         // Send acknowledgements before any operation, because the first one arms the watchdog.
         let mut outputs = Vec::new();
-        for (link, number) in std::mem::take(&mut self.confirming) {
+        for (link, number) in std::mem::take(&mut self.heartbeats_before_request) {
             outputs.push(Output::Confirmed(Effect::Send { link, message: ToAgent::Acknowledge { number } }));
         }
 
@@ -387,11 +402,12 @@ impl Leader {
         } else if let PendingRequest::Confirmation(commit) = pending
             && !self.has_unstored_records()
         {
-            self.stored = commit;
+            // A commit without records needs no write. It counts as stored once the leadership is confirmed.
+            self.last_stored_commit = commit;
             outputs.push(Output::Stored(commit));
         } else if pending == PendingRequest::Write {
             // The head has not moved, which is right only after a part of a snapshot that is not the last.
-            match self.write.as_mut().and_then(|write| write.snapshot.as_mut()) {
+            match self.current_write.as_mut().and_then(|write| write.snapshot.as_mut()) {
                 Some(snapshot) if answer.succeeded => snapshot.stored_parts += 1,
                 _ => return Err(LeadershipLoss::KeysModified),
             }
@@ -401,8 +417,8 @@ impl Leader {
 
     /// Records a write that etcd has stored. The local copy is updated before the commit counts as durable.
     fn complete_write(&mut self, write: Write) -> [Output; 2] {
-        self.last = write.head.position;
-        self.stored = write.commit;
+        self.last_batch = write.head.position;
+        self.last_stored_commit = write.commit;
 
         let update_copy = match write.snapshot {
             Some(_) => Output::ReplaceCopy(write.lines),
@@ -432,22 +448,25 @@ impl Write {
         let position = self.head.position;
         let part = snapshot.stored_parts;
 
-        // The head does not move between parts, so it cannot show that etcd has lost one.
+        // Require the previous part. The key `head` changes only with the last part, so the transaction's
+        // condition on that key would not notice that etcd has lost an earlier one.
         if let Some(previous) = part.checked_sub(1) {
             transaction.conditions.push(Condition::Present(keys::part(position, previous)));
         }
         if let Some(bytes) = self.lines.chunks(MAX_VALUE_BYTES).nth(part) {
             transaction.changes.push(put(&keys::part(position, part), bytes.to_vec()));
         }
-        if part + 1 < snapshot.base.parts {
+        let is_last_part = part + 1 >= snapshot.base.parts;
+        if !is_last_part {
             return;
         }
 
-        // Switch to the new snapshot atomically, so that a reader always finds a complete state.
-        let all_snapshots = keys::below(BASE);
-        let own_parts = keys::below(&keys::snapshot(position));
+        // Switch to the new snapshot atomically, so that a reader always finds a complete state. The key
+        // `base` names the current snapshot. The other snapshots sort before and after this one's parts.
+        let all_snapshots = keys::under_prefix(BASE);
+        let own_parts = keys::under_prefix(&keys::snapshot(position));
         transaction.changes.extend([
-            Change::Delete(keys::below(LOG)),
+            Change::Delete(keys::under_prefix(LOG)),
             Change::Delete(all_snapshots.start..own_parts.start),
             Change::Delete(own_parts.end..all_snapshots.end),
             put(BASE, keys::encode(&snapshot.base)),

@@ -10,7 +10,7 @@ use coordinatool_ha_model::config::{Config, NotifyWay, Parameter};
 use coordinatool_ha_model::ids::{HostId, ManagerRun};
 use serde::{Deserialize, Serialize};
 
-use super::etcd::{Answer, Change, Request, Transaction};
+use super::etcd::{Change, Request, Response, Transaction};
 use super::{Leader, keys, lease};
 
 const CHECKLIST: &str = "checklist";
@@ -93,12 +93,12 @@ pub struct Published {
 impl Published {
     /// Returns the request whose response [`Self::decode`] parses.
     pub fn read() -> Request {
-        let reads = vec![keys::only(CHECKLIST), keys::below(READINESS)];
+        let reads = vec![keys::single(CHECKLIST), keys::under_prefix(READINESS)];
         Request::Transaction(Transaction { reads, ..Transaction::default() })
     }
 
-    pub fn decode(answer: &Answer) -> Self {
-        let standbys = answer.values.range(keys::below(READINESS)).filter_map(|(key, value)| {
+    pub fn decode(answer: &Response) -> Self {
+        let standbys = answer.values.range(keys::under_prefix(READINESS)).filter_map(|(key, value)| {
             let run = u64::from_str_radix(key.rsplit_once('/')?.1, 16).ok()?;
             Some((ManagerRun(run), serde_json::from_slice(value).ok()?))
         });
@@ -139,7 +139,7 @@ impl ChecklistPublisher {
             conditions: vec![keys::unchanged(keys::LEADERSHIP, Some(&self.leadership))],
             changes: vec![
                 Change::Put(CHECKLIST.to_owned(), keys::encode(checklist), None),
-                Change::Delete(keys::only(&readiness_key(self.run))),
+                Change::Delete(keys::single(&readiness_key(self.run))),
             ],
             reads: Vec::new(),
         }))

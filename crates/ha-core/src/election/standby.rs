@@ -8,7 +8,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::Epoch;
 use coordinatool_ha_model::state::{Lineage, Position, State};
 
-use super::etcd::{Answer, Change, Condition, Error, Request, Transaction};
+use super::etcd::{Change, Condition, Error, Request, Response, Transaction};
 use super::keys::{BASE, Base, HEAD, Head, InvalidValue, LEADERSHIP, Leadership, Member};
 use super::lease::Lease;
 use super::{Leader, Output};
@@ -52,9 +52,9 @@ enum Step {
     Register,
     Claim,
     /// Fetch this part of the snapshot.
-    Part(usize),
+    FetchSnapshotPart(usize),
     /// Fetch batches.
-    Log(LogStart),
+    FetchBatches(LogStart),
 }
 
 /// The point after which batches are fetched.
@@ -78,7 +78,7 @@ enum StandbyError {
 /// The result of the latest poll of etcd.
 #[derive(Debug, Default)]
 struct Polled {
-    read: Answer,
+    read: Response,
     leadership: Option<Leadership>,
     head: Head,
     base: Base,
@@ -94,7 +94,7 @@ pub struct Standby {
     has_written_copy: bool,
     polled: Polled,
     /// When the current leader, or the absence of one, was first seen.
-    led_since: Mono,
+    leadership_unchanged_since: Mono,
     is_outranked: bool,
     step: Step,
     due: Mono,
@@ -113,7 +113,7 @@ impl Standby {
             copy,
             has_written_copy: false,
             polled: Polled::default(),
-            led_since: Mono(0),
+            leadership_unchanged_since: Mono(0),
             is_outranked: false,
             step: Step::Poll,
             due: Mono(0),
@@ -167,8 +167,10 @@ impl Standby {
             Step::Poll => self.poll(Vec::new()),
             Step::Register => self.poll(vec![self.register()]),
             Step::Claim => self.claim(),
-            Step::Part(part) => self.fetch(keys::only(&keys::part(self.polled.base.position, part))),
-            Step::Log(start) => {
+            Step::FetchSnapshotPart(part) => {
+                self.fetch(keys::single(&keys::part(self.polled.base.position, part)))
+            }
+            Step::FetchBatches(start) => {
                 let batches = self.batches(start);
                 self.fetch(keys::log(batches.start)..keys::log(batches.end))
             }
@@ -177,7 +179,7 @@ impl Standby {
 
     /// Returns a transaction that applies `changes`, and reads the keys for [`Self::handle_poll`].
     fn poll(&self, changes: Vec<Change>) -> Transaction {
-        let reads = [LEADERSHIP, HEAD, BASE, &keys::manager(self.me.run)].map(keys::only).into();
+        let reads = [LEADERSHIP, HEAD, BASE, &keys::manager(self.me.run)].map(keys::single).into();
         Transaction { conditions: Vec::new(), changes, reads }
     }
 
@@ -188,7 +190,8 @@ impl Standby {
     /// Claims the leadership. The condition makes all but one of several concurrent claims fail.
     fn claim(&self) -> Transaction {
         let epoch = Epoch(self.polled.head.epoch.0.saturating_add(1));
-        let leadership = Leadership { leader: self.me.clone(), epoch, restores: self.is_ahead() };
+        let leadership =
+            Leadership { leader: self.me.clone(), epoch, restores: self.has_records_that_etcd_lacks() };
         let put = Change::Put(LEADERSHIP.to_owned(), keys::encode(&leadership), Some(self.lease.id()));
         Transaction { conditions: vec![self.unchanged(LEADERSHIP)], ..self.poll(vec![put, self.register()]) }
     }
@@ -211,7 +214,7 @@ impl Standby {
     }
 
     /// Processes the result of the request in flight.
-    pub fn answered(&mut self, now: Mono, answer: Result<Answer, Error>) -> Option<Output> {
+    pub fn answered(&mut self, now: Mono, answer: Result<Response, Error>) -> Option<Output> {
         if self.is_renewing {
             match answer {
                 Ok(answer) => self.lease.answered(answer.succeeded),
@@ -233,7 +236,7 @@ impl Standby {
     fn handle_transaction(
         &mut self,
         now: Mono,
-        answer: Result<Answer, Error>,
+        answer: Result<Response, Error>,
     ) -> Result<Option<Output>, StandbyError> {
         // Start again with a poll, unless the response leads to another step.
         let step = std::mem::replace(&mut self.step, Step::Poll);
@@ -242,12 +245,12 @@ impl Standby {
         match step {
             Step::Poll | Step::Register | Step::Claim => self.handle_poll(now, answer)?,
             // The snapshot was replaced during the fetch.
-            Step::Part(_) | Step::Log(_) if !answer.succeeded => {}
-            Step::Part(part) => {
+            Step::FetchSnapshotPart(_) | Step::FetchBatches(_) if !answer.succeeded => {}
+            Step::FetchSnapshotPart(part) => {
                 self.append_fetched(answer, 1)?;
                 self.step = self.fetch_from(part + 1);
             }
-            Step::Log(start) => {
+            Step::FetchBatches(start) => {
                 self.append_fetched(answer, self.batches(start).count())?;
                 return Ok(Some(self.complete_fetch(start)));
             }
@@ -255,14 +258,14 @@ impl Standby {
         Ok(None)
     }
 
-    fn handle_poll(&mut self, now: Mono, read: Answer) -> Result<(), InvalidValue> {
+    fn handle_poll(&mut self, now: Mono, read: Response) -> Result<(), InvalidValue> {
         let leadership = keys::decode(&read, LEADERSHIP)?;
         let head: Head = keys::decode(&read, HEAD)?.unwrap_or_default();
         let mut base: Base = keys::decode(&read, BASE)?.unwrap_or_default();
         base.lineage.add(head.position);
 
         if leadership != self.polled.leadership {
-            self.led_since = now;
+            self.leadership_unchanged_since = now;
         }
         self.polled = Polled { read, leadership, head, base };
         self.fetched = Vec::new();
@@ -281,26 +284,27 @@ impl Standby {
     fn next_step(&self, now: Mono) -> Step {
         // A new leader starts from the whole state in etcd.
         if self.is_elected() {
-            return self.fetch_from(0);
+            return self.fetch_whole_state();
         }
         if let Some(fetch) = self.step_to_update_copy() {
             return fetch;
         }
 
-        // The keys of a claim or a registration are attached to the lease.
+        // A claim or a registration needs a valid lease, because its keys are attached to it.
         if !self.lease.is_valid(now) {
             return Step::Poll;
         }
 
-        let unchanged_for = now.since(self.led_since);
+        let unchanged_for = now.since(self.leadership_unchanged_since);
         match &self.polled.leadership {
             // Give the better standby time to claim first.
             None if self.is_outranked && unchanged_for < self.lease.length() / 2 => Step::Poll,
             None => Step::Claim,
-            // The leader lacks records that this copy has. If it is restoring its own copy, it first gets one
-            // lease duration to store that.
-            Some(current)
-                if self.is_ahead() && (!current.restores || unchanged_for > self.lease.length()) =>
+            // etcd has lost records that this copy has, so replace the leader. A leader that is restoring
+            // lost records from its own copy first gets one lease duration to store them.
+            Some(Leadership { restores: is_restoring, .. })
+                if self.has_records_that_etcd_lacks()
+                    && (!is_restoring || unchanged_for > self.lease.length()) =>
             {
                 Step::Claim
             }
@@ -314,7 +318,7 @@ impl Standby {
     fn step_to_update_copy(&self) -> Option<Step> {
         // A copy that is ahead must not be overwritten, because it may be the only one with those records.
         let Polled { head, base, .. } = &self.polled;
-        if self.is_ahead() || head.position == Position::default() {
+        if self.has_records_that_etcd_lacks() || head.position == Position::default() {
             return None;
         }
 
@@ -325,25 +329,34 @@ impl Standby {
                 return None;
             }
             if at.run == base.position.run && at.batch >= base.position.batch {
-                return Some(Step::Log(LogStart::LocalCopy));
+                return Some(Step::FetchBatches(LogStart::LocalCopy));
             }
         }
-        Some(self.fetch_from(0))
+        Some(self.fetch_whole_state())
     }
 
     fn is_elected(&self) -> bool {
         self.polled.leadership.as_ref().is_some_and(|leadership| leadership.leader.run == self.me.run)
     }
 
-    fn is_ahead(&self) -> bool {
+    fn has_records_that_etcd_lacks(&self) -> bool {
         self.copy.is_ahead_of(&self.polled.base.lineage)
     }
 
-    fn fetch_from(&self, part: usize) -> Step {
-        if part < self.polled.base.parts { Step::Part(part) } else { Step::Log(LogStart::Snapshot) }
+    fn fetch_whole_state(&self) -> Step {
+        self.fetch_from(0)
     }
 
-    fn append_fetched(&mut self, answer: Answer, expected: usize) -> Result<(), StandbyError> {
+    /// Returns the step that fetches this part of the snapshot, or the later batches after its last part.
+    fn fetch_from(&self, part: usize) -> Step {
+        if part < self.polled.base.parts {
+            Step::FetchSnapshotPart(part)
+        } else {
+            Step::FetchBatches(LogStart::Snapshot)
+        }
+    }
+
+    fn append_fetched(&mut self, answer: Response, expected: usize) -> Result<(), StandbyError> {
         if answer.values.len() != expected {
             return Err(StandbyError::MissingKeys);
         }

@@ -46,14 +46,15 @@ impl StandbyMonitor {
         self.standby_better_since = None;
     }
 
-    /// Returns true if the leader should give up the leadership.
+    /// Returns true if the leader should give up the leadership, because a standby reaches the agents and the
+    /// leader does not. Call this regularly: it also measures for how long that has been so.
     ///
-    /// It does so if no agent has responded for `detection_time`, and a standby then reaches an agent for the
-    /// same time again. Any message counts for the leader, but only a handshake for a standby, so a new
+    /// First no agent must respond to the leader for `detection_time`. Then a standby must reach an agent for
+    /// the same time again. Any message counts for the leader, but only a handshake for a standby, so a new
     /// leader never hands back for the same reason.
     ///
-    /// A standby of an older version publishes no result. It gets one chance if `has_lost_all_hosts`, which
-    /// is never true for a leader that has not reached any host.
+    /// A standby of an older version publishes no result. It gets the leadership if the leader
+    /// `has_lost_all_hosts` that it had reached. It does not hand back, unless it has reached a host too.
     pub fn should_hand_over<'a>(
         &mut self,
         now: Mono,
@@ -61,7 +62,7 @@ impl StandbyMonitor {
         detection_time: Duration,
         has_lost_all_hosts: impl Fn() -> bool,
     ) -> bool {
-        let wait = detection_time.max(MIN_HANDOVER_WAIT);
+        let stage_length = detection_time.max(MIN_HANDOVER_WAIT);
         let silence = now.since(*self.last_contact.get_or_insert(now));
 
         let mut standby_reaches_agent = false;
@@ -73,11 +74,11 @@ impl StandbyMonitor {
             }
         }
 
-        if !standby_reaches_agent || silence < wait {
+        if !standby_reaches_agent || silence < stage_length {
             self.standby_better_since = None;
             return false;
         }
-        now.since(*self.standby_better_since.get_or_insert(now)) >= wait
+        now.since(*self.standby_better_since.get_or_insert(now)) >= stage_length
     }
 
     /// Returns the alert for a standby that could not lead. `connected_for` returns how long the leader has
@@ -88,6 +89,8 @@ impl StandbyMonitor {
         connected_for: impl Fn(&HostId) -> Option<Duration>,
     ) -> Option<Alert> {
         let (result, since) = self.results.get(&standby.run)?;
+
+        // Each problem names a configuration key, fence agent or secret file that the standby cannot use.
         let mut problems: Vec<String> = result.problems.iter().take(MAX_LISTED).cloned().collect();
         if result.problems.len() > MAX_LISTED {
             problems.push(format!("{} more files are unusable", result.problems.len() - MAX_LISTED));

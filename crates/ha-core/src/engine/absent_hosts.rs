@@ -43,8 +43,8 @@ impl Engine {
         let mut stopped = BTreeSet::new();
         let mut unproven = BTreeSet::new();
         for definition in self.resources.values() {
-            let Some(known) = definition.on.get(host) else { continue };
-            if known.left_stopped {
+            let Some(observed) = definition.candidates.get(host) else { continue };
+            if observed.stopped_in_shutdown {
                 stopped.insert(definition.identity.clone());
             } else {
                 unproven.insert(definition.identity.clone());
@@ -59,16 +59,16 @@ impl Engine {
     /// shutdown, the host now counts as shut down.
     pub(super) fn resume_stored_shutdown(&mut self, host: &HostId) {
         if self.has_stored_shutdown(host) {
-            self.hosts.resume_departure(host, self.leadership.begun());
+            self.hosts.resume_departure(host, self.leadership.started_at());
         }
     }
 
     /// Handles evidence that a host is powered on. This ends a shutdown that this process has not observed
     /// itself, because the host may have booted at any time since.
     pub(super) fn end_stored_shutdown(&mut self, now: Now, host: &HostId) {
-        let is_observed = self.hosts.get(host).is_some_and(|entry| entry.seen);
+        let is_observed = self.hosts.get(host).is_some_and(|entry| entry.was_registered);
         if !is_observed && self.has_stored_shutdown(host) {
-            self.host_returns(host);
+            self.end_shutdown_of_returned_host(host);
             self.assess_host(now, host);
         }
     }
@@ -130,7 +130,7 @@ impl Engine {
             .get(host)
             .is_some_and(|entry| entry.agent.is_some() && !entry.is_in_boot(&welcome.boot));
         if has_rebooted && self.state.detached && !self.view().uses_etcd() {
-            self.resources.withdraw_earlier_shutdowns(|definition| definition.on.contains_key(host));
+            self.resources.withdraw_earlier_shutdowns(|definition| definition.candidates.contains_key(host));
         }
     }
 }

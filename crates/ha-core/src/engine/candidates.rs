@@ -22,10 +22,10 @@ impl Engine {
     pub(super) fn apply_configuration(&mut self, now: Now) {
         self.configure_hosts(now);
         self.configure_resources();
-        self.index_groups();
+        self.rebuild_resource_indexes();
 
         for definition in self.resources.keys().copied().collect::<Vec<_>>() {
-            for host in self.resources.candidates(definition) {
+            for host in self.resources.candidate_hosts(definition) {
                 self.schedule_first_probe(now, definition, &host);
             }
         }
@@ -33,7 +33,7 @@ impl Engine {
         self.configure_file_systems(now);
         self.configure_service_nodes(now);
         self.configure_protection_checks(now);
-        self.groups.touch_all();
+        self.groups.mark_all_for_reconcile();
     }
 
     fn configure_resources(&mut self) {
@@ -63,7 +63,7 @@ impl Engine {
 
     /// Migrates candidates that an older version stored under a different identity. Older versions could
     /// extract the device from fewer resource kinds.
-    pub(super) fn identify_candidates(&mut self) {
+    pub(super) fn migrate_stored_candidates(&mut self) {
         for (old, host, CandidateHost { spec, address, port }) in self.stored_candidates() {
             let identity = Resource::identify(&spec);
             if identity == old {
@@ -92,17 +92,19 @@ impl Engine {
         let configured: Vec<_> = self.config.hosts.values().cloned().collect();
         for host in configured {
             match self.hosts.configure(&host, now) {
-                Configured::Added => self.schedule_connect(now, &host.id, true),
-                Configured::AddressChanged => {
-                    self.lose_link(now, &host.id, "reconnecting because the host's address has changed")
-                }
+                Configured::Added => self.connect_soon(now, &host.id),
+                Configured::AddressChanged => self.close_and_reconnect(
+                    now,
+                    &host.id,
+                    "reconnecting because the host's address has changed",
+                ),
                 Configured::SameAddress => {}
             }
             self.schedule_devices(now, &host.id);
         }
         for (_, id, candidate) in self.stored_candidates() {
             if self.hosts.add_former(&id, &candidate, now) {
-                self.schedule_connect(now, &id, true);
+                self.connect_soon(now, &id);
             }
         }
         self.drop_unneeded_hosts();
@@ -128,7 +130,7 @@ impl Engine {
 
     /// Adds a host as a candidate for the resources that its agent reports as started. Another manager may
     /// have started them with a configuration that this manager never had.
-    pub(super) fn add_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
+    pub(super) fn add_candidates_for_started(&mut self, host: &HostId, started: &[ResourceSpec]) {
         let mut is_new = false;
         for spec in started {
             let identity = Resource::identify(spec);
@@ -141,7 +143,7 @@ impl Engine {
             self.resources.add_former(spec, &identity, host.clone());
         }
         if is_new {
-            self.index_groups();
+            self.rebuild_resource_indexes();
         }
     }
 
@@ -154,8 +156,9 @@ impl Engine {
     ) {
         self.stop_dead_former_resource(now, definition, host);
         let Some(entry) = self.resources.get(&definition) else { return };
-        let former =
-            entry.on.get(host).is_some_and(|known| known.former && known.is_stopped() && known.is_quiet());
+        let former = entry.candidates.get(host).is_some_and(|observed| {
+            observed.is_former_candidate && observed.is_stopped() && !observed.has_operation()
+        });
         if former && !self.is_being_changed(entry, host) {
             self.drop_candidate(definition, host);
         }
@@ -176,31 +179,35 @@ impl Engine {
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));
         if stored.is_some_and(|stored| stored.spec == spec) {
             self.state.record(Record::NoCandidate { identity: identity.clone(), host: host.clone() });
-            let successor = self
+            let replacement = self
                 .resources
                 .values()
-                .find(|other| other.current && other.identity == identity && other.on.contains_key(host))
+                .find(|other| {
+                    other.is_configured && other.identity == identity && other.candidates.contains_key(host)
+                })
                 .map(|other| other.spec.clone());
-            if let Some(spec) = successor {
+            if let Some(spec) = replacement {
                 self.add_candidate(&spec, &identity, host);
             }
         }
 
+        // The definition may be gone now, and with it the proofs that other groups needed for it.
         self.drop_unneeded_hosts();
-        self.index_groups();
-        self.groups.touch_all();
+        self.rebuild_resource_indexes();
+        self.groups.mark_all_for_reconcile();
     }
 
     /// Stops a resource that was removed from the configuration, was left running, and has since died. It
     /// belongs to no group, so no other code would run the stop that its stopped-proof requires.
     fn stop_dead_former_resource(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
-        let Some(known) = self.resources.known_on(definition, host) else { return };
-        let needs_stop = known.is_quiet() && known.does_not_run() && known.unstopped;
+        let Some(observed) = self.resources.state_of_definition(definition, host) else { return };
+        let needs_stop =
+            !observed.has_operation() && observed.is_reported_not_running() && observed.needs_stop;
 
         if needs_stop
-            && known.failed_stops < MAX_FAILED_STOPS
-            && self.view().acts()
-            && self.resources.same_resource(definition).all(|(_, other)| !other.current)
+            && observed.failed_stops < MAX_FAILED_STOPS
+            && self.view().may_act()
+            && self.resources.same_resource(definition).all(|(_, other)| !other.is_configured)
         {
             self.send_operation(now, definition, host, Action::Stop);
         }
@@ -213,7 +220,7 @@ impl Engine {
             .candidates
             .values()
             .flat_map(|hosts| hosts.keys().cloned())
-            .chain(self.resources.values().flat_map(|definition| definition.on.keys().cloned()))
+            .chain(self.resources.values().flat_map(|definition| definition.candidates.keys().cloned()))
             .collect();
         let gone: Vec<HostId> = self
             .hosts
@@ -229,7 +236,7 @@ impl Engine {
     }
 
     /// Recomputes the links between definitions, and the groups of each host.
-    pub(super) fn index_groups(&mut self) {
+    pub(super) fn rebuild_resource_indexes(&mut self) {
         self.resources.find_aliases();
         self.link_by_storage();
         self.resources.find_retired_processes();

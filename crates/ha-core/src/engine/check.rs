@@ -35,10 +35,10 @@ impl Engine {
         for (id, definition) in self.resources.iter() {
             let name = &definition.spec.id;
             // With a scoped storage name, equal identities can be different devices.
-            let device = (&definition.identity, if definition.scoped { Some(*id) } else { None });
+            let device = (&definition.identity, if definition.has_scoped_storage { Some(*id) } else { None });
 
-            for (host, known) in &definition.on {
-                if !matches!(known.pending, Some((_, Action::Start))) {
+            for (host, observed) in &definition.candidates {
+                if !matches!(observed.pending, Some((_, Action::Start))) {
                     continue;
                 }
 
@@ -59,8 +59,8 @@ impl Engine {
     /// connected host.
     fn check_operations(&self) {
         for (id, sent) in self.operations.pending() {
-            if let Some(known) = self.resources.known_on(sent.definition, &sent.host) {
-                let recorded = known.pending.map(|(id, _)| id);
+            if let Some(observed) = self.resources.state_of_definition(sent.definition, &sent.host) {
+                let recorded = observed.pending.map(|(id, _)| id);
                 assert_eq!(recorded, Some(*id), "a pending operation is not recorded on its resource");
             }
             assert!(
@@ -71,8 +71,8 @@ impl Engine {
         }
 
         for definition in self.resources.values() {
-            for (host, known) in &definition.on {
-                let Some((id, _)) = known.pending else { continue };
+            for (host, observed) in &definition.candidates {
+                let Some((id, _)) = observed.pending else { continue };
                 assert!(
                     self.operations.pending().contains_key(&id),
                     "{} on {host} refers to an unknown pending operation",
@@ -93,7 +93,7 @@ impl Engine {
                 );
                 if stage == LinkStage::Up {
                     assert!(host.agent.is_some(), "{id} is registered, but its agent never sent Welcome");
-                    assert!(host.off.is_none(), "{id} has an off-proof but is connected");
+                    assert!(host.off_proof.is_none(), "{id} has an off-proof but is connected");
                 }
             }
         }

@@ -30,7 +30,7 @@ impl Engine {
             instance: instance.id.clone(),
             seconds_left: pass.seconds_until(until),
         });
-        self.reconcile_by(group, until);
+        self.reconcile_no_later_than(group, until);
         true
     }
 
@@ -38,13 +38,13 @@ impl Engine {
     /// group may have to move at any time.
     pub(super) fn watch_health(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
-            self.reconcile_by(group, now.mono + self.config.settings.heartbeat_interval);
+            self.reconcile_no_later_than(group, now.mono + self.config.settings.heartbeat_interval);
         }
     }
 
     /// Records whether a clone instance is up. If that has changed, marks the groups of its host for
     /// reconciliation.
-    pub(super) fn follow_instance(&mut self, now: Now, instance: &Group, phase: Phase) {
+    pub(super) fn track_clone_instance(&mut self, now: Now, instance: &Group, phase: Phase) {
         if instance.clone_of.is_none() {
             return;
         }
@@ -56,7 +56,7 @@ impl Engine {
             return;
         }
 
-        self.groups.touch_host(&instance.home);
+        self.groups.mark_groups_of_host(&instance.home);
         if is_up {
             // The failure may have affected all hosts. Retry the other instances now, so that no host looks
             // worse only because its retry is due later.

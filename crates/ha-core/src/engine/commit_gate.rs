@@ -69,6 +69,7 @@ impl EffectClass {
 
 /// Returns true for a record that must be durable before this manager registers its epoch with an agent.
 fn must_precede_registration(record: &Record) -> bool {
+    // `Reign` stores the epoch itself.
     matches!(record, Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. })
 }
 
@@ -225,16 +226,16 @@ mod tests {
         }
     }
 
-    fn order(link: u64) -> Effect {
+    fn operation(link: u64) -> Effect {
         let resource = ResourceSpec { id: "r".into(), kind: "a/b".into(), parameters: BTreeMap::new() };
-        let order = protocol::AgentOperation {
+        let request = protocol::AgentOperation {
             id: OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
             boot: "b".into(),
             agent: coordinatool_ha_model::ids::AgentRun(1),
             heartbeat: 1,
             operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
         };
-        Effect::Send { link: LinkId(link), message: ToAgent::Order(order) }
+        Effect::Send { link: LinkId(link), message: ToAgent::Order(request) }
     }
 
     #[test]
@@ -243,8 +244,8 @@ mod tests {
         let beat = || Effect::Send { link: LinkId(1), message: ToAgent::Acknowledge { number: 1 } };
         let mut gate = CommitGate::default();
         let commit = gate.begin(at(0));
-        assert_eq!(gate.submit(at(0), vec![call(1, 60), order(1), beat()]), [beat()]);
-        assert_eq!(gate.submit(at(1), vec![call(2, 60), order(2), call(3, 8)]), []);
+        assert_eq!(gate.submit(at(0), vec![call(1, 60), operation(1), beat()]), [beat()]);
+        assert_eq!(gate.submit(at(1), vec![call(2, 60), operation(2), call(3, 8)]), []);
         assert_eq!((gate.release(at(5)), gate.alert(at(5))), (None, None));
         assert!(gate.alert(at(6)).is_some());
         gate.stored(at(6), commit);
@@ -255,7 +256,7 @@ mod tests {
         assert!(
             matches!(next[0], Released::InTime(Effect::CallDevice { timeout, .. }) if timeout.as_secs() == 55)
         );
-        assert_eq!(next[1], Released::InTime(order(2)));
+        assert_eq!(next[1], Released::InTime(operation(2)));
         assert!(
             matches!(next[2], Released::TooLate(..)),
             "a call must be dropped after more than half of its timeout has elapsed"

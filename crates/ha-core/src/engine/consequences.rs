@@ -22,7 +22,7 @@ impl View<'_> {
                 .push("the changed etcd settings take effect on each manager when it restarts".to_owned());
         }
 
-        let scratch = self.scratch_with(now, new);
+        let scratch = self.scratch_engine_with(now, new);
         let after = scratch.view();
         for group in self.config.groups.values() {
             consequences.extend(self.consequences_of_removal(group, &after));
@@ -44,7 +44,8 @@ impl View<'_> {
 
     /// Builds a scratch engine with this engine's observations and operator decisions, and applies `config`
     /// to it. Its effects are never executed.
-    fn scratch_with(&self, now: Now, config: &Config) -> Engine {
+    fn scratch_engine_with(&self, now: Now, config: &Config) -> Engine {
+        // Copy only the parts of the state that decide where a resource may be, and whether it is managed.
         let state = State {
             candidates: self.state.candidates.clone(),
             storage_scopes: self.state.storage_scopes.clone(),
@@ -66,7 +67,7 @@ impl View<'_> {
             run: self.leadership.run(),
         };
 
-        // Whether the manager may act decides what happens to each group, so the scratch engine needs that
+        // A manager that another one has replaced starts and stops nothing, so the preview must know that
         // too.
         let mut scratch = Engine::idle(now, start, self.resources.clone());
         if let Some(epoch) = self.leadership.superseded() {
@@ -80,12 +81,12 @@ impl View<'_> {
     /// `group` is from the current configuration, and `after` is the view with the new one.
     fn consequences_of_removal(&self, group: &Group, after: &View<'_>) -> Option<String> {
         let id = &group.id;
-        let host = self.location(group)?;
+        let host = self.current_host(group)?;
         let is_removed = !after.config.groups.contains_key(id);
 
-        // A group with a level consists of processes, which are stopped when they are removed. All other
-        // removed resources keep running.
-        if group.rules.level.is_some() {
+        // Processes are stopped when they are removed. All other removed resources keep running.
+        let is_process_group = group.rules.level.is_some();
+        if is_process_group {
             return if is_removed { Some(format!("{id} will be stopped on {host}")) } else { None };
         }
 
@@ -95,7 +96,9 @@ impl View<'_> {
             return Some(format!("{id} will no longer be managed; it keeps running on {host}"));
         }
 
-        dropped.retain(|member| self.resources.known(member, &host).is_some_and(|known| known.is_here()));
+        dropped.retain(|member| {
+            self.resources.state_of(member, &host).is_some_and(|observed| observed.is_running_or_changing())
+        });
         if dropped.is_empty() {
             return None;
         }
@@ -122,13 +125,13 @@ impl View<'_> {
         let old = self.config.groups.get(id);
 
         // A reload can combine resources that run on different hosts into one group.
-        let places = after.members_by_host(group);
-        if places.len() > 1 && !after.is_shared(group) {
+        let members_by_host = after.members_by_host(group);
+        if members_by_host.len() > 1 && !after.is_remote_mount(group) {
             let was_frozen = old.is_some_and(|old| self.members_by_host(old).len() > 1);
             if was_frozen {
                 return Vec::new();
             }
-            let hosts: Vec<&HostId> = places.keys().collect();
+            let hosts: Vec<&HostId> = members_by_host.keys().collect();
             return vec![format!(
                 "{id} will be frozen: its resources are active on more than one host ({})",
                 join(&hosts, ", ")
@@ -136,15 +139,15 @@ impl View<'_> {
         }
 
         // The scratch engine does not know which of the hosts that mount a remote file system is the group's.
-        let location = if after.is_shared(group) {
-            old.and_then(|old| self.location(old))
+        let location = if after.is_remote_mount(group) {
+            old.and_then(|old| self.current_host(old))
         } else {
-            after.location(group)
+            after.current_host(group)
         };
         match location {
             Some(host) => self.consequences_for_running_group(group, &host, after),
             None if old.is_some() => Vec::new(),
-            None if after.acts() && after.is_managed(id) && !after.is_stopped_by_operator(group) => {
+            None if after.may_act() && after.is_managed(id) && !after.is_stopped_by_operator(group) => {
                 vec![format!(
                     "{id} will be probed on all its hosts and started if it is not running anywhere"
                 )]
@@ -173,7 +176,8 @@ impl View<'_> {
             consequences.push(text);
         }
 
-        if !may_stay && after.acts() && after.is_managed(id) {
+        // Then the effect on the group as a whole. A level selects which processes of a group run.
+        if !may_stay && after.may_act() && after.is_managed(id) {
             consequences.push(format!(
                 "{id} will move away from {host}, which is no longer one of its hosts; it will be stopped \
                  there as soon as one of its hosts can run it"
@@ -197,10 +201,9 @@ impl View<'_> {
     /// Returns the other name under which a configured resource is active on a host, if there is one.
     fn active_under_other_name(&self, resource: &ResourceId, host: &HostId) -> Option<&ResourceId> {
         let (definition, _) = self.resources.definition_of(resource)?;
-        let active = self
-            .resources
-            .same_resource(definition)
-            .filter(|(_, other)| other.on.get(host).is_some_and(|known| known.is_here()));
+        let active = self.resources.same_resource(definition).filter(|(_, other)| {
+            other.candidates.get(host).is_some_and(|observed| observed.is_running_or_changing())
+        });
         active.map(|(_, other)| &other.spec.id).find(|name| *name != resource)
     }
 }

@@ -17,13 +17,13 @@ use super::steps::GroupPass;
 
 impl Engine {
     /// Handles an agent's announcement that its host is shutting down.
-    pub(super) fn host_leaves(&mut self, now: Now, id: &HostId) {
+    pub(super) fn shutdown_announced(&mut self, now: Now, id: &HostId) {
         self.hosts.begin_departure(id, now.mono);
         self.record_joined(id, None);
         let comment = "the host is shutting down; its resources are being stopped first";
         self.record_host_event(now, EventKind::Leaving, id, comment);
         self.assess_host(now, id);
-        self.groups.touch_host(id);
+        self.groups.mark_groups_of_host(id);
     }
 
     /// Allows the agent of each host that is shutting down to exit, once all managed resources there are seen
@@ -52,8 +52,10 @@ impl Engine {
 
         // Only a probe that is sent after the announcement of the shutdown counts.
         for definition in remaining {
-            let known = self.resources.known_on(definition, id);
-            if known.is_some_and(|known| known.is_quiet() && known.requested_at < departure.since) {
+            let observed = self.resources.state_of_definition(definition, id);
+            if observed
+                .is_some_and(|observed| !observed.has_operation() && observed.requested_at < departure.since)
+            {
                 self.probe(now, definition, id);
             }
         }
@@ -64,9 +66,9 @@ impl Engine {
         let view = self.view();
         let mut remaining = Vec::new();
         for (id, definition) in self.resources.iter() {
-            let Some(known) = definition.on.get(host) else { continue };
-            if !known.was_seen_stopped(shutdown_began)
-                && view.acts()
+            let Some(observed) = definition.candidates.get(host) else { continue };
+            if !observed.was_seen_stopped(shutdown_began)
+                && view.may_act()
                 && view.group_of(*id).is_some_and(|group| view.is_managed(&group))
             {
                 remaining.push(*id);
@@ -76,22 +78,22 @@ impl Engine {
     }
 
     /// Handles an agent's confirmation that it will start nothing more before its host goes down.
-    pub(super) fn host_left(&mut self, now: Now, id: &HostId) {
+    pub(super) fn shutdown_completed(&mut self, now: Now, id: &HostId) {
         let Some(since) = self.hosts.complete_departure(id) else { return };
-        self.resources.host_left(id, since);
+        self.resources.shutdown_completed(id, since);
         self.store_shutdown(id);
         let comment = "the host has shut down after its managed resources were stopped";
         self.record_host_event(now, EventKind::Left, id, comment);
-        self.lose_link(now, id, "the host was shut down");
+        self.close_and_reconnect(now, id, "the host was shut down");
         self.assess_host(now, id);
     }
 
     /// Clears the shutdown state of a host that responds again.
-    pub(super) fn host_returns(&mut self, id: &HostId) {
+    pub(super) fn end_shutdown_of_returned_host(&mut self, id: &HostId) {
         let was_stored = self.delete_stored_shutdown(id);
         if self.hosts.end_departure(id) || was_stored {
             self.resources.host_returned(id);
-            self.groups.touch_host(id);
+            self.groups.mark_groups_of_host(id);
         }
     }
 
@@ -99,7 +101,7 @@ impl Engine {
     /// that it is booting.
     pub(super) fn notice_reboot(&mut self, now: Now, id: &HostId) {
         if self.hosts.departed_kernel_answered(id, now.mono) {
-            self.host_returns(id);
+            self.end_shutdown_of_returned_host(id);
         }
         self.end_stored_shutdown(now, id);
     }
@@ -107,7 +109,7 @@ impl Engine {
     /// Returns true while a group waits for its previous host to return from a shutdown (`shutdown_wait`).
     pub(super) fn wait_for_host_to_return(&mut self, pass: &mut GroupPass<'_>) -> bool {
         let GroupPass { now, group, .. } = *pass;
-        let Some(host) = self.groups.get(&group.id).and_then(|entry| entry.place.clone()) else {
+        let Some(host) = self.groups.get(&group.id).and_then(|entry| entry.last_host.clone()) else {
             return false;
         };
         let Some(departure) = self.hosts.get(&host).and_then(|host| host.departure) else { return false };
@@ -117,7 +119,7 @@ impl Engine {
         }
 
         pass.waits.push(WaitReason::HostMayReturn { host, seconds_left: pass.seconds_until(until) });
-        self.reconcile_by(group, until);
+        self.reconcile_no_later_than(group, until);
         true
     }
 }

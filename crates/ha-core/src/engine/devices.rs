@@ -85,19 +85,19 @@ impl Engine {
         });
         self.record_host_event(now, EventKind::FenceDevice, host, &why);
 
-        if self.view().levels(host).is_empty() {
-            self.distrust(now, host, why);
+        if self.view().trusted_fence_levels(host).is_empty() {
+            self.distrust_fence_devices(now, host, why);
         }
     }
 
     /// Queries each fence device of a newly connected host for the UUID of the machine that it controls.
-    pub(super) fn identify_machine(&mut self, host: &HostId) {
-        let known = self
+    pub(super) fn query_machine_uuids(&mut self, host: &HostId) {
+        let has_uuid = self
             .hosts
             .get(host)
             .and_then(|host| host.agent.as_ref())
             .is_some_and(|agent| agent.system_uuid.is_some());
-        if known {
+        if has_uuid {
             self.call_each(host, DeviceAction::Identify, CallOrigin::Identify);
         }
     }
@@ -143,20 +143,22 @@ impl Engine {
             _ => None,
         };
 
-        let has_changed = self.fencing.device_checked(host, slot, problem.clone());
-        if has_changed {
+        let has_begun_or_ceased_to_fail = self.fencing.device_checked(host, slot, problem.clone());
+        if has_begun_or_ceased_to_fail {
             let text = problem.unwrap_or_else(|| format!("fence device {name} is working again"));
             self.record_host_event(now, EventKind::FenceDevice, host, text);
         }
 
+        // Only a connected host is known to be on, so only its power state tests the device.
         if !self.hosts.is_up(host) {
             return;
         }
         match answer {
-            DeviceAnswer::On => self.hosts.checked_as_on(host, now.wall),
+            DeviceAnswer::On => self.hosts.note_on_report(host, now.wall),
             // The host may have just lost power. Only a later message from it shows that the device is wrong.
+            // `OffWithoutWord` is the exit code for "off" without the usual output.
             DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {
-                self.fencing.suspect_device(host, slot, now.mono)
+                self.fencing.note_off_report(host, slot, now.mono)
             }
             _ => {}
         }
@@ -178,7 +180,7 @@ impl Engine {
                 "fence device {name} controls a different machine: it reports UUID {uuid}, but \
                      {host} has UUID {own}"
             );
-            self.distrust(now, host, text);
+            self.distrust_fence_devices(now, host, text);
         }
     }
 }

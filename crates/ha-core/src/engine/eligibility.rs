@@ -27,7 +27,7 @@ enum Cleanup {
 impl Engine {
     /// Returns true if the group has no test or recently passed it on the host. Starts the test if there is
     /// no valid pass.
-    pub(super) fn require_test(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
+    pub(super) fn ensure_test_passed(&mut self, now: Now, group: &Group, host: &HostId) -> bool {
         if group.rules.test.is_none() {
             return true;
         }
@@ -36,7 +36,8 @@ impl Engine {
             result.failure.is_none() && !result.used && now.mono < result.at + TEST_VALIDITY
         });
         if !has_passed {
-            let cleanup = if self.view().location(group).is_none() { Cleanup::Run } else { Cleanup::Skip };
+            let cleanup =
+                if self.view().current_host(group).is_none() { Cleanup::Run } else { Cleanup::Skip };
             self.run_test(group, host, cleanup);
         }
         has_passed
@@ -51,15 +52,17 @@ impl Engine {
             return;
         }
         if let Some(host) = location {
-            // The group is on this host, so the next start there needs a new test. If the host has no result yet,
-            // this records a pass, from which the interval counts.
+            // The group is on this host, so the next start there needs a new test. If the host has no result
+            // yet, this records a pass, from which the interval counts.
             self.eligibility.note_running_on(&group.id, host, now.mono);
         }
 
-        let interval = if test.interval.is_zero() { TEST_VALIDITY } else { test.interval };
+        // Without an interval, a passed test is not repeated, but a failed one is still retried.
+        let has_interval = !test.interval.is_zero();
+        let interval = if has_interval { test.interval } else { TEST_VALIDITY };
         let mut due = Vec::new();
         for (host, result) in self.eligibility.results(&group.id) {
-            let is_periodic = !test.interval.is_zero() && Some(host) == location;
+            let is_periodic = has_interval && Some(host) == location;
             if result.failure.is_none() && !is_periodic {
                 continue;
             }
@@ -94,8 +97,8 @@ impl Engine {
             timeout_ms: test.timeout.as_millis().try_into().ok(),
         };
 
-        if let Some(order) = self.send_unchecked(host, operation) {
-            self.eligibility.test_begun(order, group.id.clone(), host.clone());
+        if let Some(operation_id) = self.send_unchecked(host, operation) {
+            self.eligibility.test_begun(operation_id, group.id.clone(), host.clone());
         }
     }
 
@@ -111,8 +114,8 @@ impl Engine {
         self.record_test_result(now, finished.order, failure);
     }
 
-    fn record_test_result(&mut self, now: Now, order: OperationId, failure: Option<String>) {
-        let Some((group, host)) = self.eligibility.test_of(order).cloned() else { return };
+    fn record_test_result(&mut self, now: Now, operation_id: OperationId, failure: Option<String>) {
+        let Some((group, host)) = self.eligibility.test_of(operation_id).cloned() else { return };
 
         let had_failed = self.eligibility.failure(&group, &host).is_some();
         if failure.is_some() != had_failed {
@@ -120,21 +123,21 @@ impl Engine {
             self.record_event(now, kind, group.as_str(), Some(&host), failure.clone());
         }
 
-        self.eligibility.test_ended(order, failure, now.mono);
-        self.groups.touch(group);
+        self.eligibility.test_ended(operation_id, failure, now.mono);
+        self.groups.mark_for_reconcile(group);
     }
 
     /// Handles an agent's refusal to run a test. The usual cause is that a test from an earlier connection is
     /// still running, so a refusal does not move a group off its current host.
-    pub(super) fn test_refused(&mut self, now: Now, order: OperationId, why: &Refusal) {
-        let Some((group, host)) = self.eligibility.test_of(order) else { return };
-        let location = self.config.groups.get(group).and_then(|group| self.view().location(group));
+    pub(super) fn test_refused(&mut self, now: Now, operation_id: OperationId, why: &Refusal) {
+        let Some((group, host)) = self.eligibility.test_of(operation_id) else { return };
+        let location = self.config.groups.get(group).and_then(|group| self.view().current_host(group));
 
         let failure = if location.as_ref() == Some(host) {
             self.eligibility.failure(group, host).cloned()
         } else {
             Some(format!("the agent refused to run the test: {why}"))
         };
-        self.record_test_result(now, order, failure);
+        self.record_test_result(now, operation_id, failure);
     }
 }

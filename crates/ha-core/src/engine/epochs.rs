@@ -14,37 +14,49 @@ use super::machine::Engine;
 use super::parts::hosts::Rejection;
 use super::timers::Timer;
 
+/// What follows when another manager process has registered this manager's epoch or a higher one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EpochConflict {
+    TryToRegister,
+    /// This manager has stopped acting, and has closed the connection to the agent.
+    Superseded,
+}
+
 impl Engine {
     /// Handles an agent that has registered this epoch or a higher one from another manager process. Raises
-    /// this manager's epoch if that is allowed. Returns true if the registration should proceed. Raising the
-    /// epoch drops the connections to all other hosts. If it returns false, this manager has stopped acting,
-    /// and has closed the connection to this host.
-    pub(super) fn raise_epoch(&mut self, now: Now, id: &HostId, welcome: &Welcome) -> bool {
+    /// this manager's epoch if that is allowed, which drops the connections to all other hosts.
+    pub(super) fn resolve_epoch_conflict(
+        &mut self,
+        now: Now,
+        id: &HostId,
+        welcome: &Welcome,
+    ) -> EpochConflict {
+        let Welcome { obeys: agent_manager, sealed: agent_epoch, .. } = *welcome;
         let is_takeover = self.leadership.is_taking_over(id);
-        // `obeys` is the manager that is registered with the agent, and `sealed` is the epoch of that
-        // registration.
-        let has_other_manager = welcome.obeys.is_some_and(|manager| manager != self.leadership.manager());
+
+        // Leave the decision to the agent: it will reject the registration and name its manager.
+        let has_other_manager = agent_manager.is_some_and(|manager| manager != self.leadership.manager());
         if has_other_manager && !is_takeover {
-            // Leave the decision to the agent: it will reject the registration and name its manager.
-            return true;
+            return EpochConflict::TryToRegister;
         }
 
         // If the stored state is complete, a higher epoch can only come from a newer process of this manager.
         // With etcd it is safe to raise the epoch, because only the current leader can store it.
-        if *self.leadership.lost_state() == LostState::No && !is_takeover && !self.view().uses_etcd() {
-            self.superseded_by(now, id, welcome.sealed);
+        let is_state_complete = *self.leadership.lost_state() == LostState::No;
+        if is_state_complete && !is_takeover && !self.view().uses_etcd() {
+            self.superseded_by(now, id, agent_epoch);
             self.refuse_host(now, id, Rejection::Unusable("another manager has taken over".to_owned()));
-            return false;
+            return EpochConflict::Superseded;
         }
 
-        self.begin_epoch(Epoch(welcome.sealed.0.saturating_add(1)));
+        self.begin_epoch(Epoch(agent_epoch.0.saturating_add(1)));
 
         // The other hosts are registered with the old epoch, so their reports are no longer proofs.
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
-            self.lose_link(now, &other, "reconnecting to register a higher epoch");
+            self.close_and_reconnect(now, &other, "reconnecting to register a higher epoch");
         }
-        true
+        EpochConflict::TryToRegister
     }
 
     /// Stops acting because another manager has taken over. This also cancels any takeover that an operator
@@ -58,7 +70,7 @@ impl Engine {
                 self.state.epoch
             );
             self.record_event(now, EventKind::Superseded, "cluster", Some(host), Some(text));
-            self.groups.touch_all();
+            self.groups.mark_all_for_reconcile();
         }
     }
 
@@ -73,8 +85,8 @@ impl Engine {
         }
         self.timers.set(Timer::Takeover, now.mono + 2 * self.config.settings.detection_time);
         for host in &unregistered {
-            self.lose_link(now, host, "reconnecting for the takeover");
-            self.schedule_connect(now, host, true);
+            self.close_and_reconnect(now, host, "reconnecting for the takeover");
+            self.connect_soon(now, host);
         }
         self.unfence_all(now);
     }
@@ -82,7 +94,7 @@ impl Engine {
     /// Lets starts proceed without the hosts that a takeover has not reached.
     pub(super) fn time_out_takeover(&mut self) {
         self.leadership.time_out_takeover();
-        self.groups.touch_all();
+        self.groups.mark_all_for_reconcile();
     }
 
     /// Records that this manager now uses `epoch`.

@@ -163,9 +163,14 @@ impl Effect {
             Self::CallDevice { action, .. } => {
                 matches!(action, DeviceAction::Off | DeviceAction::On | DeviceAction::Unfence)
             }
-            Self::Send { message: ToAgent::Order(order), .. } => order.operation.action.changes(),
+            Self::Send { message: ToAgent::Order(request), .. } => request.operation.action.changes(),
             _ => false,
         }
+    }
+
+    /// Returns the event that replaces a fence call or an operation that is not executed.
+    pub(crate) fn event_if_dropped(&self) -> Option<Event> {
+        self.too_late(Duration::MAX)
     }
 
     /// Returns the event that replaces this effect if it has `waited` too long for its records to become

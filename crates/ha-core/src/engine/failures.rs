@@ -61,6 +61,7 @@ impl Engine {
             action: action.to_owned(),
             what,
             recovery,
+            // This grows later, by the time that must not count toward the failure's age.
             shift: 0,
         };
         self.state.record(Record::Failed { resource: name.clone(), failure });
@@ -104,7 +105,7 @@ impl Engine {
         }
 
         let Some(retry_at) = retry_at else { return false };
-        self.reconcile_by(group, retry_at);
+        self.reconcile_no_later_than(group, retry_at);
         true
     }
 
@@ -117,14 +118,14 @@ impl Engine {
 
         // The next start prefers the home host, unless part of the group is running elsewhere.
         if let Some(configured) = self.config.resources.get(resource) {
-            self.groups.forget_place(&configured.group);
+            self.groups.forget_last_host(&configured.group);
             self.eligibility.forget_group(&configured.group);
         }
 
         // Stops that have failed are tried again before any host is fenced for them.
         let Some((definition, _)) = self.resources.definition_of(resource) else { return };
         self.resources.clear_failed_stops(definition);
-        for host in self.resources.candidates(definition) {
+        for host in self.resources.candidate_hosts(definition) {
             self.cancel_required_fencing(now, definition, &host);
         }
     }

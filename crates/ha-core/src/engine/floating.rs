@@ -12,7 +12,7 @@ use super::parts::resources::DefinitionId;
 impl Engine {
     /// Makes `chosen` a candidate host of a floating group. Other candidates remain until the group is proven
     /// stopped on them.
-    pub(super) fn float_to(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
+    pub(super) fn choose_floating_candidate(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
         if !group.rules.floats {
             return;
         }
@@ -20,10 +20,11 @@ impl Engine {
         for member in &group.members {
             let Some((id, definition)) = self.resources.definition_of(member) else { continue };
             let others: Vec<HostId> =
-                definition.on.keys().filter(|host| Some(*host) != chosen).cloned().collect();
+                definition.candidates.keys().filter(|host| Some(*host) != chosen).cloned().collect();
 
             // A new candidate is stored before any operation is sent to it.
-            if let Some((definition, host)) = self.resources.float_to(id, chosen).zip(chosen) {
+            if let Some((definition, host)) = self.resources.choose_floating_candidate(id, chosen).zip(chosen)
+            {
                 let spec = definition.spec.clone();
                 let identity = definition.identity.clone();
                 self.add_candidate(&spec, &identity, host);
@@ -42,8 +43,8 @@ impl Engine {
     pub(super) fn drop_other_candidates(&mut self, definition: DefinitionId, target: &HostId) {
         let mut obsolete = Vec::new();
         for (id, entry) in self.resources.same_resource(definition) {
-            for (host, known) in &entry.on {
-                if host != target && known.former && known.is_quiet() {
+            for (host, observed) in &entry.candidates {
+                if host != target && observed.is_former_candidate && !observed.has_operation() {
                     obsolete.push((*id, host.clone()));
                 }
             }

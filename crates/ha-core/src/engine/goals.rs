@@ -91,7 +91,7 @@ impl Engine {
         };
         let flags = GroupFlags { wanted_on: None, ..flags.clone() };
         self.state.record(Record::GroupFlags { group: group.clone(), flags });
-        self.groups.touch(group.clone());
+        self.groups.mark_for_reconcile(group.clone());
     }
 
     /// Completes the operator command that requested a power change or power query. A query succeeds whether
@@ -107,6 +107,7 @@ impl Engine {
         let has_succeeded = match kind {
             PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
             PowerKind::On => *outcome == PowerOutcome::On,
+            // Of these, only a query can come from a command.
             PowerKind::Query | PowerKind::AwaitEarlierAttempt | PowerKind::Unfence => {
                 matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }
@@ -150,7 +151,7 @@ impl View<'_> {
     fn progress_of_move(&self, now: Now, group: &Group, destination: &HostId) -> Progress {
         let id = &group.id;
         let phase = self.phase(id);
-        let is_there = self.location(group).as_ref() == Some(destination);
+        let is_there = self.current_host(group).as_ref() == Some(destination);
         if is_there && matches!(phase, Some(Phase::Running | Phase::Partial)) {
             return done("done");
         }
@@ -165,7 +166,7 @@ impl View<'_> {
             return failed(format!("{id}: {obstacle}"));
         }
         if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-            return failed(format!("{id}: {}", self.waits_of(id)));
+            return failed(format!("{id}: {}", self.describe_waits(id)));
         }
 
         Progress::Running { doing: self.describe_group(id) }
@@ -174,8 +175,7 @@ impl View<'_> {
     /// Returns the progress of `deactivate` or `leave`. Only managed groups are awaited. A host that is not
     /// connected counts as empty at once, even if its groups have not failed over yet.
     fn progress_of_emptying(&self, host: &HostId) -> Progress {
-        // "Active" means that no operator has deactivated the host.
-        if self.is_active(host) {
+        if self.is_activated(host) {
             return failed(format!("{host} was activated again before all its groups had left"));
         }
         if !self.hosts.is_up(host) {
@@ -210,18 +210,21 @@ impl View<'_> {
 
         // Starting the root means starting the whole group.
         let phase = self.phase(id);
-        let is_running = self.location(group).is_some_and(|host| self.resources.is_running(resource, &host));
-        if is_running && (*resource != group.root || phase == Some(Phase::Running)) {
+        let is_running =
+            self.current_host(group).is_some_and(|host| self.resources.is_running(resource, &host));
+        let awaits_other_members = *resource == group.root && phase != Some(Phase::Running);
+        if is_running && !awaits_other_members {
             return done("running");
         }
 
         if matches!(phase, Some(Phase::Failed | Phase::Frozen)) {
-            return failed(format!("{id}: {}", self.waits_of(id)));
+            return failed(format!("{id}: {}", self.describe_waits(id)));
         }
         if !self.is_managed(id) {
             return failed(format!("{id} is not managed"));
         }
-        if matches!(self.need_for(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
+        // An instance of a shared resource runs only while one of its parents needs it.
+        if matches!(self.need_of_shared_resource(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
             return failed(format!("{id} starts only when a managed parent runs on {}", group.home));
         }
 
@@ -235,18 +238,18 @@ impl View<'_> {
             return not_configured(resource);
         };
 
-        let may_be_active = definition.on.values().any(|known| !known.is_stopped() && known.may_be_active());
+        let may_be_active =
+            definition.candidates.values().any(|observed| !observed.is_stopped() && observed.may_be_active());
         let are_children_down = definition
-            .on
+            .candidates
             .keys()
             .all(|host| self.children_are_down(resource, host) || !self.hosts.is_up(host));
         // During a start, the latest probe still shows the resource as stopped. The resource may also be
         // running under an older definition.
-        let is_on_a_host = self
-            .resources
-            .same_resource(id)
-            .any(|(other, entry)| (*other == id || !entry.current) && !entry.here().is_empty());
-        if !may_be_active && !is_on_a_host && are_children_down {
+        let is_running_or_changing = self.resources.same_resource(id).any(|(other, entry)| {
+            (*other == id || !entry.is_configured) && !entry.running_or_changing_on().is_empty()
+        });
+        if !may_be_active && !is_running_or_changing && are_children_down {
             return done("stopped");
         }
 
@@ -263,8 +266,8 @@ impl View<'_> {
 
         // The rest of the group may keep running, so the group's phase does not describe this resource.
         let is_waiting = self.groups.get(group).is_some_and(|entry| !entry.waits_for.is_empty());
-        if self.hsm.is_stopping(group) && is_waiting {
-            self.waits_of(group)
+        if self.hsm.is_stopping_mdt(group) && is_waiting {
+            self.describe_waits(group)
         } else if matches!(self.phase(group), Some(Phase::Starting | Phase::Running | Phase::Partial)) {
             format!("{resource} is stopping")
         } else {

@@ -1,7 +1,5 @@
 //! Reconciles a group: after every relevant event, examines the whole group and decides its next operations.
 
-use std::collections::BTreeMap;
-
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::events::EventKind;
@@ -19,41 +17,47 @@ impl Engine {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         // A job may be waiting for this group to start or stop.
         if !self.groups.is_steady(id) {
-            self.touch_jobs(now);
+            self.schedule_job_pass(now);
         }
 
         let mut waits = Vec::new();
         // `take_next_steps` sets this mark again if the group still has to stop an MDT.
-        self.hsm.forget_stop(id);
-        // Clear the failures of a member whose disk refused a start, if it is now seen running.
-        self.end_explained_refusals(&group);
+        self.hsm.clear_stopping_mdt(id);
+        self.clear_disk_refusals_of_running_members(&group);
         let phase = self.take_next_steps(&mut GroupPass { now, group: &group, waits: &mut waits });
         // Schedule an HSM reconciliation for each MDT that has started or moved.
-        self.locate_mdts(now, &group);
+        self.note_hosts_of_mdts(now, &group);
 
         // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
         // Only a group with rules, such as `apart_from` or a test, needs this.
-        if group.rules != Default::default() && !waits.is_empty() {
-            self.reconcile_by(&group, now.mono + self.config.settings.heartbeat_interval);
+        let has_rules = group.rules != Default::default();
+        if has_rules && !waits.is_empty() {
+            self.reconcile_no_later_than(&group, now.mono + self.config.settings.heartbeat_interval);
         }
 
-        let Some(previous) = self.groups.reconciled(id, phase, in_display_order(waits), now) else { return };
-        self.follow_instance(now, &group, phase);
-        self.touch_shared_dependents(&group);
+        let Some(previous) = self.groups.store_phase(id, phase, in_display_order(waits), now) else { return };
+        self.propagate_phase(now, &group, previous, phase);
+    }
+
+    /// Updates everything that depends on the phase of a group: other groups, checks and the history.
+    fn propagate_phase(&mut self, now: Now, group: &Group, previous: Phase, phase: Phase) {
+        self.track_clone_instance(now, group, phase);
+        self.mark_shared_dependents(group);
 
         if matches!(phase, Phase::Running | Phase::Partial)
-            && let Some(host) = self.view().location(&group)
+            && let Some(host) = self.view().current_host(group)
         {
+            // A target that was just mounted may have registered new NIDs, and its disk can now be checked.
             if phase != previous {
-                self.reread_service_nodes_of(now, &group, &host);
+                self.reread_service_nodes_of(now, group, &host);
                 self.schedule_protection_check(now, &host);
             }
             // Clear the destination here as well, because no command tracks the move after a manager restart.
-            self.forget_destination(id, &host);
+            self.forget_destination(&group.id, &host);
         }
 
         if phase != previous {
-            self.record_phase_change(now, &group, previous, phase);
+            self.record_phase_change(now, group, previous, phase);
         }
     }
 
@@ -61,7 +65,7 @@ impl Engine {
     /// unmanaged or active on several hosts, or if this manager may not act.
     fn take_next_steps(&mut self, pass: &mut GroupPass<'_>) -> Phase {
         let GroupPass { now, group, .. } = *pass;
-        let location = match self.view().place(group) {
+        let location = match self.view().location(group) {
             GroupLocation::Nowhere => None,
             GroupLocation::On(host) => Some(host.clone()),
             GroupLocation::Several => {
@@ -76,19 +80,19 @@ impl Engine {
         if let Some(host) = &location
             && group.members.iter().any(|member| self.resources.is_running(member, host))
         {
-            self.groups.settle_on(&group.id, host.clone());
+            self.groups.set_last_host(&group.id, host.clone());
         }
 
-        if !self.view().acts() || !self.view().is_managed(&group.id) {
+        if !self.view().may_act() || !self.view().is_managed(&group.id) {
             // Stop preferring the last host for a restart, and only track where the group is now.
-            self.groups.forget_place(&group.id);
-            self.groups.plan_on(&group.id, location.as_ref());
+            self.groups.forget_last_host(&group.id);
+            self.groups.set_planned_host(&group.id, location.as_ref());
             return self.view().observed_phase(group, location.as_ref());
         }
 
         self.repeat_tests(now, group, location.as_ref());
         // A group that has failed on a host is still handled there, because it must be stopped there first.
-        match location.or_else(|| self.view().location_in_error(group)) {
+        match location.or_else(|| self.view().host_with_failed_member(group)) {
             Some(host) => self.reconcile_on_host(pass, &host),
             None => self.reconcile_without_host(pass),
         }
@@ -105,15 +109,15 @@ impl Engine {
             _ => return,
         };
 
-        let location = view.location(group);
-        let comment = Some(view.waits_of(&group.id)).filter(|waits| !waits.is_empty());
+        let location = view.current_host(group);
+        let comment = Some(view.describe_waits(&group.id)).filter(|waits| !waits.is_empty());
         self.record_event(now, kind, group.id.as_str(), location.as_ref(), comment);
     }
 }
 
 /// Sorts reasons as they are shown, and removes repetitions. Several members often wait for the same host.
-fn in_display_order(reasons: Vec<WaitReason>) -> Vec<WaitReason> {
-    let by_text: BTreeMap<String, WaitReason> =
-        reasons.into_iter().map(|reason| (reason.to_string(), reason)).collect();
-    by_text.into_values().collect()
+fn in_display_order(mut reasons: Vec<WaitReason>) -> Vec<WaitReason> {
+    reasons.sort_by_cached_key(ToString::to_string);
+    reasons.dedup();
+    reasons
 }

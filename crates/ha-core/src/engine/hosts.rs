@@ -17,7 +17,7 @@ impl Engine {
     /// assessment.
     pub(super) fn assess_host(&mut self, now: Now, id: &HostId) {
         if let Some(silent) = self.view().heartbeat_timeout(id, now.mono) {
-            self.lose_link(now, id, &format!("no heartbeat for {:.1} s", silent.as_secs_f64()));
+            self.close_and_reconnect(now, id, &format!("no heartbeat for {:.1} s", silent.as_secs_f64()));
         }
 
         let Some(Assessment { liveness, recheck_at }) = self.view().assess(id, now.mono) else { return };
@@ -27,7 +27,7 @@ impl Engine {
 
         let handshake_deadline = self.handshake_deadline(id);
         if handshake_deadline.is_some_and(|deadline| now.mono >= deadline) {
-            return self.lose_link(now, id, "the agent did not complete the handshake in time");
+            return self.close_and_reconnect(now, id, "the agent did not complete the handshake in time");
         }
         if let Some(wake) = earlier(recheck_at, handshake_deadline) {
             self.timers.set(Timer::Host(id.clone()), wake.max(now.mono + Duration::from_millis(1)));
@@ -67,14 +67,14 @@ impl Engine {
             }
         }
 
-        self.groups.touch_host(id);
+        self.groups.mark_groups_of_host(id);
     }
 
     /// Handles any message from a host's agent as evidence that the host is running.
     pub(super) fn sign_of_life(&mut self, now: Now, id: &HostId) {
         self.hosts.heard(id, now.mono);
         let Some(host) = self.hosts.get(id) else { return };
-        if host.silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
+        if host.awaited_silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
             self.silence_broken(now, id);
         }
         self.distrust_refuted_devices(now, id);

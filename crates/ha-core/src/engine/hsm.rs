@@ -3,6 +3,8 @@
 //! Only a healthy MDT waits for a drain, and only for a bounded time. Starts and fencing never depend on the
 //! HSM daemon, so a failover is never delayed.
 
+use std::time::Duration;
+
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
 use coordinatool_ha_model::config::Group;
@@ -20,7 +22,15 @@ use super::parts::hsm::{Drain, DrainOrigin, DrainStage, MAX_HOLD_AFTER_DRAIN};
 use super::parts::jobs::JobHalt;
 use super::steps::GroupPass;
 use super::timers::Timer;
-use super::view::hsm::{hsm_mdts, stops};
+use super::view::hsm::{hsm_mdts, stop_includes};
+
+/// An MDT whose planned stop waits for the HSM work of its file system.
+struct MdtToDrain {
+    system: String,
+    mdt: ResourceId,
+    host: HostId,
+    time_limit: Duration,
+}
 
 /// The reason why the MDTs stop waiting for a drain.
 enum DrainEnd {
@@ -69,10 +79,11 @@ impl Engine {
     /// Returns true if the planned stop of a resource must wait for a drain, and adds the reason to the
     /// status.
     pub(super) fn wait_for_drain(&mut self, pass: &mut GroupPass<'_>, resource: &ResourceId) -> bool {
-        let Some(waits) = self.drain_for(pass.now, pass.group, resource, DrainOrigin::Group) else {
+        let Some(waits) = self.begin_or_join_drains(pass.now, pass.group, resource, DrainOrigin::Group)
+        else {
             return false;
         };
-        self.hsm.want_stop(&pass.group.id);
+        self.hsm.set_stopping_mdt(&pass.group.id);
         let must_wait = !waits.is_empty();
         pass.waits.extend(waits);
         must_wait
@@ -84,7 +95,7 @@ impl Engine {
         let group =
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
         let Some(group) = group.cloned() else { return Ok(()) };
-        match self.drain_for(now, &group, resource, DrainOrigin::Job) {
+        match self.begin_or_join_drains(now, &group, resource, DrainOrigin::Job) {
             Some(waits) if !waits.is_empty() => Err(JobHalt::Waits(join(&waits, "; "))),
             _ => Ok(()),
         }
@@ -93,36 +104,50 @@ impl Engine {
     /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains
     /// that are incomplete, or `None` if there is no such MDT. This only begins or joins the drains, and does
     /// not block. An empty list means that the MDTs may stop.
-    fn drain_for(
+    fn begin_or_join_drains(
         &mut self,
         now: Now,
         group: &Group,
         resource: &ResourceId,
         origin: DrainOrigin,
     ) -> Option<Vec<WaitReason>> {
-        // The stop of a failing MDT is part of a failover, which must not wait.
-        let view = self.view();
-        let affected = hsm_mdts(&self.config).filter(|mdt| stops(&self.config, resource, mdt.resource));
-        let healthy: Vec<_> = affected
-            .filter_map(|mdt| Some((mdt, self.resources.running_on(mdt.resource)?)))
-            .filter(|(_, host)| !view.is_failing(now, group, host))
-            .map(|(mdt, host)| (mdt.system.to_owned(), mdt.resource.clone(), host.clone(), mdt.wait))
-            .collect();
-        if healthy.is_empty() {
+        let mdts = self.healthy_mdts_stopped_by(now, group, resource);
+        if mdts.is_empty() {
             return None;
         }
 
         let mut waits = Vec::new();
-        for (system, mdt, host, time_limit) in healthy {
-            let has_begun = self.hsm.join(&system, (&mdt, &host), now, time_limit, origin);
+        for MdtToDrain { system, mdt, host, time_limit } in mdts {
+            let has_begun = self.hsm.add_mdt_to_drain(&system, &mdt, &host, now, time_limit, origin);
             if has_begun {
                 let comment = format!("holding and draining HSM work before {mdt} stops");
                 self.record_event(now, EventKind::HsmDraining, &system, None, Some(comment));
             }
-            waits.extend(self.view().draining(&system));
+            waits.extend(self.view().drain_wait_reason(&system));
         }
+
+        // The MDTs of one file system share a drain.
         waits.dedup();
         Some(waits)
+    }
+
+    /// Returns the running MDTs that stop together with `resource`. It leaves out those of a failing group,
+    /// whose stop is part of a failover and must not wait.
+    fn healthy_mdts_stopped_by(&self, now: Now, group: &Group, resource: &ResourceId) -> Vec<MdtToDrain> {
+        let mut healthy = Vec::new();
+        for mdt in hsm_mdts(&self.config).filter(|mdt| stop_includes(&self.config, resource, mdt.resource)) {
+            if let Some(host) = self.resources.running_on(mdt.resource)
+                && !self.view().is_failing(now, group, host)
+            {
+                healthy.push(MdtToDrain {
+                    system: mdt.system.to_owned(),
+                    mdt: mdt.resource.clone(),
+                    host: host.clone(),
+                    time_limit: mdt.wait,
+                });
+            }
+        }
+        healthy
     }
 }
 
@@ -130,10 +155,10 @@ impl Engine {
 impl Engine {
     /// Notices the start of a group's MDTs. A new manager also counts the MDTs that it finds running, because
     /// its predecessor may have died before it could request the reconciliation.
-    pub(super) fn locate_mdts(&mut self, now: Now, group: &Group) {
-        let acts = self.view().acts();
+    pub(super) fn note_hosts_of_mdts(&mut self, now: Now, group: &Group) {
+        let may_act = self.view().may_act();
         for mdt in hsm_mdts(&self.config).filter(|mdt| group.members.contains(mdt.resource)) {
-            let host = if acts { self.resources.running_on(mdt.resource) } else { None };
+            let host = if may_act { self.resources.running_on(mdt.resource) } else { None };
             self.hsm.locate(mdt.system, mdt.resource, host, now.mono);
         }
     }
@@ -228,7 +253,9 @@ impl Engine {
             Ok(HsmAnswer { is_held_for_stop: true, .. }) if drain.origin == DrainOrigin::Job => {
                 self.end_draining(now, system, DrainEnd::ByClient);
             }
-            Ok(_) | Err(HsmError { kind: HsmErrorKind::Unavailable, .. }) => self.touch_drained(now, system),
+            Ok(_) | Err(HsmError { kind: HsmErrorKind::Unavailable, .. }) => {
+                self.wake_drain_waiters(now, system)
+            }
             Err(error) => self.end_draining(now, system, DrainEnd::Failed(error.message)),
         }
     }
@@ -282,17 +309,17 @@ impl Engine {
 
         self.record_event(now, kind, system, None, Some(outcome.clone()));
         self.hsm.end_draining(system, now, outcome, is_expected);
-        self.touch_drained(now, system);
+        self.wake_drain_waiters(now, system);
     }
 
     /// Marks the groups and jobs that may be waiting for the drain of a file system.
-    fn touch_drained(&mut self, now: Now, system: &str) {
+    fn wake_drain_waiters(&mut self, now: Now, system: &str) {
         for mdt in hsm_mdts(&self.config).filter(|mdt| mdt.system == system) {
             if let Some(resource) = self.config.resources.get(mdt.resource) {
-                self.groups.touch(resource.group.clone());
+                self.groups.mark_for_reconcile(resource.group.clone());
             }
         }
-        self.touch_jobs(now);
+        self.schedule_job_pass(now);
     }
 
     /// Appends the outcomes of a command's drains to its final result.

@@ -19,22 +19,24 @@ impl Engine {
     /// Abandons interrupted moves that cannot complete. Forgets those that have completed or that a newer
     /// decision has replaced.
     pub(super) fn follow_interrupted_moves(&mut self, now: Now) {
-        if self.commands.interrupted_moves().is_empty() || !self.view().acts() {
+        if self.commands.interrupted_moves().is_empty() || !self.view().may_act() {
             return;
         }
 
         for (id, interrupted) in self.commands.interrupted_moves().clone() {
-            let wanted_on = self.view().group_flags(&id).wanted_on;
+            let stored_destination = self.view().group_flags(&id).wanted_on;
             match interrupted {
-                InterruptedMove::Open(destination) if wanted_on.as_ref() == Some(&destination) => {
+                InterruptedMove::Open(destination) if stored_destination.as_ref() == Some(&destination) => {
                     self.abandon_move_if_impossible(now, id, destination);
                 }
+                // The group has arrived, or a newer command has replaced the destination.
                 InterruptedMove::Open(_) => self.commands.forget_move(&id),
                 InterruptedMove::GivenUp { destination, .. } => {
                     // The alert ends with a new move, with the group's removal, or with its arrival.
                     let is_resolved = match self.config.groups.get(&id) {
                         Some(group) => {
-                            wanted_on.is_some() || self.view().location(group) == Some(destination)
+                            stored_destination.is_some()
+                                || self.view().current_host(group) == Some(destination)
                         }
                         None => true,
                     };
@@ -49,7 +51,7 @@ impl Engine {
     fn abandon_move_if_impossible(&mut self, now: Now, id: GroupId, destination: HostId) {
         let view = self.view();
         let Some(group) = self.config.groups.get(&id) else { return };
-        if !view.is_managed(&id) || view.location(group).as_ref() == Some(&destination) {
+        if !view.is_managed(&id) || view.current_host(group).as_ref() == Some(&destination) {
             return;
         }
         let Err(obstacle) = view.can_run_on(now, group, &destination) else { return };
@@ -70,7 +72,7 @@ impl Engine {
         match host.state {
             HostState::Connected => !host.is_up() || self.view().is_being_unfenced(id),
             HostState::Suspect | HostState::AgentDown => true,
-            HostState::Unseen => now.mono.since(self.leadership.begun()) < UNSEEN_HOST_TIMEOUT,
+            HostState::Unseen => now.mono.since(self.leadership.started_at()) < UNSEEN_HOST_TIMEOUT,
             HostState::Lost | HostState::Fencing | HostState::Off | HostState::Refused => false,
         }
     }

@@ -10,6 +10,7 @@ use coordinatool_ha_model::protocol::{
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::status::HostState;
 
+use super::epochs::EpochConflict;
 use super::event::{ConnectError, Effect};
 use super::machine::Engine;
 use super::monitors::spread;
@@ -24,24 +25,36 @@ const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// epoch by one.
 const MAX_EPOCH_LEAD: u64 = 1 << 32;
 
+/// Which side ends a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ClosedBy {
+    Manager,
+    /// The agent or the network, so there is nothing left to close.
+    Peer,
+}
+
 impl Engine {
-    /// Schedules a connection attempt. Unless `immediately` is set, the delay grows with the number of failed
-    /// attempts.
-    pub(super) fn schedule_connect(&mut self, now: Now, id: &HostId, immediately: bool) {
+    /// Schedules a connection attempt, and ends the backoff of earlier failures.
+    pub(super) fn connect_soon(&mut self, now: Now, id: &HostId) {
         if !self.hosts.contains_key(id) {
             return;
         }
-        let pause = if immediately {
-            self.hosts.reset_connect_failures(id);
-            // Spread the attempts, so that not all hosts are contacted at the same moment.
-            spread(id.as_str(), MIN_RECONNECT_DELAY)
-        } else {
-            let connect_failures = self.hosts.count_connect_failure(id);
-            let pause = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(connect_failures.min(8)))
-                .min(MAX_RECONNECT_DELAY);
-            pause + spread(id.as_str(), pause / 4)
-        };
-        self.timers.set(Timer::Connect(id.clone()), now.mono + pause);
+        self.hosts.reset_connect_failures(id);
+
+        // Spread the attempts, so that not all hosts are contacted at the same moment.
+        self.timers.set(Timer::Connect(id.clone()), now.mono + spread(id.as_str(), MIN_RECONNECT_DELAY));
+    }
+
+    /// Counts a failed connection, and schedules another attempt. The delay grows with each failure.
+    fn connect_after_backoff(&mut self, now: Now, id: &HostId) {
+        if !self.hosts.contains_key(id) {
+            return;
+        }
+        let failures = self.hosts.count_connect_failure(id);
+
+        let backoff = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(failures.min(8))).min(MAX_RECONNECT_DELAY);
+        let delay = backoff + spread(id.as_str(), backoff / 4);
+        self.timers.set(Timer::Connect(id.clone()), now.mono + delay);
     }
 
     pub(super) fn begin_connect(&mut self, now: Now, id: &HostId) {
@@ -83,20 +96,25 @@ impl Engine {
     pub(super) fn connect_failed(&mut self, now: Now, link: LinkId, error: &ConnectError) {
         let Some(id) = self.hosts.connecting_failed(link) else { return };
         self.note_no_connection(now, &id, error);
-        self.schedule_connect(now, &id, false);
+        self.connect_after_backoff(now, &id);
         self.assess_host(now, &id);
     }
 
     pub(super) fn disconnected(&mut self, now: Now, link: LinkId, error: &ConnectError) {
         let Some(id) = self.hosts.links().get(&link).cloned() else { return };
         let was_up = self.hosts.is_up(&id);
-        self.drop_link(now, &id, false);
+        self.drop_link(now, &id, ClosedBy::Peer);
         if let ConnectError::Untrusted(_) = error {
             self.note_no_connection(now, &id, error);
         }
 
         // Reconnect at once after a working connection, but back off if handshakes keep failing.
-        self.schedule_connect(now, &id, was_up);
+        if was_up {
+            self.connect_soon(now, &id);
+        } else {
+            self.connect_after_backoff(now, &id);
+        }
+
         self.accept_silence(now, &id);
         self.assess_host(now, &id);
     }
@@ -105,8 +123,8 @@ impl Engine {
     /// after the proof was obtained.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id) else { return };
-        if host.off.as_ref().is_some_and(|off| host.connect_began > off.read) {
-            self.seen_on(now, id, "but its address is responding");
+        if host.off_proof.as_ref().is_some_and(|off| host.connect_began > off.obtained_at) {
+            self.handle_host_on(now, id, "but its address is responding");
         }
     }
 
@@ -126,25 +144,25 @@ impl Engine {
     }
 
     /// Closes a host's connection and schedules a reconnect. `why` is shown in the host's status.
-    pub(super) fn lose_link(&mut self, now: Now, id: &HostId, why: &str) {
+    pub(super) fn close_and_reconnect(&mut self, now: Now, id: &HostId, why: &str) {
         if self.hosts.get(id).is_none_or(|host| host.link.is_none()) {
             return;
         }
         self.hosts.explain(id, why.to_owned());
-        self.drop_link(now, id, true);
-        self.schedule_connect(now, id, true);
+        self.drop_link(now, id, ClosedBy::Manager);
+        self.connect_soon(now, id);
     }
 
     /// Removes a connection together with everything that depends on it: proofs, pending operations and
     /// observed resource states.
-    fn drop_link(&mut self, now: Now, id: &HostId, close: bool) {
+    fn drop_link(&mut self, now: Now, id: &HostId, closed_by: ClosedBy) {
         let Some(link) = self.hosts.drop_link(id) else { return };
-        self.fencing.clear_suspicions(id);
-        if close {
+        self.fencing.discard_off_reports(id);
+        if closed_by == ClosedBy::Manager {
             self.effect(Effect::Close { link });
         }
         self.discard_host_reports(now, id);
-        self.groups.touch_host(id);
+        self.groups.mark_groups_of_host(id);
     }
 
     /// Discards the observed resource states, test results and pending operations of a host.
@@ -185,29 +203,31 @@ impl Engine {
     /// Dispatches a message from an agent with which this manager's epoch is registered.
     fn received_while_up(&mut self, now: Now, id: &HostId, link: LinkId, message: FromAgent) {
         match message {
-            // The agent has armed its watchdog. Store its times, on which a later manager may rely.
+            // The agent has armed its watchdog. Store its lease and timeout, from which a later manager can
+            // tell when the host must have reset itself.
             FromAgent::Armed if !self.hosts.departing().contains(id) => {
                 self.record_watchdog(id, self.view().watchdog(id));
             }
-            FromAgent::Leaving => self.host_leaves(now, id),
-            FromAgent::Left => self.host_left(now, id),
+            // The host has begun or completed an orderly shutdown.
+            FromAgent::Leaving => self.shutdown_announced(now, id),
+            FromAgent::Left => self.shutdown_completed(now, id),
             FromAgent::Finished(finished) => {
                 self.sign_of_life(now, id);
                 self.result_received(now, id, link, finished);
             }
 
-            // These two messages do not name the kind of their operation. Each handler ignores an operation
-            // that is not its own.
-            FromAgent::Emptied { order, .. } => {
+            // The last process of an operation has exited, or the agent has refused an operation. Neither
+            // message names the kind of its operation, so each handler ignores the kinds of the others.
+            FromAgent::Emptied { order: operation_id, .. } => {
                 self.sign_of_life(now, id);
-                self.step_emptied(now, order);
-                self.last_process_exited(now, id, order);
+                self.step_processes_exited(now, operation_id);
+                self.last_process_exited(now, id, operation_id);
             }
-            FromAgent::Refused { order, reason } => {
+            FromAgent::Refused { order: operation_id, reason } => {
                 self.sign_of_life(now, id);
-                self.query_refused(now, order, &reason);
-                self.step_refused(now, order, &reason);
-                self.operation_refused(now, id, order, &reason);
+                self.query_refused(now, operation_id, &reason);
+                self.step_refused(now, operation_id, &reason);
+                self.operation_refused(now, id, operation_id, &reason);
             }
 
             // `received` has handled heartbeats. Ignore handshake messages, and `Armed` during a shutdown.
@@ -240,30 +260,30 @@ impl Engine {
     }
 
     /// Handles an agent's first message, and asks the agent to register this manager's epoch. It may instead
-    /// reject the host, or find that this manager was replaced or that etcd has lost data. In `welcome`,
-    /// `obeys`, `sealed` and `sealed_by` are the manager, the epoch and the manager process of the agent's
-    /// current registration.
+    /// reject the host, or find that this manager was replaced or that etcd has lost data.
     fn welcome_received(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
         if let Some(rejection) = self.check_welcome(id, &welcome) {
             return self.refuse_host(now, id, rejection);
         }
+        let Welcome { obeys: agent_manager, sealed: agent_epoch, sealed_by: agent_manager_run, .. } = welcome;
 
         // If the agent was registered with this manager before and now has another one, an operator has
         // confirmed a takeover by that manager.
-        let other_manager = welcome.obeys.filter(|manager| *manager != self.leadership.manager());
-        let was_ours = self.hosts.get(id).is_some_and(|host| host.seen);
+        let other_manager = agent_manager.filter(|manager| *manager != self.leadership.manager());
+        let was_ours = self.hosts.get(id).is_some_and(|host| host.was_registered);
         if other_manager.is_some() && was_ours && !self.leadership.is_taking_over(id) {
-            self.superseded_by(now, id, welcome.sealed);
+            self.superseded_by(now, id, agent_epoch);
         }
+        self.suspend_if_etcd_lost_data(now, id, &welcome);
 
         // The agent accepts only an epoch that is higher than that of any other manager process.
-        self.compare_batches(now, id, &welcome);
         let is_epoch_taken =
-            welcome.sealed >= self.state.epoch && welcome.sealed_by != Some(self.leadership.run());
-        if is_epoch_taken && !self.raise_epoch(now, id, &welcome) {
+            agent_epoch >= self.state.epoch && agent_manager_run != Some(self.leadership.run());
+        if is_epoch_taken && self.resolve_epoch_conflict(now, id, &welcome) == EpochConflict::Superseded {
             return;
         }
 
+        // Store which manager a takeover replaces, for the hosts that the takeover does not reach now.
         if let Some(replaced) = other_manager
             && self.leadership.is_taking_over(id)
         {
@@ -271,11 +291,19 @@ impl Engine {
         }
         let takeover = self.leadership.is_taking_over(id) || self.missed_takeover(id, &welcome);
 
-        // The host is running, which ends the evidence that it was off or had shut down. These steps compare
-        // the new boot id with the previous one, so they come before the agent's facts are replaced.
+        self.accept_welcome(now, id, link, welcome);
+        let registration = Seal { epoch: self.state.epoch, takeover };
+        self.effect(Effect::Send { link, message: ToAgent::Seal(registration) });
+    }
+
+    /// Stores the facts that an agent has reported. Its host is running, which ends the evidence that it was
+    /// off or had shut down.
+    fn accept_welcome(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
+        // These steps compare the new boot id with the previous one, so they come before the agent's facts
+        // are replaced.
         self.withdraw_shutdowns_after_reboot(id, &welcome);
         self.handle_reported_boot(now, id, &welcome);
-        self.host_returns(id);
+        self.end_shutdown_of_returned_host(id);
         let lease = self.view().lease(id);
         let stored_lease = self.state.watchdogs.get(id).map(|armed| armed.lease);
         self.hosts.renew_lease(id, &welcome.boot, lease, stored_lease);
@@ -287,9 +315,6 @@ impl Engine {
         if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
-
-        let seal = Seal { epoch: self.state.epoch, takeover };
-        self.effect(Effect::Send { link, message: ToAgent::Seal(seal) });
     }
 
     /// Returns why the agent that has sent a `Welcome` cannot be used, if it cannot.
@@ -306,11 +331,11 @@ impl Engine {
     }
 
     pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
-        self.drop_link(now, id, true);
-        self.schedule_connect(now, id, false);
+        self.drop_link(now, id, ClosedBy::Manager);
+        self.connect_after_backoff(now, id);
         self.hosts.reject(id, rejection, now.mono);
         self.assess_host(now, id);
-        self.groups.touch_host(id);
+        self.groups.mark_groups_of_host(id);
     }
 
     /// Completes the handshake. From now on, the agent accepts no operation of an older manager. The host now
@@ -325,25 +350,11 @@ impl Engine {
         unfinished: &[Unfinished],
         started: &[ResourceSpec],
     ) {
-        self.add_started(id, started);
+        self.add_candidates_for_started(id, started);
         self.reread_nids_of(now, id);
 
-        // This host may be the first to return from an outage. Record the outage while it is still visible,
-        // so that the other hosts get time to reconnect before they are fenced.
-        let is_any_lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off.is_none());
-        if is_any_lost && self.view().widespread_outage(now).is_some() {
-            self.hosts.note_cut_off(now.mono);
-        }
-
-        self.hosts.registered(id, link, now.mono);
-        if self.leadership.take_over_host(id) {
-            self.groups.touch_all();
-        }
-        if !self.state.seen.contains(id) {
-            self.state.record(Record::HostSeen { host: id.clone() });
-        }
-        self.delete_replaced_managers(id);
-        self.host_joined(now, id);
+        self.note_outage_before_return(now);
+        self.record_registration(now, id, link);
         self.cancel_fence_retry(now, id);
 
         // Nothing from an earlier connection is a proof. Operations that are still running block new proofs,
@@ -351,6 +362,7 @@ impl Engine {
         self.discard_host_reports(now, id);
         for operation in unfinished {
             match operation.action {
+                // A query changes nothing.
                 Action::Query => {}
                 Action::Change => self.note_unfinished_step(now, id, operation),
                 _ => self.note_unfinished(now, id, operation),
@@ -359,15 +371,42 @@ impl Engine {
 
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
-        self.identify_machine(id);
+        self.query_machine_uuids(id);
         self.probe_all_on(now, id);
-        self.groups.touch_host(id);
+        self.groups.mark_groups_of_host(id);
         self.schedule_protection_check(now, id);
+    }
+
+    /// Records a widespread outage while it is still visible. The host that is connecting may be the first to
+    /// return from it, and the other hosts must get time to reconnect before they are fenced.
+    fn note_outage_before_return(&mut self, now: Now) {
+        let is_any_lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off_proof.is_none());
+        if is_any_lost && self.view().widespread_outage(now).is_some() {
+            self.hosts.note_cut_off(now.mono);
+        }
+    }
+
+    /// Makes a host count as connected, and ends the waits of a takeover or a new leader for it.
+    fn record_registration(&mut self, now: Now, id: &HostId, link: LinkId) {
+        self.hosts.registered(id, link, now.mono);
+
+        // A takeover blocks all starts until its last host has registered.
+        let is_takeover_complete = self.leadership.take_over_host(id);
+        if is_takeover_complete {
+            self.groups.mark_all_for_reconcile();
+        }
+
+        if !self.state.seen.contains(id) {
+            self.state.record(Record::HostSeen { host: id.clone() });
+        }
+        self.delete_replaced_managers(id);
+        self.update_succession_after_registration(now, id);
     }
 
     /// Probes every definition that has a host as a candidate.
     fn probe_all_on(&mut self, now: Now, host: &HostId) {
-        let on_host = self.resources.iter().filter(|(_, definition)| definition.on.contains_key(host));
+        let on_host =
+            self.resources.iter().filter(|(_, definition)| definition.candidates.contains_key(host));
         for definition in on_host.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.probe(now, definition, host);
         }
@@ -382,9 +421,9 @@ impl Engine {
                     "the host was considered off ({}), but it reconnected without having rebooted",
                     refuted.evidence
                 );
-                self.distrust(now, id, text);
+                self.distrust_fence_devices(now, id, text);
             }
-            self.groups.touch_host(id);
+            self.groups.mark_groups_of_host(id);
         }
         self.clear_confirmation(id);
     }

@@ -32,6 +32,13 @@ use super::view::View;
 /// again, so a few rounds for each event suffice.
 const MAX_RECONCILE_ROUNDS: usize = 8;
 
+/// The kind of an input to the engine. Timers run only on a tick.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Tick,
+    Other,
+}
+
 /// Decides which resources to start, stop and move, and which hosts to fence.
 #[derive(Debug)]
 pub struct Engine {
@@ -66,32 +73,34 @@ impl Engine {
         let epoch = Epoch(start.state.epoch.0.saturating_add(1));
         let mut engine = Self::idle(now, start, Resources::default());
 
-        // This has an effect only if the manager runs without etcd, from a copy of the state in etcd.
-        engine.detach_copy(new_manager);
+        // A manager that runs without etcd, from a copy of the state in etcd, continues under a new id.
+        engine.detach_if_copy_of_etcd(new_manager);
         engine.begin_epoch(epoch);
         engine.resume_clock(now);
         let mode = if engine.leadership.manages() { "manage mode" } else { "observe mode" };
         let comment = format!("epoch {epoch}, {mode}");
-        engine.record_event(now, EventKind::ManagerStarted, "cluster", None, Some(comment));
+        engine.record_cluster_event(now, EventKind::ManagerStarted, comment);
 
         engine.groups.configure(&engine.config, now);
-        // Migrate the candidates that an older version has stored.
-        engine.identify_candidates();
+        engine.migrate_stored_candidates();
         engine.apply_configuration(now);
 
-        // Continue where the previous manager process has stopped.
-        engine.load_absent_hosts();
-        engine.begin_succession(now);
-        // These are the intents of power changes.
-        engine.recover_intents(now);
-        engine.end_interrupted_commands();
-        engine.resume_jobs(now);
-        engine.commands.resume_moves(&engine.state);
-        engine.schedule_maintenance(now);
-
-        engine.settle(now);
+        engine.resume_previous_process(now);
+        engine.finish_event(now);
         engine.drain_effects(effects);
         engine
+    }
+
+    /// Continues the work that the previous manager process has stored.
+    fn resume_previous_process(&mut self, now: Now) {
+        self.load_absent_hosts();
+        self.begin_succession(now);
+        self.recover_power_intents(now);
+
+        self.end_interrupted_commands();
+        self.resume_jobs(now);
+        self.commands.resume_moves(&self.state);
+        self.schedule_maintenance(now);
     }
 
     /// Creates an engine that has not yet applied its configuration or state, and has produced no effects.
@@ -140,8 +149,8 @@ impl Engine {
     /// Processes one event and appends the resulting records and effects. The caller must deliver all
     /// received messages before [`Event::Tick`].
     pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
-        let is_tick = event == Event::Tick;
-        self.process_input(now, is_tick, effects, |engine| engine.dispatch(now, event));
+        let input = if event == Event::Tick { Input::Tick } else { Input::Other };
+        self.process_input(now, input, effects, |engine| engine.dispatch(now, event));
     }
 
     /// Like [`Self::handle`] with an [`Event::Query`], for a query that the released event cannot hold.
@@ -153,7 +162,7 @@ impl Engine {
         query: &ListingQuery,
         effects: &mut Effects,
     ) {
-        self.process_input(now, false, effects, |engine| {
+        self.process_input(now, Input::Other, effects, |engine| {
             engine.forward_query(token, host, |name| query.operation(name));
         });
     }
@@ -162,7 +171,7 @@ impl Engine {
     fn process_input(
         &mut self,
         now: Now,
-        is_tick: bool,
+        input: Input,
         effects: &mut Effects,
         handler: impl FnOnce(&mut Self),
     ) {
@@ -173,13 +182,13 @@ impl Engine {
 
         // Run timers only on a tick or after a pause, so that a backlog of messages is not mistaken for
         // missed heartbeats.
-        if is_tick || was_paused {
+        if input == Input::Tick || was_paused {
             while let Some(timer) = self.timers.pop_due(now.mono) {
                 self.timer_fired(now, timer);
             }
         }
 
-        self.settle(now);
+        self.finish_event(now);
         self.drain_effects(effects);
     }
 
@@ -235,7 +244,7 @@ impl Engine {
 
     /// Returns whether a host counts as off only because its watchdog must have reset it by now.
     pub fn relies_on_watchdog(&self, host: &HostId) -> bool {
-        let proof = self.hosts.get(host).and_then(|host| host.off.as_ref());
+        let proof = self.hosts.get(host).and_then(|host| host.off_proof.as_ref());
         proof.is_some_and(|proof| proof.evidence == OffEvidence::Watchdog)
     }
 
@@ -244,8 +253,8 @@ impl Engine {
             Timer::Connect(host) => self.begin_connect(now, &host),
             Timer::Host(host) => self.host_timer_fired(now, &host),
             Timer::Monitor(definition, host) => self.monitor_due(now, definition, &host),
-            Timer::Group(group) => self.groups.touch(group),
-            Timer::Power(host) => self.drive_power(now, &host, None),
+            Timer::Group(group) => self.groups.mark_for_reconcile(group),
+            Timer::Power(host) => self.continue_power_run(now, &host),
             Timer::Devices(host) => self.check_devices(now, &host),
             Timer::Takeover => self.time_out_takeover(),
             Timer::Succession => self.end_succession(),
@@ -263,7 +272,7 @@ impl Engine {
         self.accept_silence_if_due(now, host);
         self.assess_host(now, host);
         self.unfence_if_needed(now, host);
-        self.groups.touch_unsteady(host);
+        self.groups.mark_unsteady_groups_of_host(host);
     }
 
     fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
@@ -276,20 +285,20 @@ impl Engine {
     }
 
     /// Reconciles all marked groups until none remain, then runs the checks that follow every event.
-    fn settle(&mut self, now: Now) {
+    fn finish_event(&mut self, now: Now) {
         for _ in 0..MAX_RECONCILE_ROUNDS {
-            let touched = self.groups.take_touched();
-            if touched.is_empty() {
+            let marked = self.groups.take_marked();
+            if marked.is_empty() {
                 break;
             }
-            for group in touched {
+            for group in marked {
                 self.reconcile(now, &group);
             }
         }
 
         self.stop_retired_processes(now);
         self.release_hosts(now);
-        self.power_on_fenced(now);
+        self.power_on_fenced_hosts(now);
         self.follow_hsm(now);
         self.follow_goals(now);
         self.follow_interrupted_moves(now);
@@ -319,6 +328,11 @@ impl Engine {
         comment: Option<String>,
     ) {
         self.record_event_by(now, kind, object, host, HistoryEvent::BY_MANAGER, comment);
+    }
+
+    /// Adds an event about the manager or the whole cluster to the history.
+    pub(super) fn record_cluster_event(&mut self, now: Now, kind: EventKind, comment: String) {
+        self.record_event(now, kind, "cluster", None, Some(comment));
     }
 
     /// Adds an event about a host to the history.
@@ -361,9 +375,9 @@ impl Engine {
 
     /// Marks the groups of all disconnected hosts, because the state of one such host can affect the fencing
     /// decision for the others.
-    pub(super) fn touch_disconnected_hosts(&mut self) {
+    pub(super) fn mark_groups_of_disconnected_hosts(&mut self) {
         for (id, _) in self.hosts.iter().filter(|(_, host)| !host.is_up()) {
-            self.groups.touch_host(id);
+            self.groups.mark_groups_of_host(id);
         }
     }
 }

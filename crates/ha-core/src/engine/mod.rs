@@ -8,7 +8,7 @@
 //! 3. All other modules are event handlers on [`Engine`]. They change the state through its transitions, set
 //!    timers and produce effects. `commands/` first plans each command on the view.
 //!
-//! The engine is level-triggered. An event updates the state and marks ("touches") the affected groups. Each
+//! The engine is level-triggered. An event updates the state and marks the affected groups. Each
 //! marked group is then reconciled as a whole (`groups`, `steps`) to find its next operations, so no sequence
 //! of steps can be left half done.
 //!

@@ -35,12 +35,12 @@ fn hash_offset(name: impl Iterator<Item = u8>, interval: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
-/// Returns the first time after `now` that lies `place` into a cycle of length `interval`. With fixed
+/// Returns the first time after `now` that lies `offset` into a cycle of length `interval`. With fixed
 /// offsets, a burst of work is spread out again within one cycle, and slow responses do not lengthen the
 /// cycle.
-pub(super) fn next_in_cycle(now: Mono, interval: Duration, place: Duration) -> Mono {
+pub(super) fn next_in_cycle(now: Mono, interval: Duration, offset: Duration) -> Mono {
     let cycle = nanoseconds(interval).max(1);
-    let since_last = (now.0 % cycle + cycle - nanoseconds(place) % cycle) % cycle;
+    let since_last = (now.0 % cycle + cycle - nanoseconds(offset) % cycle) % cycle;
     now + Duration::from_nanos(cycle - since_last)
 }
 
@@ -54,8 +54,8 @@ impl Engine {
     pub(super) fn probe(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         let busy = self
             .resources
-            .known_on(definition, host)
-            .is_none_or(|known| known.pending.is_some() || !known.unfinished.is_empty());
+            .state_of_definition(definition, host)
+            .is_none_or(|observed| observed.pending.is_some() || !observed.unfinished.is_empty());
         if !busy {
             self.send_operation(now, definition, host, Action::Probe);
         }
@@ -73,16 +73,18 @@ impl Engine {
     /// Sends the periodic monitor of a running resource, or the periodic probe of any other.
     pub(super) fn monitor_due(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         if self.is_overdue(now, definition, host) {
-            self.lose_link(now, host, "reconnecting because the result of an operation is overdue");
+            self.close_and_reconnect(now, host, "reconnecting because the result of an operation is overdue");
         }
         let Some(entry) = self.resources.get(&definition) else { return };
-        let Some(known) = entry.on.get(host) else { return };
+        let Some(observed) = entry.candidates.get(host) else { return };
 
         // Probe even if an operation is unfinished: an agent that restarted during a start needs a probe to
         // adopt the remaining processes as the resource.
-        if known.pending.is_none() && self.hosts.is_up(host) {
+        if observed.pending.is_none() && self.hosts.is_up(host) {
             let action = match self.config.resources.get(&entry.spec.id) {
-                Some(resource) if entry.current && known.is_running() && known.is_quiet() => {
+                Some(resource)
+                    if entry.is_configured && observed.is_running() && !observed.has_operation() =>
+                {
                     Action::Monitor {
                         depth: resource.monitor_depth,
                         interval_ms: u64::try_from(self.interval(definition, host).as_millis()).unwrap_or(0),
@@ -108,7 +110,8 @@ impl Engine {
         let has_succeeded = matches!(sent.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
             && !finished.unfinished;
-        // Other definitions with the same name may be waiting for their turn.
+        // The agent runs one operation per name at a time. The full processing probes the other definitions
+        // of this name, which may have waited for this monitor.
         let is_only_definition = self.resources.named(&finished.resource).count() == 1;
         if !has_succeeded || !is_only_definition {
             return false;
@@ -119,22 +122,24 @@ impl Engine {
             return false;
         }
 
-        // A steady group is reconciled once in each monitor cycle, when the monitor of its root ends.
-        if group.as_str() == finished.resource.as_str() {
-            self.groups.touch(group);
+        // A steady group is reconciled once in each monitor cycle, when the monitor of its root ends. A group
+        // has the name of its root.
+        let is_root = group.as_str() == finished.resource.as_str();
+        if is_root {
+            self.groups.mark_for_reconcile(group);
         }
         true
     }
 
     /// Probes the other definitions with the same name that are due. They had to wait, because an agent runs
     /// one operation per name at a time.
-    pub(super) fn probe_same_name(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+    pub(super) fn probe_due_with_same_name(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.resources.get(&definition) else { return };
 
         let mut due = Vec::new();
         for other in self.resources.named(&entry.spec.id).filter(|other| *other != definition) {
-            let Some(known) = self.resources.known_on(other, host) else { continue };
-            if now.mono.since(known.received_at) >= self.interval(other, host) {
+            let Some(observed) = self.resources.state_of_definition(other, host) else { continue };
+            if now.mono.since(observed.received_at) >= self.interval(other, host) {
                 due.push(other);
             }
         }
@@ -149,16 +154,22 @@ impl Engine {
         let default = self.config.settings.monitor_interval;
         let Some(entry) = self.resources.get(&definition) else { return default };
 
-        let resource = if entry.current { self.config.resources.get(&entry.spec.id) } else { None };
+        let resource = if entry.is_configured { self.config.resources.get(&entry.spec.id) } else { None };
         let configured = resource.and_then(|resource| resource.monitor_interval);
-        let advised =
-            entry.on.get(host).and_then(|known| known.advised_interval_ms).map(Duration::from_millis);
+        let advised = entry
+            .candidates
+            .get(host)
+            .and_then(|observed| observed.advised_interval_ms)
+            .map(Duration::from_millis);
         let interval = configured.or(advised).unwrap_or(default).max(MIN_MONITOR_INTERVAL);
 
         let view = self.view();
-        let is_elsewhere = entry.on.iter().any(|(other, known)| known.is_here() && other != host);
+        let is_elsewhere = entry
+            .candidates
+            .iter()
+            .any(|(other, observed)| observed.is_running_or_changing() && other != host);
         if is_elsewhere
-            && view.acts()
+            && view.may_act()
             && view.group_of(definition).is_some_and(|group| view.is_managed(&group))
         {
             interval * IDLE_HOST_INTERVAL_FACTOR
@@ -179,8 +190,8 @@ impl Engine {
             name.bytes().chain([b' ']).chain(host.as_str().bytes()),
             Duration::from_nanos(MONITOR_SLOTS.into()),
         );
-        let place = interval / MONITOR_SLOTS * slot.subsec_nanos();
-        self.timers.set(Timer::Monitor(definition, host.clone()), next_in_cycle(now.mono, interval, place));
+        let offset = interval / MONITOR_SLOTS * slot.subsec_nanos();
+        self.timers.set(Timer::Monitor(definition, host.clone()), next_in_cycle(now.mono, interval, offset));
     }
 
     /// Schedules the first periodic probe, unless one is already scheduled.
@@ -190,9 +201,9 @@ impl Engine {
         }
     }
 
-    pub(super) fn touch_definition(&mut self, definition: DefinitionId) {
+    pub(super) fn mark_groups_of_definition(&mut self, definition: DefinitionId) {
         if let Some(group) = self.view().group_of(definition) {
-            self.groups.touch(group);
+            self.groups.mark_for_reconcile(group);
         }
         // Another definition of the same device may be waiting for this one.
         let groups: Vec<GroupId> = self
@@ -200,7 +211,7 @@ impl Engine {
             .same_resource(definition)
             .filter_map(|(other, _)| self.view().group_of(*other))
             .collect();
-        groups.into_iter().for_each(|group| self.groups.touch(group));
+        groups.into_iter().for_each(|group| self.groups.mark_for_reconcile(group));
     }
 }
 
@@ -235,14 +246,14 @@ mod tests {
             (12_345, 5000, 4999, 14_999),
             (12_345, 0, 0, 12_345),
         ];
-        for (now, interval, place, next) in table {
-            let found = next_in_cycle(Mono(0) + ms(now), ms(interval), ms(place));
+        for (now, interval, offset, next) in table {
+            let found = next_in_cycle(Mono(0) + ms(now), ms(interval), ms(offset));
             let exact = if interval == 0 {
                 found.since(Mono(0) + ms(next)) < ms(1)
             } else {
                 found == Mono(0) + ms(next)
             };
-            assert!(exact, "{now} {interval} {place}: {found:?}");
+            assert!(exact, "{now} {interval} {offset}: {found:?}");
         }
         // The calculation must not overflow when the clock is close to its maximum.
         let late = next_in_cycle(Mono(u64::MAX - 7), ms(5000), ms(1));

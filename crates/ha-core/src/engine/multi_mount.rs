@@ -44,12 +44,12 @@ impl Engine {
             shift: 0,
         };
         self.state.record(Record::Failed { resource: name.clone(), failure });
-        self.groups.touch(resource.group.clone());
+        self.groups.mark_for_reconcile(resource.group.clone());
     }
 
     /// Ends the block of each member that is running on a connected host. That host is the disk's user, and
     /// the proofs cover it from now on.
-    pub(super) fn end_explained_refusals(&mut self, group: &Group) {
+    pub(super) fn clear_disk_refusals_of_running_members(&mut self, group: &Group) {
         for member in &group.members {
             if self.view().disk_refusal(member).is_some() && self.resources.running_on(member).is_some() {
                 self.state.record(Record::Cleared { resource: member.clone() });

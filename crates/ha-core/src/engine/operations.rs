@@ -17,7 +17,7 @@ use super::event::Effect;
 use super::failures::OperationFailure;
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::parts::resources::{DefinitionId, KnownState, Observation, Reprobe, StateOnHost};
+use super::parts::resources::{DefinitionId, Observation, ObservedState, Reprobe, StateOnHost};
 use super::timers::Timer;
 
 /// The timeout that is assumed for an operation whose real timeout is only in the resource agent's metadata
@@ -29,6 +29,9 @@ const KILL_TIME: Duration = Duration::from_secs(5);
 
 /// The number of heartbeat intervals after which a stop that the agent refused is sent again.
 const REFUSED_STOP_RETRY_HEARTBEATS: u32 = 5;
+
+/// The exit code `OCF_ERR_GENERIC`.
+const GENERIC_ERROR: Outcome = Outcome::Exited(1);
 
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
@@ -48,15 +51,16 @@ impl Engine {
         // Every start and stop passes here. If a bug in a caller breaks one of these rules, a crash of the
         // manager is better than a double mount.
         if matches!(action, Action::Start | Action::Stop) {
-            assert!(self.view().acts(), "a manager that only observes must not start or stop resources");
+            assert!(self.view().may_act(), "a manager that only observes must not start or stop resources");
         }
         if action == Action::Start {
             let missing = self.view().missing_for_start(definition, host, now.mono);
             assert!(missing.is_empty(), "attempted a start with missing proofs: {missing:?}");
         }
 
+        // The agent tells resources apart by name, so no other definition of this name may be in its way.
         let Some(entry) = self.resources.get(&definition) else { return false };
-        if !entry.on.contains_key(host)
+        if !entry.candidates.contains_key(host)
             || self.is_busy(definition, host)
             || self.view().has_retired_with_same_name(entry, host)
         {
@@ -83,7 +87,7 @@ impl Engine {
         let link = host.link()?;
         let agent = host.agent.as_ref()?;
         let id = self.operations.allocate_id(self.state.epoch, self.leadership.run());
-        let order = AgentOperation {
+        let request = AgentOperation {
             id,
             boot: agent.boot.clone(),
             agent: agent.run,
@@ -91,7 +95,7 @@ impl Engine {
             operation,
         };
 
-        self.effect(Effect::Send { link, message: ToAgent::Order(order) });
+        self.effect(Effect::Send { link, message: ToAgent::Order(request) });
         Some(id)
     }
 
@@ -99,9 +103,11 @@ impl Engine {
     /// one operation per name at a time and would refuse another.
     fn is_busy(&self, definition: DefinitionId, host: &HostId) -> bool {
         let Some(entry) = self.resources.get(&definition) else { return false };
-        let mut known =
-            self.resources.named(&entry.spec.id).filter_map(|id| self.resources.known_on(id, host));
-        known.any(|known| known.pending.is_some())
+        let mut states = self
+            .resources
+            .named(&entry.spec.id)
+            .filter_map(|id| self.resources.state_of_definition(id, host));
+        states.any(|observed| observed.pending.is_some())
     }
 
     fn timeout_of(&self, definition: DefinitionId, action: Action) -> Option<u64> {
@@ -118,33 +124,35 @@ impl Engine {
 
     /// Handles the result of a start, stop, probe, monitor or test.
     pub(super) fn operation_finished(&mut self, now: Now, host: &HostId, link: LinkId, finished: Finished) {
-        if self.eligibility.test_of(finished.order).is_some() {
+        let operation_id = finished.order;
+        if self.eligibility.test_of(operation_id).is_some() {
             return self.test_finished(now, &finished);
         }
 
         // The agent keeps the result of a start or stop until the manager confirms it.
         if matches!(finished.action, Action::Start | Action::Stop) {
-            self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![finished.order] } });
+            self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![operation_id] } });
         }
 
-        // A refusal counts even if the start was sent on an earlier connection, or by an earlier manager. It
-        // comes from the disk's multi-mount protection, and blocks the start on all hosts.
+        // The disk's multi-mount protection has refused a start, which blocks the start on all hosts. That
+        // counts even if the start was sent on an earlier connection, or by an earlier manager.
         if finished.outcome == Outcome::DISK_IN_USE {
             self.start_refused_by_disk(now, &finished.resource, host, &finished.reason);
         }
 
-        let sent = self.operations.take_pending(finished.order, host);
-        if !finished.unfinished {
+        let sent = self.operations.take_pending(operation_id, host);
+        let has_leftover_processes = finished.unfinished;
+        if !has_leftover_processes {
             // Another definition with the same name may have waited for this operation.
-            self.last_process_exited(now, host, finished.order);
+            self.last_process_exited(now, host, operation_id);
         }
 
         match sent {
             Some(sent) => self.pending_operation_finished(now, &sent, &finished),
             None => {
                 // The engine no longer tracks this operation, so only a new probe shows its effect.
-                if finished.unfinished {
-                    self.resources.limit_unfinished(host, finished.order, self.unfinished_deadline(now));
+                if has_leftover_processes {
+                    self.resources.limit_unfinished(host, operation_id, self.unfinished_deadline(now));
                 }
                 self.probe_by_name(now, host, &finished.resource);
             }
@@ -167,20 +175,20 @@ impl Engine {
             Action::Stop => self.stop_finished(now, sent, &name, finished),
             Action::Query | Action::Change => {}
         }
-        self.touch_definition(sent.definition);
+        self.mark_groups_of_definition(sent.definition);
     }
 
     /// Returns true if a probe or monitor was sent before its group became managed again, and so may have
     /// missed a manual change. One that hangs still counts as failed, because it cannot be repeated now.
     fn is_outdated_result(&self, sent: &PendingOperation, finished: &Finished) -> bool {
-        let known = self.resources.known_on(sent.definition, &sent.host);
-        !finished.unfinished && known.is_some_and(|known| known.reprobe == Some(Reprobe::NotSent))
+        let observed = self.resources.state_of_definition(sent.definition, &sent.host);
+        !finished.unfinished && observed.is_some_and(|observed| observed.reprobe == Some(Reprobe::NotSent))
     }
 
     /// Returns the name of an operation's resource, unless its host is no longer a candidate.
     fn name_on_candidate(&self, sent: &PendingOperation) -> Option<ResourceId> {
         let definition = self.resources.get(&sent.definition)?;
-        if definition.on.contains_key(&sent.host) { Some(definition.spec.id.clone()) } else { None }
+        if definition.candidates.contains_key(&sent.host) { Some(definition.spec.id.clone()) } else { None }
     }
 
     /// Handles the result of a start. After a success, the resource counts as running without a probe. After
@@ -197,16 +205,17 @@ impl Engine {
             }
 
             // A failed start may have left the resource active.
-            self.resources.await_probe(sent, &finished.reason, now.wall);
+            self.resources.forget_state_until_probe(sent, &finished.reason, now.wall);
             return self.probe(now, sent.definition, &sent.host);
         }
 
         let comment = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
         self.record_event(now, EventKind::Start, name.as_str(), Some(&sent.host), Some(comment));
         self.groups.forget_retry_delays(name);
-        self.groups.touch_held_back();
+        // Other groups may have to start after this resource.
+        self.groups.mark_held_back_groups();
 
-        let state = KnownState::Running { degraded: false };
+        let state = ObservedState::Running { degraded: false };
         let running = Observation { state, requested_at: sent.at, comment: None };
         self.resources.observe(sent.definition, &sent.host, running, now);
         self.schedule_probe(now, sent.definition, &sent.host);
@@ -220,7 +229,7 @@ impl Engine {
             self.stop_failed(now, sent, &finished.outcome, &finished.reason);
         }
         // The exit code of a stop is never a proof. Only a probe is.
-        self.resources.await_probe(sent, &finished.reason, now.wall);
+        self.resources.forget_state_until_probe(sent, &finished.reason, now.wall);
         self.probe(now, sent.definition, &sent.host);
     }
 
@@ -230,26 +239,26 @@ impl Engine {
     fn monitor_finished(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
         let PendingOperation { definition, ref host, .. } = *sent;
 
-        // New unique parameters can show that two definitions are the same resource.
+        // The result names the parameters that identify a resource of this kind. New ones can show that two
+        // definitions are the same resource.
         if self.resources.learn_unique(definition, &finished.unique) {
-            self.index_groups();
-            self.groups.touch_all();
+            self.rebuild_resource_indexes();
+            self.groups.mark_all_for_reconcile();
         }
 
         let state = self.reported_state(sent, finished);
-        let was_running = self.resources.known_on(definition, host).is_some_and(StateOnHost::is_running);
+        let was_running =
+            self.resources.state_of_definition(definition, host).is_some_and(StateOnHost::is_running);
 
-        // A resource agent can report a successful stop although the resource is still active.
-        let follows_successful_stop = self.resources.probe_finished(sent, finished);
-        if follows_successful_stop && matches!(state, KnownState::Running { .. } | KnownState::Failed(_)) {
-            let reason =
-                format!("the stop reported success, but the following probe returned {}", finished.outcome);
-            self.stop_failed(now, sent, &Outcome::Exited(1), &reason);
+        // The agent remembers a start across reconnects. Such a resource needs a stop, even if it has died.
+        if finished.unstopped {
+            self.resources.require_stop(sent);
         }
+        self.verify_successful_stop(now, sent, state, &finished.outcome);
 
-        let has_failed = was_running && !matches!(state, KnownState::Running { .. });
+        let has_failed = was_running && !matches!(state, ObservedState::Running { .. });
         if has_failed && self.view().should_run(definition, host) {
-            if self.recheck_before_failing(now, sent, state, finished) {
+            if self.tolerate_and_recheck_monitor(now, sent, state, finished) {
                 return;
             }
             self.record_failure(now, sent, OperationFailure::of_monitor(&finished.outcome, &finished.reason));
@@ -262,28 +271,49 @@ impl Engine {
         self.schedule_probe(now, definition, host);
         self.cancel_required_fencing_if_resolved(now, definition, host);
         self.drop_former_candidate_if_stopped(now, definition, host);
-        self.probe_same_name(now, definition, host);
+        self.probe_due_with_same_name(now, definition, host);
+    }
+
+    /// Counts the last stop as failed if it reported success, but the probe after it has not found the
+    /// resource stopped. Some resource agents report such a false success.
+    fn verify_successful_stop(
+        &mut self,
+        now: Now,
+        probe: &PendingOperation,
+        state: ObservedState,
+        outcome: &Outcome,
+    ) {
+        let follows_successful_stop = self.resources.take_unverified_stop(probe);
+        if follows_successful_stop
+            && matches!(state, ObservedState::Running { .. } | ObservedState::Failed(_))
+        {
+            let reason = format!("the stop reported success, but the following probe returned {outcome}");
+            self.stop_failed(now, probe, &GENERIC_ERROR, &reason);
+        }
     }
 
     /// Returns the state that the result of a probe or monitor shows.
-    fn reported_state(&self, sent: &PendingOperation, finished: &Finished) -> KnownState {
+    fn reported_state(&self, sent: &PendingOperation, finished: &Finished) -> ObservedState {
         let was_not_run = matches!(finished.outcome, Outcome::NotRun(_));
-        if was_not_run && !finished.unstopped && self.view().is_only_chosen(sent.definition, &sent.host) {
+        if was_not_run
+            && !finished.unstopped
+            && self.view().is_unused_floating_candidate(sent.definition, &sent.host)
+        {
             // The host probably lacks the resource agent. The start will fail there, and another host will be
             // chosen.
-            return KnownState::NotInstalled;
+            return ObservedState::NotInstalled;
         }
-        KnownState::from(finished.outcome.monitored())
+        ObservedState::from(finished.outcome.monitored())
     }
 
     /// Returns true if a failed monitor of a running resource is tolerated for now, and schedules another
     /// one. A single failure may be spurious, so it is confirmed before the resource is stopped. Meanwhile,
     /// the resource counts as running but degraded.
-    fn recheck_before_failing(
+    fn tolerate_and_recheck_monitor(
         &mut self,
         now: Now,
         sent: &PendingOperation,
-        state: KnownState,
+        state: ObservedState,
         finished: &Finished,
     ) -> bool {
         let Some(definition) = self.resources.get(&sent.definition) else { return false };
@@ -303,16 +333,16 @@ impl Engine {
         self.resources.tolerate_failed_monitor(sent, state, &text, now.wall);
         self.record_event(now, EventKind::Doubted, name.as_str(), Some(&sent.host), Some(text));
 
-        let again = now.mono + self.config.settings.heartbeat_interval;
-        self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), again);
+        let retry_at = now.mono + self.config.settings.heartbeat_interval;
+        self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), retry_at);
         true
     }
 
     /// Handles the exit of an operation's last process, and probes the affected resources to find its effect.
-    pub(super) fn last_process_exited(&mut self, now: Now, host: &HostId, order: OperationId) {
-        for definition in self.resources.end_unfinished(host, order) {
+    pub(super) fn last_process_exited(&mut self, now: Now, host: &HostId, operation_id: OperationId) {
+        for definition in self.resources.end_unfinished(host, operation_id) {
             self.probe(now, definition, host);
-            self.touch_definition(definition);
+            self.mark_groups_of_definition(definition);
         }
     }
 
@@ -346,7 +376,7 @@ impl Engine {
             .filter(|(_, definition)| {
                 definition.spec.id == left.resource.id || definition.identity == identity
             })
-            .filter(|(_, definition)| definition.on.contains_key(host))
+            .filter(|(_, definition)| definition.candidates.contains_key(host))
             .map(|(id, _)| *id)
             .collect();
         for definition in same {
@@ -361,8 +391,8 @@ impl Engine {
     /// Returns true if an operation has no result after its maximum duration. The manager then reconnects,
     /// because the agent reports its unfinished operations during registration.
     pub(super) fn is_overdue(&self, now: Now, definition: DefinitionId, host: &HostId) -> bool {
-        let known = self.resources.known_on(definition, host);
-        let sent = known.and_then(|known| self.operations.pending().get(&known.pending?.0));
+        let observed = self.resources.state_of_definition(definition, host);
+        let sent = observed.and_then(|observed| self.operations.pending().get(&observed.pending?.0));
         sent.is_some_and(|sent| now.mono >= sent.at + self.max_duration(definition, sent.action))
     }
 
@@ -372,13 +402,13 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
-        order: OperationId,
+        operation_id: OperationId,
         refusal: &Refusal,
     ) {
-        if self.eligibility.test_of(order).is_some() {
-            return self.test_refused(now, order, refusal);
+        if self.eligibility.test_of(operation_id).is_some() {
+            return self.test_refused(now, operation_id, refusal);
         }
-        let Some(sent) = self.operations.take_pending(order, host) else { return };
+        let Some(sent) = self.operations.take_pending(operation_id, host) else { return };
         let Some(name) = self.name_on_candidate(&sent) else { return };
         self.resources.operation_refused(&sent);
 
@@ -386,7 +416,7 @@ impl Engine {
             // An operation that this manager did not know about is running. The agent will report its
             // completion.
             Refusal::Busy(other) => self.resources.blocked_by(&sent, *other, now.mono + UNKNOWN_TIMEOUT),
-            Refusal::Sealed(epoch) => self.superseded_by(now, host, *epoch),
+            Refusal::Sealed(newer_epoch) => self.superseded_by(now, host, *newer_epoch),
             _ => {}
         }
 
@@ -396,9 +426,10 @@ impl Engine {
         }
 
         match refusal {
-            Refusal::Unacceptable(why) => self.agent_cannot_run(now, &sent, why, Recovery::Hard),
+            // A hard failure rules out this host for the resource.
+            Refusal::Unacceptable(why) => self.handle_lasting_refusal(now, &sent, why, Recovery::Hard),
             // The agent's disk may be full. That is not the fault of the resource.
-            Refusal::NotStored(why) => self.agent_cannot_run(now, &sent, why, Recovery::Soft),
+            Refusal::NotStored(why) => self.handle_lasting_refusal(now, &sent, why, Recovery::Soft),
             // These concern the connection or the moment, not the operation.
             Refusal::Busy(_)
             | Refusal::Sealed(_)
@@ -418,10 +449,12 @@ impl Engine {
     /// Handles a refusal that an immediate repetition of the operation would get too. A refused start counts
     /// as a failure of the resource, of the kind `recovery`. A refused stop is sent again later. A refused
     /// probe sets the state to failed, unless the resource is running.
-    fn agent_cannot_run(&mut self, now: Now, sent: &PendingOperation, why: &str, recovery: Recovery) {
+    fn handle_lasting_refusal(&mut self, now: Now, sent: &PendingOperation, why: &str, recovery: Recovery) {
         let what = Outcome::NotRun(why.to_owned()).to_string();
-        let is_running =
-            self.resources.known_on(sent.definition, &sent.host).is_some_and(StateOnHost::is_running);
+        let is_running = self
+            .resources
+            .state_of_definition(sent.definition, &sent.host)
+            .is_some_and(StateOnHost::is_running);
 
         match sent.action {
             Action::Start => {
@@ -430,14 +463,16 @@ impl Engine {
             Action::Stop => {
                 // The stop was not attempted, so this is not a failed stop. The resource may still be running
                 // normally.
-                let again =
+                let retry_at =
                     now.mono + self.config.settings.heartbeat_interval * REFUSED_STOP_RETRY_HEARTBEATS;
-                self.resources.stop_refused(sent, why, now.mono, again);
+                self.resources.stop_refused(sent, why, now.mono, retry_at);
             }
             // A running resource has not failed just because the agent is too busy to monitor it.
             Action::Probe | Action::Monitor { .. } if is_running => {}
+            // Without a probe, the resource may be active on this host, just as after a probe that has
+            // failed.
             Action::Probe | Action::Monitor { .. } => {
-                let state = KnownState::Failed(recovery);
+                let state = ObservedState::Failed(recovery);
                 let failed = Observation { state, requested_at: sent.at, comment: Some(&what) };
                 self.resources.observe(sent.definition, &sent.host, failed, now);
             }
@@ -447,11 +482,13 @@ impl Engine {
 }
 
 /// Returns the explanation that the status shows beside the state from a probe or monitor.
-fn comment_on(state: KnownState, finished: &Finished) -> Option<String> {
+fn comment_on(state: ObservedState, finished: &Finished) -> Option<String> {
     match state {
-        KnownState::Failed(_) => Some(finished.outcome.with_reason(&finished.reason)),
-        KnownState::Running { degraded: true } if finished.reason.is_empty() => Some("degraded".to_owned()),
-        KnownState::Running { degraded: true } => Some(finished.reason.clone()),
+        ObservedState::Failed(_) => Some(finished.outcome.with_reason(&finished.reason)),
+        ObservedState::Running { degraded: true } if finished.reason.is_empty() => {
+            Some("degraded".to_owned())
+        }
+        ObservedState::Running { degraded: true } => Some(finished.reason.clone()),
         _ => None,
     }
 }

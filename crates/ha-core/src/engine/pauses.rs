@@ -17,7 +17,7 @@ impl Engine {
             return false;
         }
         let text = format!("the manager process was stalled for {:.1} s", late.as_secs_f64());
-        self.record_event(now, EventKind::Paused, "cluster", None, Some(text));
+        self.record_cluster_event(now, EventKind::Paused, text);
         self.hosts.manager_paused(now.mono, late, &self.config.settings);
         self.resources.manager_paused(now.mono, late);
         self.operations.manager_paused(late);

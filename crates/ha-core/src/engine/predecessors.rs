@@ -26,7 +26,7 @@ impl Engine {
 
         let seconds_left = pass.seconds_until(until);
         pass.waits.push(WaitReason::Predecessor { resource: member.clone(), predecessor, seconds_left });
-        self.reconcile_by(group, until);
+        self.reconcile_no_later_than(group, until);
         self.groups.hold_back(group.id.clone());
         true
     }
@@ -47,7 +47,7 @@ impl Engine {
     /// start.
     fn awaited_until(&self, now: Now, resource: &ResourceId) -> Option<Mono> {
         let (_, definition) = self.resources.definition_of(resource)?;
-        if definition.on.values().any(|known| known.is_running()) {
+        if definition.candidates.values().any(|observed| observed.is_running()) {
             return None;
         }
 

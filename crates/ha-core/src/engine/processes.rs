@@ -7,14 +7,14 @@ use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::Action;
 
 use super::machine::Engine;
-use super::parts::resources::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, StateOnHost};
+use super::parts::resources::{Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};
 
 impl Engine {
     pub(super) fn stop_retired_processes(&mut self, now: Now) {
         let mut due: Vec<(DefinitionId, HostId)> = Vec::new();
         for (id, definition) in self.resources.retired_processes() {
-            for (host, known) in &definition.on {
-                if is_ready_for_stop(now, known) && self.may_stop_retired(definition, host) {
+            for (host, observed) in &definition.candidates {
+                if is_ready_for_stop(now, observed) && self.may_stop_retired(definition, host) {
                     due.push((*id, host.clone()));
                 }
             }
@@ -31,14 +31,14 @@ impl Engine {
         let is_managed = self.config.groups.get(group).is_none_or(|group| view.is_managed(&group.id));
 
         // The root of a removed group stops after the group's processes.
-        let is_next = !definition.is_process_root() || view.retired_of(group, host).is_none();
-        view.acts() && is_managed && !view.in_maintenance(host) && is_next
+        let is_next = !definition.is_process_root() || view.next_retired_process(group, host).is_none();
+        view.may_act() && is_managed && !view.in_maintenance(host) && is_next
     }
 }
 
 /// Returns true if a process is known to need a stop, and nothing delays that stop.
-fn is_ready_for_stop(now: Now, known: &StateOnHost) -> bool {
-    let is_active = known.state != KnownState::Unknown && !known.is_stopped();
-    let is_retry_delayed = known.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.again);
-    is_active && known.is_quiet() && known.failed_stops < MAX_FAILED_STOPS && !is_retry_delayed
+fn is_ready_for_stop(now: Now, observed: &StateOnHost) -> bool {
+    let is_active = observed.state != ObservedState::Unknown && !observed.is_stopped();
+    let is_retry_delayed = observed.stop_refused.as_ref().is_some_and(|refused| now.mono < refused.retry_at);
+    is_active && !observed.has_operation() && observed.failed_stops < MAX_FAILED_STOPS && !is_retry_delayed
 }

@@ -30,14 +30,14 @@ impl Engine {
     }
 
     pub(super) fn send_query(&mut self, host: &HostId, query: Operation, origin: QueryOrigin) {
-        if let Some(order) = self.send_unchecked(host, query) {
-            self.operations.query_sent(order, host.clone(), origin);
+        if let Some(operation_id) = self.send_unchecked(host, query) {
+            self.operations.query_sent(operation_id, host.clone(), origin);
         }
     }
 
     pub(super) fn query_answered(&mut self, now: Now, finished: Finished) {
-        let Finished { order, outcome, reason, .. } = finished;
-        let Some((host, origin)) = self.operations.end_query(order) else { return };
+        let Finished { order: operation_id, outcome, reason, .. } = finished;
+        let Some((host, origin)) = self.operations.end_query(operation_id) else { return };
 
         // The answer of a query takes the place of the reason.
         let answer = if outcome.succeeded() {
@@ -48,8 +48,8 @@ impl Engine {
         self.deliver_answer(now, &host, origin, answer);
     }
 
-    pub(super) fn query_refused(&mut self, now: Now, order: OperationId, refusal: &Refusal) {
-        let Some((host, origin)) = self.operations.end_query(order) else { return };
+    pub(super) fn query_refused(&mut self, now: Now, operation_id: OperationId, refusal: &Refusal) {
+        let Some((host, origin)) = self.operations.end_query(operation_id) else { return };
         let error = QueryError::Refused { host: host.clone(), refusal: refusal.clone() };
         self.deliver_answer(now, &host, origin, Err(error));
     }

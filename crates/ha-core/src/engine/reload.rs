@@ -11,7 +11,7 @@ impl Engine {
     /// Replaces the configuration, except for its etcd settings. Reconnects to each agent whose address or
     /// handshake settings have changed, and discards the reports of fence devices that were replaced.
     pub(super) fn reload(&mut self, now: Now, mut config: Config) {
-        // A manager process keeps the store that it started with.
+        // A manager process keeps the store that it started with. New etcd settings need a restart.
         config.settings.etcd.clone_from(&self.config.settings.etcd);
 
         // Remember what the agents were told and which fence devices were used, to find the changes
@@ -35,7 +35,7 @@ impl Engine {
         self.config = config;
         self.record_configuration();
         self.groups.configure(&self.config, now);
-        // The reload may have replaced a fence agent.
+        // A fence agent may have been replaced, so find out again which agents need unfencing.
         self.fencing.forget_agent_needs();
         self.apply_configuration(now);
 
@@ -43,18 +43,19 @@ impl Engine {
         // handshake.
         for (id, old_hello) in old_hellos {
             if self.hosts.contains_key(&id) && self.hello(&id) != old_hello {
-                self.lose_link(now, &id, "reconnecting to send changed settings to the agent");
+                self.close_and_reconnect(now, &id, "reconnecting to send changed settings to the agent");
             }
         }
 
         for (id, fencing) in old_devices {
-            self.devices_changed(&id, fencing);
+            self.discard_reports_of_replaced_devices(&id, fencing);
         }
+        // Hosts may have new devices, or the manager may have left observe mode.
         self.unfence_all(now);
     }
 
     /// Discards the reports of a host's fence devices if the configuration has replaced those devices.
-    fn devices_changed(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
+    fn discard_reports_of_replaced_devices(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
         let Some(host) = self.hosts.get(id) else { return };
         if host.config.as_ref().map(|config| &config.fencing) == before.as_ref() {
             return;
@@ -62,7 +63,7 @@ impl Engine {
         self.hosts.fence_devices_replaced(id);
         self.fencing.devices_replaced(id);
         if self.hosts.is_up(id) {
-            self.identify_machine(id);
+            self.query_machine_uuids(id);
         }
     }
 }

@@ -54,7 +54,9 @@ impl Engine {
         }
     }
 
-    /// Updates [`Definition::same_storage`], [`Definition::scoped`] and the stored scopes.
+    /// Links each removed definition to the configured ones that may use its device, so that they start only
+    /// once it is proven stopped. If one storage name means different devices on different hosts, this also
+    /// stores each host's *scope*: the hosts that may see the same device under that name.
     pub(super) fn link_by_storage(&mut self) {
         let mut links = Vec::new();
         let mut scoped = BTreeSet::new();
@@ -90,7 +92,7 @@ impl Engine {
     /// Returns the users of each name that is reused, has scopes, or belongs to a removed definition. Most
     /// clusters have no such name.
     fn users_of_storage(&self) -> BTreeMap<&StorageName, StorageUsers<'_>> {
-        let removed = self.resources.values().filter(|definition| !definition.current);
+        let removed = self.resources.values().filter(|definition| !definition.is_configured);
         let names = removed.filter_map(|definition| definition.storage.as_ref());
         let names = names.chain(self.resources.reused_names()).chain(self.state.storage_scopes.keys());
         let mut all: BTreeMap<_, _> = names.map(|name| (name, StorageUsers::default())).collect();
@@ -99,7 +101,7 @@ impl Engine {
                 continue;
             };
             match self.config.resources.get(&definition.spec.id) {
-                Some(resource) if definition.current => users.configured.push(StorageUser {
+                Some(resource) if definition.is_configured => users.configured.push(StorageUser {
                     id: *id,
                     definition,
                     hosts: self.config.hosts_of(resource).collect(),
@@ -114,7 +116,7 @@ impl Engine {
 impl<'a> StorageUser<'a> {
     /// Returns the definition's configured hosts and its candidate hosts.
     fn all_hosts(&self) -> impl Iterator<Item = &'a HostId> {
-        self.hosts.iter().copied().chain(self.definition.on.keys())
+        self.hosts.iter().copied().chain(self.definition.candidates.keys())
     }
 
     /// Adds `hosts` to the scope of each of this definition's hosts.
@@ -155,8 +157,9 @@ impl<'a> StorageUsers<'a> {
         }
     }
 
-    /// Links the removed definitions of a reused name, and returns the new scopes. The links are appended to
-    /// `links`.
+    /// Appends to `links` each pair of a removed definition and a configured one that may use the same
+    /// device. The storage name means different devices on different hosts. Returns the new scopes: for each
+    /// host, the hosts that may see the same device.
     fn link_within_scopes(
         &self,
         old_scopes: &StorageScopes,
@@ -169,6 +172,7 @@ impl<'a> StorageUsers<'a> {
         }
 
         for removed in &self.removed {
+            // The removed definition's device is visible on its own hosts, and on all hosts in their scopes.
             let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
             scope.extend(removed.all_hosts().filter_map(|host| old_scopes.get(host)).flatten());
             let successors = self.successors(removed, &scope, old_scopes);
@@ -204,8 +208,8 @@ impl<'a> StorageUsers<'a> {
             return successors;
         }
 
-        // The resource may have been renamed and moved at once, so every resource that is new to this storage
-        // name is a successor.
+        // The resource may have been renamed and moved at once. It then looks like a new one: none of its
+        // hosts has used this storage name, and it does not continue a removed definition of its own name.
         self.configured
             .iter()
             .filter(|user| !user.all_hosts().any(|host| old_scopes.contains_key(host)))

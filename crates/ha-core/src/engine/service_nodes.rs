@@ -43,7 +43,7 @@ impl Engine {
             self.store_service_nodes(now, target, Vec::new());
         }
         self.nids.configure(&self.config);
-        self.exclude_hosts();
+        self.exclude_non_service_nodes();
         self.schedule_service_nodes(now);
     }
 
@@ -90,7 +90,7 @@ impl Engine {
             return;
         }
         if self.nids.is_outdated() {
-            self.exclude_hosts();
+            self.exclude_non_service_nodes();
         }
         for (source, host, query) in self.service_node_queries() {
             let last = self.nids.last_queried(&source);
@@ -117,12 +117,14 @@ impl Engine {
         }
 
         for (name, system) in &self.config.file_systems {
+            // The client log on the MGS lists the NIDs that each MDT and OST has registered.
             if let Some(host) = self.target_location(&system.mgs) {
                 let query = Query::Lctl(llog::print(&format!("{name}-client")));
                 queries.push((NidSource::ClientLog(name.clone()), host.clone(), query));
             }
 
-            // No log lists the NIDs of a separate MGT, but MDT0000 is mounted with them.
+            // No log lists the NIDs of a separate MGT, but MDT0000 is mounted with them. A survey of its
+            // host's devices includes the mount options.
             if system.targets.iter().any(|target| target.role == Role::Mgt)
                 && let Some(first_mdt) =
                     system.targets.iter().find(|target| target.role == Role::Mdt && target.index == 0)
@@ -186,7 +188,7 @@ impl Engine {
 
     /// Recomputes the hosts on which each group must not start, because clients would not find its targets
     /// there.
-    fn exclude_hosts(&mut self) {
+    fn exclude_non_service_nodes(&mut self) {
         let nodes = self.view().service_nodes();
         let mut excluded = Exclusions::new();
         for system in self.config.file_systems.values() {
@@ -211,7 +213,7 @@ impl Engine {
 
         let has_changed = self.nids.exclude(excluded);
         if has_changed {
-            self.groups.touch_all();
+            self.groups.mark_all_for_reconcile();
         }
     }
 }

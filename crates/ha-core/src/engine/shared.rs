@@ -31,17 +31,17 @@ impl Engine {
             .push(WaitReason::SharedDependent { resource: member.clone(), instance: instance.id.clone() });
         self.groups.hold_back(group.id.clone());
         // Another parent can come up without a change of any phase, so poll as well.
-        self.reconcile_by(group, now.mono + self.config.settings.heartbeat_interval);
+        self.reconcile_no_later_than(group, now.mono + self.config.settings.heartbeat_interval);
         true
     }
 
     /// Marks the shared resources that depend on a group for reconciliation.
-    pub(super) fn touch_shared_dependents(&mut self, group: &Group) {
+    pub(super) fn mark_shared_dependents(&mut self, group: &Group) {
         let view = self.view();
         let instances = group.members.iter().flat_map(|member| view.shared_dependents(member));
         let instances: Vec<_> = instances.map(|instance| instance.id.clone()).collect();
         for instance in instances {
-            self.groups.touch(instance);
+            self.groups.mark_for_reconcile(instance);
         }
     }
 }

@@ -12,7 +12,7 @@ use coordinatool_ha_model::reasons::{FenceReason, Obstacle, WaitReason};
 use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
-use super::parts::resources::{DefinitionId, KnownState, MAX_FAILED_STOPS};
+use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};
 use super::timers::Timer;
 use super::view::placement::Relocation;
 use super::view::proofs::MissingProof;
@@ -82,20 +82,20 @@ impl Engine {
     /// Keeps all members of a group running on its host, or stops the group so that it can leave.
     pub(super) fn reconcile_on_host(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         let GroupPass { now, group, .. } = *pass;
-        self.groups.plan_on(&group.id, Some(host));
-        // For a floating group, make this host its only current candidate.
-        self.float_to(now, group, Some(host));
+        self.groups.set_planned_host(&group.id, Some(host));
+        // A floating group has no fixed hosts, so make this host its only current candidate.
+        self.choose_floating_candidate(now, group, Some(host));
 
         // Removed processes are stopped before any other action on their group.
-        if let Some(removed) = self.view().retired_of(group.id.as_str(), host) {
+        if let Some(removed) = self.view().next_retired_process(group.id.as_str(), host) {
             pass.waits.push(WaitReason::RemovedProcess { process: removed.spec.id.clone() });
             return Phase::Stopping;
         }
 
-        // Stop the group if it must not run here, whether or not another host can take it. For an instance of
-        // a shared resource, `need` is whether its parents need it. For any other group, it is `None`.
-        let need = self.view().need_for(group);
-        if need == Some(SharedNeed::Unneeded) {
+        // Stop the group if it must not run here, whether or not another host can take it. Only an instance
+        // of a shared resource has parents in other groups, which may need it.
+        let need_of_parents = self.view().need_of_shared_resource(group);
+        if need_of_parents == Some(SharedNeed::Unneeded) {
             return self.stop_group(pass, host);
         }
         if group.rules.is_stopped() || self.state.groups.get(&group.id).is_some_and(|flags| flags.stopped) {
@@ -113,7 +113,7 @@ impl Engine {
         }
 
         // Leave a shared resource as it is while its parents are unmanaged or their state is uncertain.
-        if matches!(need, Some(SharedNeed::Undecided | SharedNeed::Unmanaged)) {
+        if matches!(need_of_parents, Some(SharedNeed::Undecided | SharedNeed::Unmanaged)) {
             return self.view().observed_phase(group, Some(host));
         }
         self.reconcile_members(pass, host)
@@ -124,7 +124,7 @@ impl Engine {
             return phase;
         }
 
-        self.groups.forget_place(&pass.group.id);
+        self.groups.forget_last_host(&pass.group.id);
         self.stop_group(pass, host)
     }
 
@@ -149,9 +149,9 @@ impl Engine {
     fn schedule_failback(&mut self, now: Now, group: &Group, host: &HostId) {
         if group.auto_failback
             && group.home != *host
-            && let Some(at) = self.view().returns_at(group)
+            && let Some(at) = self.view().failback_time(group)
         {
-            self.reconcile_by(group, at.max(now.mono + MIN_FAILBACK_CHECK_INTERVAL));
+            self.reconcile_no_later_than(group, at.max(now.mono + MIN_FAILBACK_CHECK_INTERVAL));
         }
     }
 
@@ -179,11 +179,11 @@ impl Engine {
         // The group keeps running until it has passed its test on the destination. A stop that has begun
         // continues, even if that result has expired.
         let is_stopping = self.view().phase(&group.id) == Some(Phase::Stopping);
-        if !is_stopping && !self.require_test(now, group, &destination) {
+        if !is_stopping && !self.ensure_test_passed(now, group, &destination) {
             return None;
         }
 
-        self.groups.forget_place(&group.id);
+        self.groups.forget_last_host(&group.id);
         pass.waits.push(WaitReason::Moving { destination });
         Some(self.stop_group(pass, host))
     }
@@ -207,9 +207,10 @@ impl Engine {
         host: &HostId,
     ) -> MemberState {
         let GroupPass { now, group, .. } = *pass;
-        let Some(known) = self.resources.known(member, host) else { return MemberState::Settled };
+        // A member cannot be started on a host that is not one of its candidates.
+        let Some(observed) = self.resources.state_of(member, host) else { return MemberState::Settled };
 
-        if known.is_changing() {
+        if observed.is_changing() {
             if !self.view().has_failed_everywhere(now, group, member) {
                 return MemberState::Changing;
             }
@@ -219,7 +220,7 @@ impl Engine {
         }
 
         // Only its job mounts and unmounts a dataset that is not in service.
-        if self.groups.is_new(member) {
+        if self.groups.is_not_in_service(member) {
             return MemberState::Settled;
         }
 
@@ -227,39 +228,42 @@ impl Engine {
             // Stop the member after its children, and after the drain of HSM work.
             let is_stopped = self.view().children_are_down(member, host)
                 && !self.wait_for_drain(pass, member)
-                && self.stop_resource(pass, member, host);
+                && self.advance_stop(pass, member, host);
             return if is_stopped { MemberState::KeptStopped } else { MemberState::Changing };
         }
 
-        if known.is_running() {
+        if observed.is_running() {
             return MemberState::Settled;
         }
-        self.bring_member_up(pass, member, host)
+        self.advance_start_of_member(pass, member, host)
     }
 
     /// Takes the next step for a member that should be running and is not. That step is a stop if the member
     /// has failed on this host. A start waits for the retry delay, the ancestors, the predecessors and the
     /// proofs, and gathering those may fence a host.
-    fn bring_member_up(
+    fn advance_start_of_member(
         &mut self,
         pass: &mut GroupPass<'_>,
         member: &ResourceId,
         host: &HostId,
     ) -> MemberState {
         let GroupPass { now, group, .. } = *pass;
-        let is_broken =
-            self.resources.definition_of(member).is_some_and(|(_, definition)| definition.is_broken_on(host));
+        let must_be_stopped_first = self
+            .resources
+            .definition_of(member)
+            .is_some_and(|(_, definition)| definition.has_failed_on(host));
 
         // A member that is not started again is still stopped, because it may be partly active.
         if let Some(until) = self.view().given_up_until(now, member) {
-            self.reconcile_by(group, until);
-            if is_broken {
+            self.reconcile_no_later_than(group, until);
+            if must_be_stopped_first {
                 self.stop_failed_member(pass, member, host);
             }
             pass.waits.push(self.view().why_given_up(member));
             return MemberState::Failed;
         }
 
+        // A member that has failed on every host is still retried, but its group shows as failed meanwhile.
         let state = if self.view().has_failed_everywhere(now, group, member) {
             MemberState::Failed
         } else {
@@ -268,7 +272,7 @@ impl Engine {
         if self.wait_for_retry(pass, member, host) {
             return state;
         }
-        if is_broken {
+        if must_be_stopped_first {
             self.stop_failed_member(pass, member, host);
             return state;
         }
@@ -280,15 +284,16 @@ impl Engine {
         } else if self.is_parent_starting(member, host) {
             // Gather the proofs now, which saves time later. The member does not wait for them yet, so they
             // are not shown.
-            self.gather_proofs(&mut GroupPass { now, group, waits: &mut Vec::new() }, member, host);
+            let mut hidden_waits = Vec::new();
+            self.gather_proofs(&mut GroupPass { now, group, waits: &mut hidden_waits }, member, host);
         }
         state
     }
 
     fn is_parent_starting(&self, member: &ResourceId, host: &HostId) -> bool {
         let parent = self.config.resources.get(member).and_then(|resource| resource.parent.as_ref());
-        let known = parent.and_then(|parent| self.resources.known(parent, host));
-        known.is_some_and(|known| matches!(known.pending, Some((_, Action::Start))))
+        let observed = parent.and_then(|parent| self.resources.state_of(parent, host));
+        observed.is_some_and(|observed| matches!(observed.pending, Some((_, Action::Start))))
     }
 
     /// Returns true while a group that has become managed again lacks the answer to a probe, and sends those
@@ -297,17 +302,17 @@ impl Engine {
     fn wait_for_reprobes(&mut self, pass: &mut GroupPass<'_>) -> bool {
         let awaited = self.view().awaited_reprobes(pass.group);
         for (definition, host) in &awaited {
-            if self.resources.known_on(*definition, host).is_some_and(|known| known.is_quiet()) {
-                self.probe(pass.now, *definition, host);
-            } else {
+            if self.resources.state_of_definition(*definition, host).is_some_and(StateOnHost::has_operation) {
                 self.wait_for_operation(pass, *definition, host);
+            } else {
+                self.probe(pass.now, *definition, host);
             }
         }
         !awaited.is_empty()
     }
 
     /// Makes sure that a group is reconciled again at `deadline` or earlier.
-    pub(super) fn reconcile_by(&mut self, group: &Group, deadline: Mono) {
+    pub(super) fn reconcile_no_later_than(&mut self, group: &Group, deadline: Mono) {
         self.timers.set_if_earlier(Timer::Group(group.id.clone()), deadline);
     }
 }
@@ -319,11 +324,11 @@ impl Engine {
         let children: Vec<ResourceId> = self.view().children_in_group(member).cloned().collect();
         let mut are_children_stopped = true;
         for child in children {
-            are_children_stopped &= self.stop_tree(pass, &child, host);
+            are_children_stopped &= self.advance_stop_of_tree(pass, &child, host);
         }
 
         if are_children_stopped {
-            self.stop_resource(pass, member, host);
+            self.advance_stop(pass, member, host);
         }
     }
 
@@ -331,12 +336,12 @@ impl Engine {
     /// location.
     fn stop_group(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         let GroupPass { group, .. } = *pass;
-        self.stop_tree(pass, &group.root, host);
+        self.advance_stop_of_tree(pass, &group.root, host);
         Phase::Stopping
     }
 
     /// Stops a resource and its dependents. Returns true when all of them are stopped.
-    fn stop_tree(&mut self, pass: &mut GroupPass<'_>, root: &ResourceId, host: &HostId) -> bool {
+    fn advance_stop_of_tree(&mut self, pass: &mut GroupPass<'_>, root: &ResourceId, host: &HostId) -> bool {
         // List parents before their children. Avoid recursion, because the configuration allows deep trees.
         let mut tree = vec![root.clone()];
         let mut next = 0;
@@ -349,14 +354,14 @@ impl Engine {
         let mut are_all_stopped = true;
         for member in tree.iter().rev() {
             let is_stopped =
-                self.view().children_are_down(member, host) && self.stop_resource(pass, member, host);
+                self.view().children_are_down(member, host) && self.advance_stop(pass, member, host);
             are_all_stopped &= is_stopped;
         }
         are_all_stopped
     }
 
     /// Stops one resource. Returns true when it is proven stopped.
-    fn stop_resource(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) -> bool {
+    fn advance_stop(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) -> bool {
         let Some((current, _)) = self.resources.definition_of(member) else { return true };
 
         // The resource may have been started under an older definition. Stop one definition after the other,
@@ -364,18 +369,22 @@ impl Engine {
         let mut definitions: Vec<DefinitionId> = self
             .resources
             .same_resource(current)
-            .filter(|(id, other)| other.on.contains_key(host) && (**id == current || !other.current))
+            .filter(|(id, other)| {
+                other.candidates.contains_key(host) && (**id == current || !other.is_configured)
+            })
             .map(|(id, _)| *id)
             .collect();
         definitions.sort_by_key(|id| *id != current);
 
-        definitions.into_iter().all(|definition| self.stop_definition(pass, member, definition, host))
+        definitions
+            .into_iter()
+            .all(|definition| self.advance_stop_of_definition(pass, member, definition, host))
     }
 
     /// Stops one current or former definition of a resource. Returns true when it is proven stopped. A call
     /// takes at most one step: it waits, probes or sends the stop. If stops keep failing or an operation is
     /// overdue, it has the host fenced.
-    fn stop_definition(
+    fn advance_stop_of_definition(
         &mut self,
         pass: &mut GroupPass<'_>,
         member: &ResourceId,
@@ -383,17 +392,17 @@ impl Engine {
         host: &HostId,
     ) -> bool {
         let GroupPass { now, group, .. } = *pass;
-        let Some(known) = self.resources.known_on(definition, host) else { return true };
+        let Some(observed) = self.resources.state_of_definition(definition, host) else { return true };
 
         // While an operation has processes, the resource's state can still change, so no report is a proof.
-        if !known.is_quiet() {
+        if observed.has_operation() {
             self.wait_for_operation(pass, definition, host);
             return false;
         }
-        if known.is_stopped() {
+        if observed.is_stopped() {
             return true;
         }
-        if known.state == KnownState::Unknown {
+        if observed.state == ObservedState::Unknown {
             self.probe(now, definition, host);
             return false;
         }
@@ -402,30 +411,29 @@ impl Engine {
         let stop_failed = FenceReason::StopFailed { resource: member.clone() };
         let max_failed_stops =
             if self.view().is_shutting_down(host) { MAX_FAILED_STOPS_IN_SHUTDOWN } else { MAX_FAILED_STOPS };
-        if known.failed_stops >= max_failed_stops {
+        if observed.failed_stops >= max_failed_stops {
             self.fence_to_stop(pass, definition, host, stop_failed);
             return false;
         }
 
-        if let Some(refused) = &known.stop_refused {
+        // The agent has refused the last stop without running it, for example because its disk is full.
+        if let Some(refused) = &observed.stop_refused {
             let error = refused.why.to_string();
             pass.waits.push(WaitReason::StopRefused { resource: member.clone(), host: host.clone(), error });
 
             // A healthy resource can keep running. A failed one must be stopped, by fencing if necessary.
-            if known.is_failed() && now.mono >= refused.since + self.config.settings.unfinished_limit {
+            if observed.is_failed() && now.mono >= refused.since + self.config.settings.unfinished_limit {
                 self.fence_to_stop(pass, definition, host, stop_failed);
                 return false;
             }
-            if now.mono < refused.again {
-                self.reconcile_by(group, refused.again);
+            if now.mono < refused.retry_at {
+                self.reconcile_no_later_than(group, refused.retry_at);
                 return false;
             }
         }
 
-        if self.wait_for_reprobes(pass) {
-            return false;
-        }
-        if !self.wait_for_shared_dependent(pass, member, host) {
+        let must_wait = self.wait_for_reprobes(pass) || self.wait_for_shared_dependent(pass, member, host);
+        if !must_wait {
             self.send_operation(now, definition, host, Action::Stop);
         }
         false
@@ -445,7 +453,7 @@ impl Engine {
 
     /// Fences a host if the policy allows it, and adds the state of that to the status.
     fn wait_for_fencing(&mut self, pass: &mut GroupPass<'_>, host: &HostId) {
-        let wait = self.consider_fence(pass.now, host, pass.group);
+        let wait = self.fence_if_allowed(pass.now, host, pass.group);
         pass.waits.push(WaitReason::Fencing { host: host.clone(), wait });
     }
 
@@ -454,12 +462,13 @@ impl Engine {
     fn wait_for_operation(&mut self, pass: &mut GroupPass<'_>, definition: DefinitionId, host: &HostId) {
         let GroupPass { now, group, .. } = *pass;
         let Some(entry) = self.resources.get(&definition) else { return };
-        let Some(known) = entry.on.get(host) else { return };
+        let Some(observed) = entry.candidates.get(host) else { return };
         let resource = entry.spec.id.clone();
 
-        let Some(deadline) = known.unfinished.values().min().copied() else {
+        let Some(deadline) = observed.unfinished.values().min().copied() else {
             // The operation has no result yet. The monitor timer detects when it is overdue.
-            let sent = known.pending.and_then(|(order, _)| self.operations.pending().get(&order));
+            let sent =
+                observed.pending.and_then(|(operation_id, _)| self.operations.pending().get(&operation_id));
             if sent.is_some_and(|sent| now.mono.since(sent.at) >= SLOW_OPERATION_THRESHOLD) {
                 pass.waits.push(WaitReason::SlowOperation { resource, host: host.clone() });
             }
@@ -470,7 +479,7 @@ impl Engine {
             self.fence_to_stop(pass, definition, host, FenceReason::OperationOverdue { resource });
         } else {
             pass.waits.push(WaitReason::UnfinishedOperation { resource, host: host.clone() });
-            self.reconcile_by(group, deadline);
+            self.reconcile_no_later_than(group, deadline);
         }
     }
 }
@@ -482,8 +491,8 @@ impl Engine {
     pub(super) fn reconcile_without_host(&mut self, pass: &mut GroupPass<'_>) -> Phase {
         let GroupPass { now, group, .. } = *pass;
         let destination = self.choose_destination(pass);
-        self.groups.plan_on(&group.id, destination.as_ref().ok());
-        self.float_to(now, group, destination.as_ref().ok());
+        self.groups.set_planned_host(&group.id, destination.as_ref().ok());
+        self.choose_floating_candidate(now, group, destination.as_ref().ok());
 
         match destination {
             Ok(host) => self.start_group(pass, &host),
@@ -497,14 +506,14 @@ impl Engine {
         let view = self.view();
         if view.is_stopped_by_operator(group)
             || view.is_too_early_to_float(group)
-            || view.need_for(group).is_some_and(|need| need != SharedNeed::Needed)
+            || view.need_of_shared_resource(group).is_some_and(|need| need != SharedNeed::Needed)
         {
             return Err(view.observed_phase(group, None));
         }
 
         if let Some(until) = view.given_up_until(now, &group.root) {
             pass.waits.push(view.why_given_up(&group.root));
-            self.reconcile_by(group, until);
+            self.reconcile_no_later_than(group, until);
             return Err(Phase::Failed);
         }
         if let Some(phase) = view.phase_without_host(group) {
@@ -561,17 +570,20 @@ impl Engine {
             Proofs::Complete => {}
         }
 
+        // A root that has failed on every host is still retried, but its group shows as failed meanwhile.
         let has_failed = self.view().has_failed_everywhere(now, group, &group.root);
         if self.wait_for_retry(pass, &group.root, destination) {
             return if has_failed { Phase::Failed } else { Phase::Planned };
         }
+        // The start waits for a limited time for the resources that must start earlier, and for the clones
+        // that the group prefers.
         if self.wait_for_predecessor(pass, &group.root) || self.wait_for_clone(pass, destination) {
             return Phase::Planned;
         }
 
-        // Run the test last, because its levels `plan` and `stop` must not run while the group is active
-        // elsewhere.
-        if !self.require_test(now, group, destination) {
+        // Run the group's `test` last, because it also runs cleanup commands, which must not run while the
+        // group is active elsewhere.
+        if !self.ensure_test_passed(now, group, destination) {
             return Phase::Planned;
         }
 
@@ -595,8 +607,8 @@ impl Engine {
         let Some((definition, _)) = self.resources.definition_of(member) else { return proofs };
 
         // Several hosts may have mounted a remote file system, so record which of them is the group's host.
-        if self.view().is_shared(group) {
-            self.groups.settle_on(&group.id, host.clone());
+        if self.view().is_remote_mount(group) {
+            self.groups.set_last_host(&group.id, host.clone());
         }
 
         let was_sent = self.send_operation(now, definition, host, Action::Start);
@@ -618,29 +630,30 @@ impl Engine {
         let now = pass.now;
         let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
 
-        // This sends nothing. It sets the time from which probes count as proofs, unless that is already set.
-        self.resources.request_proofs(definition, now.mono);
+        // Only probes that are sent from the first call on count as proofs.
+        self.resources.open_proof_window(definition, now.mono);
         let missing = self.view().missing_for_start(definition, destination, now.mono);
-        let awaits_probes =
-            missing.iter().any(|proof| matches!(proof, MissingProof::Probe(..) | MissingProof::Busy(..)));
+        let awaits_probes = missing.iter().any(|proof| {
+            matches!(proof, MissingProof::NeedsProbe(..) | MissingProof::OperationInProgress(..))
+        });
 
         let mut proofs = if missing.is_empty() { Proofs::Complete } else { Proofs::Missing };
         for proof in missing {
             match proof {
-                MissingProof::Probe(host, definition) => self.probe(now, definition, &host),
-                MissingProof::PowerStatus(host) => self.query_power(now, &host),
-                MissingProof::Registration(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
-                // The host is unreachable and not known to be off, so fence it if the policy allows that.
-                MissingProof::Host(host) => self.wait_for_fencing(pass, &host),
-                MissingProof::Busy(host, definition) => self.wait_for_operation(pass, definition, &host),
+                MissingProof::NeedsProbe(host, definition) => self.probe(now, definition, &host),
+                MissingProof::OffProofOutdated(host) => self.query_power(now, &host),
+                MissingProof::NotRegistered(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
+                MissingProof::Unreachable(host) => self.wait_for_fencing(pass, &host),
+                MissingProof::OperationInProgress(host, definition) => {
+                    self.wait_for_operation(pass, definition, &host)
+                }
                 // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
                 // other probes first, because the resource may have been moved manually.
-                MissingProof::Stop(_) if awaits_probes => {}
-                MissingProof::Stop(host) => {
-                    self.stop_tree(pass, member, &host);
+                MissingProof::NeedsStop(_) if awaits_probes => {}
+                MissingProof::NeedsStop(host) => {
+                    self.advance_stop_of_tree(pass, member, &host);
                 }
-                // A fresh probe has found the resource running there, or has failed.
-                MissingProof::Active(host, definition) => {
+                MissingProof::MayBeActive(host, definition) => {
                     if let Some(reason) = self.why_active(definition, host) {
                         pass.waits.push(reason);
                         proofs = Proofs::InDoubt;
@@ -654,13 +667,13 @@ impl Engine {
     /// Returns the evidence that a definition is or may be active on a host.
     fn why_active(&self, definition: DefinitionId, host: HostId) -> Option<WaitReason> {
         let entry = self.resources.get(&definition)?;
-        let known = entry.on.get(&host)?;
+        let observed = entry.candidates.get(&host)?;
         let resource = entry.spec.id.clone();
 
-        if known.is_running() {
+        if observed.is_running() {
             return Some(WaitReason::Active { resource, host });
         }
-        let error = known.comment.as_deref().unwrap_or_default().to_owned();
+        let error = observed.comment.as_deref().unwrap_or_default().to_owned();
         Some(WaitReason::ProbeFailed { resource, host, error })
     }
 }

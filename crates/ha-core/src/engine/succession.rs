@@ -16,18 +16,18 @@ impl Engine {
     /// A standby may then have better connectivity.
     pub fn is_cut_off(&self, now: Now) -> bool {
         let detection_time = self.config.settings.detection_time;
-        let mut reached = self.hosts.values().filter(|host| host.seen).peekable();
+        let mut reached = self.hosts.values().filter(|host| host.was_registered).peekable();
 
         reached.peek().is_some()
             && reached.all(|host| {
                 let is_long_lost = host.lost_at.is_some_and(|at| now.mono.since(at) >= detection_time);
-                host.unanswered && host.off.is_none() && is_long_lost
+                host.is_kernel_silent && host.off_proof.is_none() && is_long_lost
             })
     }
 
     /// Gives this manager a new identity if it uses a copy of the etcd state without etcd. Agents then never
     /// accept both it and the managers that still use etcd.
-    pub(super) fn detach_copy(&mut self, identity: ManagerId) {
+    pub(super) fn detach_if_copy_of_etcd(&mut self, identity: ManagerId) {
         if self.view().uses_etcd() || self.state.detached {
             return;
         }
@@ -50,7 +50,7 @@ impl Engine {
         self.leadership.time_out_succession();
         // Only now is enough known about the hosts to evaluate the progress of stored commands.
         self.commands.resume_goals(&self.state);
-        self.groups.touch_all();
+        self.groups.mark_all_for_reconcile();
     }
 
     pub(super) fn record_configuration(&mut self) {
@@ -60,9 +60,9 @@ impl Engine {
     }
 
     /// Updates the succession state after this manager has registered its epoch with a host.
-    pub(super) fn host_joined(&mut self, now: Now, id: &HostId) {
+    pub(super) fn update_succession_after_registration(&mut self, now: Now, id: &HostId) {
         if self.leadership.hear_from(id) {
-            self.groups.touch_all();
+            self.groups.mark_all_for_reconcile();
         }
         if !self.view().uses_etcd() {
             return;
@@ -100,26 +100,29 @@ impl Engine {
     /// Suspends starts, stops and fencing if an agent has seen a newer state than etcd holds, which means
     /// that etcd has lost data. This also revokes all off-proofs from operators and watchdogs. An operator's
     /// takeover ends the suspension.
-    pub(super) fn compare_batches(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
-        // `sealed_by`, `obeys` and `sealed` are the process, manager and epoch of the agent's registration.
-        let Some(run) = welcome.sealed_by else { return };
+    pub(super) fn suspend_if_etcd_lost_data(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
+        let Welcome { obeys: agent_manager, sealed: agent_epoch, sealed_by: agent_manager_run, .. } =
+            *welcome;
+        let Some(run) = agent_manager_run else { return };
         if !self.view().uses_etcd() || run == self.leadership.run() {
             return;
         }
 
-        // Older agents report only their epoch, not a batch.
+        // A leader stores its records in numbered batches, and tells each agent its last one. The lineage
+        // lists the batches that this state includes. Older agents report only their epoch.
         let position = Position { batch: welcome.batch.unwrap_or(0), run };
         let has_unknown_batch = welcome.batch.is_some() && !self.state.lineage.contains(position);
-        let is_ahead = welcome.obeys == Some(self.leadership.manager())
-            && (welcome.sealed >= self.state.epoch || has_unknown_batch);
-        // `missing` has the lost batches that were already reported.
-        if !is_ahead || self.state.missing.contains(position) {
+        let is_ahead = agent_manager == Some(self.leadership.manager())
+            && (agent_epoch >= self.state.epoch || has_unknown_batch);
+        let is_known_loss = self.state.missing.contains(position);
+        if !is_ahead || is_known_loss {
             return;
         }
 
+        // This record suspends the manager.
         let why = format!(
-            "the agent on {id} has seen records that etcd lacks (epoch {}, batch {})",
-            welcome.sealed, position.batch
+            "the agent on {id} has seen records that etcd lacks (epoch {agent_epoch}, batch {})",
+            position.batch
         );
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
         self.record_event(now, EventKind::WentBack, "cluster", Some(id), Some(why));
@@ -131,6 +134,6 @@ impl Engine {
                 self.assess_host(now, &other);
             }
         }
-        self.groups.touch_all();
+        self.groups.mark_all_for_reconcile();
     }
 }

@@ -167,8 +167,8 @@ impl PowerChange {
     }
 
     /// Returns an upper bound on the time from the first step to the end of the last call, for use in a
-    /// fencing intent. `begin_call` enforces it: if the caller stalls, a call that could end later is not made. A
-    /// responsive caller never reaches the bound.
+    /// fencing intent. `begin_call` enforces it: if the caller stalls, a call that could end later is not
+    /// made. A responsive caller never reaches the bound.
     pub fn budget(&self) -> Duration {
         let mut sum = Duration::ZERO;
         for level in &self.levels {
@@ -177,14 +177,15 @@ impl PowerChange {
             }
 
             let timeouts = level.devices.iter().map(|device| device.timeout);
-            let round = timeouts.fold(Duration::ZERO, Duration::saturating_add);
+            let one_call_each = timeouts.fold(Duration::ZERO, Duration::saturating_add);
             sum = sum.saturating_add(match self.goal {
-                Goal::Status => round,
+                Goal::Status => one_call_each,
                 Goal::Off | Goal::On => {
-                    // Each attempt queries, switches and verifies all devices.
-                    let attempts = most_attempts(level);
-                    let attempt = round.saturating_mul(3).saturating_add(Self::VERIFY + LONGEST_PAUSE);
-                    attempt.saturating_mul(attempts)
+                    // Each attempt calls every device three times: to query, to switch and to verify. It also
+                    // polls for the result, and pauses before the next attempt.
+                    let polling_and_pause = Self::VERIFY + LONGEST_PAUSE;
+                    let attempt = one_call_each.saturating_mul(3).saturating_add(polling_and_pause);
+                    attempt.saturating_mul(most_attempts(level))
                 }
             });
 
@@ -373,16 +374,15 @@ impl PowerChange {
         self.go_to(switching)
     }
 
-    /// Continues the `status` calls that follow `off` or `on`. The device before `next` was queried last. A
-    /// round of calls ends at the first device that is not in the desired state. Rounds repeat until
-    /// `round.until`. After that, the level is switched again if it has attempts left, or else the next level
-    /// follows.
+    /// Continues the `status` calls that follow `off` or `on`, at the device `next`. A round of calls ends at
+    /// the first device that is not in the desired state.
     fn verify(&mut self, now: Mono, next: usize, round: Round) -> Option<Step> {
-        let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if self.devices.get(next).is_some_and(|device| device.lacks_status) {
             return self.go_to(Phase::Verify { next: next + 1, round });
         }
 
+        // The device before `next` was queried last.
+        let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if as_wanted && next < self.devices.len() {
             self.phase = Phase::Verify { next: next + 1, round };
             return Some(self.call(next, DeviceAction::Status));
@@ -390,7 +390,12 @@ impl PowerChange {
         if as_wanted && self.is_goal_reached() {
             return Some(Step::Over(self.observed_verdict()));
         }
+        self.retry_after_failed_round(now, round)
+    }
 
+    /// Decides what follows a round of `status` calls that has not shown the desired state: another round
+    /// until `round.until`, then another attempt of this level, and finally the next level.
+    fn retry_after_failed_round(&mut self, now: Mono, round: Round) -> Option<Step> {
         // A device can take a while to switch, so query again after a pause.
         if now < round.until {
             let at = (now + round.pause).min(round.until);
@@ -399,6 +404,7 @@ impl PowerChange {
         }
 
         if self.may_switch() {
+            // The pause doubles with each attempt.
             let backoff = (FIRST_PAUSE * (1 << (self.attempt - 1).min(4))).min(LONGEST_PAUSE);
             return self.pause(now + backoff, Phase::Query { next: 0 });
         }

@@ -1,6 +1,6 @@
 //! Drives the leader election of managers that share etcd: the I/O around a standby and a leader.
 
-use coordinatool_ha_core::election::etcd::{Answer, Error};
+use coordinatool_ha_core::election::etcd::{Error, Response};
 use coordinatool_ha_core::election::{LocalCopy, Member, Output, Standby, resign, restore};
 use coordinatool_ha_core::engine::LostState;
 use coordinatool_ha_model::state::{State, log};
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    pub(super) fn etcd_answered(&mut self, number: usize, answer: Result<Answer, Error>) {
+    pub(super) fn etcd_answered(&mut self, number: usize, answer: Result<Response, Error>) {
         let manager = &mut self.managers[number];
         let now = manager.clock.now(self.now);
         let leading =

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_ha_core::election::etcd::{
-    Answer, Change, Condition, Error, Request, Transaction, patience,
+    Change, Condition, Error, Request, Response, Transaction, request_timeout,
 };
 use coordinatool_ha_model::ids::ManagerRun;
 
@@ -53,7 +53,7 @@ impl Etcd {
         self.data.leases.values_mut().for_each(|(length, end)| *end = self.down_until + *length);
     }
 
-    fn apply(&mut self, now: u64, request: &Request) -> Result<Answer, Error> {
+    fn apply(&mut self, now: u64, request: &Request) -> Result<Response, Error> {
         let is_full = now < self.full_until;
         let succeeded = match request {
             Request::Grant(..) if is_full => return Err(Error::Full),
@@ -74,13 +74,13 @@ impl Etcd {
                 false
             }
         };
-        Ok(Answer { succeeded, ..Answer::default() })
+        Ok(Response { succeeded, ..Response::default() })
     }
 
     fn transact(
         &mut self,
         Transaction { conditions, changes, reads }: &Transaction,
-    ) -> Result<Answer, Error> {
+    ) -> Result<Response, Error> {
         let succeeded = conditions.iter().all(|condition| match condition {
             Condition::Absent(key) => self.get(key).is_none(),
             Condition::Present(key) => self.get(key).is_some(),
@@ -102,7 +102,7 @@ impl Etcd {
         }
         let found =
             reads.iter().filter(|range| !range.is_empty()).flat_map(|range| keys.range(range.clone()));
-        Ok(Answer {
+        Ok(Response {
             succeeded,
             values: found.map(|(key, (value, _))| (key.clone(), value.clone())).collect(),
         })
@@ -114,7 +114,7 @@ impl World {
     /// manager has timed out.
     pub(super) fn send_etcd_request(&mut self, manager: usize, request: Request) {
         let Some(lease) = self.scenario.lease() else { return };
-        let timeout = patience(lease).as_millis() as u64 * MILLI;
+        let timeout = request_timeout(lease).as_millis() as u64 * MILLI;
         let is_lossy = self.scenario.faults.manager && !self.faults_over;
         let rng = &mut self.rng.etcd;
         let is_cut = self.now < self.etcd.cut_until[manager];

@@ -29,7 +29,7 @@ pub(super) const MANAGERS: usize = 3;
 pub(super) enum ManagerInput {
     Event(Event),
     /// The result of an etcd request.
-    Etcd(Result<etcd::Answer, etcd::Error>),
+    Etcd(Result<etcd::Response, etcd::Error>),
     /// A message decoded from a connection.
     Message {
         link: LinkId,

@@ -52,11 +52,11 @@ impl Finding {
 impl Agent {
     /// Handles the exit of an operation's main process. Kills the leftover processes, stores the outcome of
     /// an operation that changes the host, and reports the result to the manager.
-    pub(in crate::agent) fn exited(&mut self, id: OperationId, exit: MainProcessExit) {
+    pub(in crate::agent) fn main_process_exited(&mut self, id: OperationId, exit: MainProcessExit) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let spec = operation.spec.clone();
         let finding = Finding::of(operation, &exit.outcome);
-        operation.is_empty = !exit.left_behind;
+        operation.has_no_processes = !exit.left_behind;
 
         // Leftover processes are killed, unless they are the resource. A stopped resource must have none from
         // earlier starts either, because a child of a start could still act later.
@@ -65,7 +65,7 @@ impl Agent {
             to_kill.push(id);
         }
         if finding == Finding::Stopped {
-            to_kill.extend(self.started.remove(&spec.resource.id).unwrap_or_default());
+            to_kill.extend(self.starts_with_processes.remove(&spec.resource.id).unwrap_or_default());
         }
 
         // The operation stays unfinished, and so is no proof, until those processes are gone.
@@ -76,35 +76,50 @@ impl Agent {
             self.operations.remove(&id);
         }
 
+        // A probe that finds the resource running completes the starts that a previous agent process began.
         if finding == Finding::Running {
             self.adopt_inherited_starts(&spec.resource.id, &owner(&spec.resource));
         }
         self.kill_leftovers(id, &spec, to_kill);
 
+        self.record_exit(id, &spec, finding, &exit);
+        self.report_exit(id, &spec, exit, unfinished);
+    }
+
+    /// Stores the outcome of an operation that changes the host, and tracks which resources are started.
+    fn record_exit(
+        &mut self,
+        id: OperationId,
+        spec: &protocol::Operation,
+        finding: Finding,
+        exit: &MainProcessExit,
+    ) {
         if spec.action.changes() {
             let outcome = Some(exit.outcome.clone());
             self.store(IntentRecord::Over { order: id, outcome }, AfterStore::Other);
         }
+
+        // The remaining processes of a successful start are the running resource.
         if finding == Finding::Started && exit.left_behind {
-            self.started.entry(owner(&spec.resource)).or_default().push(id);
-        }
-        if let Some(earlier_start) = self.track_unstopped(id, &spec, Some(&exit.outcome)) {
-            self.forget_start(earlier_start);
+            self.starts_with_processes.entry(owner(&spec.resource)).or_default().push(id);
         }
 
-        self.report_exit(id, &spec, exit, unfinished);
+        // A new start or a successful stop makes the record of the resource's earlier start obsolete.
+        if let Some(earlier_start) = self.track_start_without_stop(id, spec, Some(&exit.outcome)) {
+            self.forget_start(earlier_start);
+        }
     }
 
     /// Kills the processes of the operations in `to_kill`. Apart from `exited`, these are completed starts of
     /// the same resource, which count as unfinished again until their processes are gone.
     fn kill_leftovers(&mut self, exited: OperationId, spec: &protocol::Operation, to_kill: Vec<OperationId>) {
-        for order in to_kill {
-            if order != exited {
+        for operation_id in to_kill {
+            if operation_id != exited {
                 let start = protocol::Operation { action: Action::Start, ..spec.clone() };
                 let stage = OperationStage::Lingering(Outcome::Exited(0));
-                self.operations.insert(order, Operation::new(start, stage));
+                self.operations.insert(operation_id, Operation::new(start, stage));
             }
-            self.out.push(Effect::Kill { order });
+            self.effects.push(Effect::Kill { order: operation_id });
         }
     }
 
@@ -129,19 +144,19 @@ impl Agent {
             advised_interval_ms: exit.advised_interval_ms,
             unique: exit.unique,
             // The resource was started in this boot and not stopped since, so "not running" is no proof.
-            unstopped: is_probe && self.unstopped.contains_key(&Resource::identify(&spec.resource)),
+            unstopped: is_probe && self.starts_without_stop.contains_key(&Resource::identify(&spec.resource)),
         };
 
         // The manager can repeat a probe, but not a change. So keep that result until it is acknowledged.
         if spec.action.changes() {
-            self.results.insert(spec.resource.id.clone(), finished.clone());
+            self.unacknowledged_results.insert(spec.resource.id.clone(), finished.clone());
         }
         self.send_to_manager(FromAgent::Finished(finished));
     }
 
     /// Updates the set of resources that were started and not stopped. Returns the earlier start that this
     /// removes from the set.
-    pub(super) fn track_unstopped(
+    pub(super) fn track_start_without_stop(
         &mut self,
         id: OperationId,
         operation: &protocol::Operation,
@@ -152,11 +167,12 @@ impl Agent {
             // With these exit codes the start was not even attempted (OCF RA API 1.1, exit codes).
             (Action::Start, Outcome::Exited(2..=6) | Outcome::NotRun(_)) => None,
             (Action::Start, _) => {
-                let replaced = self.unstopped.insert(Resource::identify(resource), (id, resource.clone()));
+                let replaced =
+                    self.starts_without_stop.insert(Resource::identify(resource), (id, resource.clone()));
                 replaced.map(|(start, _)| start).filter(|start| *start != id)
             }
             (Action::Stop, Outcome::Exited(0)) => {
-                self.unstopped.remove(&Resource::identify(resource)).map(|(start, _)| start)
+                self.starts_without_stop.remove(&Resource::identify(resource)).map(|(start, _)| start)
             }
             _ => None,
         }
@@ -164,12 +180,12 @@ impl Agent {
 
     /// Records that a start can be forgotten, unless its processes, its result or its execution are still
     /// tracked.
-    fn forget_start(&mut self, order: OperationId) {
-        let is_tracked = self.start_owns_processes(order)
-            || self.results.values().any(|result| result.order == order)
-            || self.operations.contains_key(&order);
+    fn forget_start(&mut self, operation_id: OperationId) {
+        let is_tracked = self.start_owns_processes(operation_id)
+            || self.unacknowledged_results.values().any(|result| result.order == operation_id)
+            || self.operations.contains_key(&operation_id);
         if !is_tracked {
-            self.store(IntentRecord::Forgotten { order }, AfterStore::Other);
+            self.store(IntentRecord::Forgotten { order: operation_id }, AfterStore::Other);
         }
     }
 
@@ -183,24 +199,24 @@ impl Agent {
             self.operations.remove(&id);
             let outcome = Some(Outcome::Exited(0));
             self.store(IntentRecord::Over { order: id, outcome }, AfterStore::Other);
-            self.started.entry(owner.clone()).or_default().push(id);
-            self.report_emptied(id, resource);
+            self.starts_with_processes.entry(owner.clone()).or_default().push(id);
+            self.report_last_process_exited(id, resource);
         }
     }
 
     /// Handles the exit of an operation's last process.
-    pub(in crate::agent) fn emptied(&mut self, id: OperationId) {
+    pub(in crate::agent) fn last_process_exited(&mut self, id: OperationId) {
         let Some(operation) = self.operations.get_mut(&id) else { return };
         let resource = operation.spec.resource.id.clone();
         let action = operation.spec.action;
-        operation.is_empty = true;
+        operation.has_no_processes = true;
 
         match operation.stage {
             OperationStage::Inherited => self.complete_inherited(id, &resource, action),
             OperationStage::Lingering(_) => {
                 if action == Action::Start {
                     self.operations.remove(&id);
-                    self.report_emptied(id, &resource);
+                    self.report_last_process_exited(id, &resource);
                 }
                 self.complete_lingering(&resource);
             }
@@ -226,9 +242,9 @@ impl Agent {
             unique: Vec::new(),
             unstopped: false,
         };
-        self.results.insert(resource.clone(), finished.clone());
+        self.unacknowledged_results.insert(resource.clone(), finished.clone());
         self.send_to_manager(FromAgent::Finished(finished));
-        self.report_emptied(id, resource);
+        self.report_last_process_exited(id, resource);
     }
 
     /// Completes the lingering operations on a resource that have no processes left. A stop or probe that
@@ -240,12 +256,12 @@ impl Agent {
             .any(|operation| operation.is_lingering_on(resource) && operation.is_start());
         let complete = self.operations_where(|operation| {
             let waits_for_start = has_lingering_start && !operation.is_start();
-            operation.is_lingering_on(resource) && operation.is_empty && !waits_for_start
+            operation.is_lingering_on(resource) && operation.has_no_processes && !waits_for_start
         });
 
         for id in complete {
             self.operations.remove(&id);
-            self.report_emptied(id, resource);
+            self.report_last_process_exited(id, resource);
         }
     }
 }

@@ -41,11 +41,12 @@ impl Stored {
             IntentRecord::Intent(intent) => {
                 self.intents.insert(intent.order, intent);
             }
-            IntentRecord::Over { order, outcome } => {
-                self.completions.insert(order, outcome.map_or(Completion::NeverBegan, Completion::Exited));
+            IntentRecord::Over { order: operation_id, outcome } => {
+                self.completions
+                    .insert(operation_id, outcome.map_or(Completion::NeverBegan, Completion::Exited));
             }
-            IntentRecord::Forgotten { order } => {
-                self.intents.remove(&order);
+            IntentRecord::Forgotten { order: operation_id } => {
+                self.intents.remove(&operation_id);
             }
         }
     }
@@ -63,19 +64,19 @@ impl Agent {
         self.recovered = true;
         self.registration = registration;
 
-        for (order, intent) in &intents {
+        for (operation_id, intent) in &intents {
             // Operations from an earlier boot cannot still be running.
             if intent.boot == self.identity.boot {
-                let completion = completions.get(order).unwrap_or(&Completion::Unrecorded);
-                self.recover_operation(intent, completion, alive.contains(order));
+                let completion = completions.get(operation_id).unwrap_or(&Completion::Unrecorded);
+                self.recover_operation(intent, completion, alive.contains(operation_id));
             }
         }
 
         // An operation without an intent is a monitor from the previous agent process. It changes nothing, so
-        // it is safe to kill.
-        for order in alive {
-            if !intents.contains_key(&order) && !self.start_owns_processes(order) {
-                self.out.push(Effect::Kill { order });
+        // it is safe to kill. The processes of a start are the running resource, and are kept.
+        for operation_id in alive {
+            if !intents.contains_key(&operation_id) && !self.start_owns_processes(operation_id) {
+                self.effects.push(Effect::Kill { order: operation_id });
             }
         }
     }
@@ -83,7 +84,7 @@ impl Agent {
     /// Restores one operation that a previous agent process stored in this boot. Depending on how it ended,
     /// its remaining processes count as the running resource, are killed, or are awaited.
     fn recover_operation(&mut self, intent: &Intent, completion: &Completion, has_processes: bool) {
-        let order = intent.order;
+        let operation_id = intent.order;
         let spec = &intent.operation;
 
         // A start without a recorded end may have succeeded, so its resource needs a stop too.
@@ -92,26 +93,27 @@ impl Agent {
             Completion::NeverBegan => None,
             Completion::Exited(outcome) => Some(outcome),
         };
-        self.track_unstopped(order, spec, outcome);
+        self.track_start_without_stop(operation_id, spec, outcome);
 
         match completion {
+            // The operation is over.
             Completion::NeverBegan | Completion::Exited(_) if !has_processes => {}
-            // These processes are the running resource.
+            // The start has succeeded, or may have. Its processes are the running resource.
             Completion::Exited(Outcome::Exited(0) | Outcome::Lost) if spec.action == Action::Start => {
-                self.started.entry(owner(&spec.resource)).or_default().push(order);
+                self.starts_with_processes.entry(owner(&spec.resource)).or_default().push(operation_id);
             }
             // The leftover processes were due to be killed before the restart, so kill them now.
             Completion::Exited(outcome) => {
                 let stage = OperationStage::Lingering(outcome.clone());
-                self.operations.insert(order, Operation::new(spec.clone(), stage));
-                self.out.push(Effect::Kill { order });
+                self.operations.insert(operation_id, Operation::new(spec.clone(), stage));
+                self.effects.push(Effect::Kill { order: operation_id });
             }
             // The exit code is lost, but the operation may still be at work: wait for its processes, and do
             // not kill them.
             Completion::Unrecorded | Completion::NeverBegan => {
                 let operation = Operation::new(spec.clone(), OperationStage::Inherited);
-                self.operations.insert(order, operation);
-                self.out.push(Effect::Watch { order });
+                self.operations.insert(operation_id, operation);
+                self.effects.push(Effect::Watch { order: operation_id });
             }
         }
     }

@@ -306,7 +306,10 @@ fn a_registration_counts_while_it_is_being_stored() {
         harness.seal(2, epoch, false);
         assert!(harness.sent(|message| matches!(message, FromAgent::Rejected(_))), "{manager} {epoch} {run}");
         harness.event(Event::Stored { count: 1, error: None });
-        assert_eq!((harness.agent.sealed(), harness.agent.active_link), (Epoch(1), Some(LinkId(1))));
+        assert_eq!(
+            (harness.agent.registered_epoch(), harness.agent.active_link),
+            (Epoch(1), Some(LinkId(1)))
+        );
     }
 }
 

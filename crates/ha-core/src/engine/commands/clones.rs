@@ -44,7 +44,7 @@ impl View<'_> {
         // Do not wait for an unavailable host. The command takes effect there when the host returns.
         // Likewise, a shared resource starts on a host only when one of its parents arrives there.
         let takes_effect_later = self.phase_without_host(instance).is_some()
-            || self.need_for(instance) == Some(SharedNeed::Unneeded);
+            || self.need_of_shared_resource(instance) == Some(SharedNeed::Unneeded);
         let goals = if takes_effect_later { Vec::new() } else { vec![plan.goal] };
 
         Ok(CommandPlan {

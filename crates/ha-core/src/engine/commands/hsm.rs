@@ -21,7 +21,7 @@ impl View<'_> {
         if !self.config.file_systems.contains_key(&system) {
             return not_found(format!("There is no file system '{system}' in the configuration."));
         }
-        if self.draining(&system).is_none() {
+        if self.drain_wait_reason(&system).is_none() {
             return conflict(format!("No MDT of {system} is waiting for HSM work to drain."));
         }
         Ok(CommandPlan {

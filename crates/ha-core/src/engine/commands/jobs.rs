@@ -67,7 +67,7 @@ impl View<'_> {
 
     /// Rejects a manual start of a target whose NIDs a command is changing. The targets must then start in
     /// order, because the registration of MDT0000 makes the MGS forget the targets that registered before it.
-    pub(super) fn check_no_new_addresses(&self, target: &str) -> Result<(), Denial> {
+    pub(super) fn check_no_nid_change_running(&self, target: &str) -> Result<(), Denial> {
         let running: BTreeSet<CommandId> = self.objects_with_open_jobs().map(|(_, id)| id).collect();
         for id in running {
             let mut jobs = self.state.jobs.get(&id).into_iter().flat_map(|all| &all.jobs);
@@ -107,14 +107,14 @@ impl View<'_> {
                 "Command {command} does not exist, or is too old to be in the history."
             ));
         };
-        let Some(all) = self.state.jobs.get(&command) else {
+        let Some(stored_jobs) = self.state.jobs.get(&command) else {
             return conflict(format!(
                 "Command {command} has no jobs to control; its changes are already in effect."
             ));
         };
 
         let (event, control, consequence) = match steering {
-            Steering::Retry => return self.plan_retry(command, stored, all),
+            Steering::Retry => return self.plan_retry(command, stored, stored_jobs),
             Steering::Pause => {
                 (EventKind::Pause, Control::Paused, "running steps will continue, but no new step will start")
             }
@@ -129,7 +129,7 @@ impl View<'_> {
         if !stored.is_running() {
             return conflict(format!("Command {command} has already finished."));
         }
-        if all.control == Control::Cancelled {
+        if stored_jobs.control == Control::Cancelled {
             return conflict(format!("Command {command} has already been cancelled."));
         }
 
@@ -146,15 +146,21 @@ impl View<'_> {
         &self,
         command: CommandId,
         stored: &CommandRecord,
-        all: &Jobs,
+        stored_jobs: &Jobs,
     ) -> Result<CommandPlan, Denial> {
-        if stored.is_running() && all.control == Control::Cancelled {
+        if stored.is_running() && stored_jobs.control == Control::Cancelled {
             return conflict(format!("Command {command} is still being cancelled."));
         }
 
-        // While the command runs, only a job that has ended can have failed.
-        let remaining: Vec<&Job> = all.jobs.iter().filter(|job| !job.is_done()).collect();
-        if !remaining.iter().any(|job| !stored.is_running() || job.end.is_some()) {
+        // After the command has ended, every job that has not succeeded can be retried. While it runs, one of
+        // them must have failed.
+        let remaining: Vec<&Job> = stored_jobs.jobs.iter().filter(|job| !job.is_done()).collect();
+        let has_job_to_retry = if stored.is_running() {
+            remaining.iter().any(|job| job.end.is_some())
+        } else {
+            !remaining.is_empty()
+        };
+        if !has_job_to_retry {
             return conflict(format!("Command {command} has no failed jobs to retry."));
         }
 
@@ -163,7 +169,8 @@ impl View<'_> {
         {
             return conflict("Plugin actions cannot be retried. Run the original command again.");
         }
-        // `llog_cancel` identifies a record by its index, which a writeconf may have reassigned since.
+        // `lctl llog_cancel` names a record of the MGS's logs by its index, which a writeconf may have
+        // reassigned since.
         if remaining.iter().any(|job| cancels_a_log_record(job)) {
             return conflict(
                 "This command cannot be retried, because the MGS configuration logs may have changed. \
@@ -186,7 +193,7 @@ impl Engine {
     pub(super) fn begin_jobs(&mut self, now: Now, command: CommandId, jobs: Vec<Job>, secrets: Secrets) {
         self.commands.stop_following(command);
         self.record_job(JobRecord::Planned { command, jobs });
-        self.open_jobs(now, command, Some(secrets));
+        self.open_jobs(now, command, secrets);
     }
 }
 

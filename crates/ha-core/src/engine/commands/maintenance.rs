@@ -45,12 +45,13 @@ impl View<'_> {
                 consequences: vec![format!(
                     "the manager will probe the resources of {scope} and resume managing them"
                 )],
-                records: vec![self.maintenance_record(&scope, None)],
+                records: vec![self.end_of_maintenance_record(&scope)],
                 follow_up: FollowUp::Reprobe(self.groups_in_scope(&scope)),
                 ..CommandPlan::new(EventKind::Maintenance, &scope)
             });
         }
 
+        // The end is stored as a wall-clock time, so that it survives a restart of the manager.
         let until = now.wall_at(now.mono + time).0;
         Ok(CommandPlan {
             what: format!("maintenance of {scope}"),
@@ -72,6 +73,10 @@ impl View<'_> {
         } else {
             not_found(format!("No group or host is named '{name}'."))
         }
+    }
+
+    fn end_of_maintenance_record(&self, scope: &MaintenanceScope) -> Record {
+        self.maintenance_record(scope, None)
     }
 
     fn maintenance_record(&self, scope: &MaintenanceScope, until: Option<i64>) -> Record {
@@ -115,14 +120,14 @@ impl Engine {
     /// Ends the expired maintenance periods and probes the affected groups again.
     pub(in crate::engine) fn end_maintenance(&mut self, now: Now) {
         for scope in self.commands.ended_maintenances(now.mono) {
-            let record = self.view().maintenance_record(&scope, None);
+            let record = self.view().end_of_maintenance_record(&scope);
             self.state.record(record);
             self.record_event(now, EventKind::MaintenanceOver, &scope.to_string(), None, None);
             for group in self.view().groups_in_scope(&scope) {
                 self.reprobe_group(now, &group);
             }
         }
-        self.groups.touch_all();
+        self.groups.mark_all_for_reconcile();
         self.schedule_maintenance(now);
     }
 

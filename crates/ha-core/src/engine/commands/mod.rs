@@ -79,7 +79,7 @@ impl Engine {
             Ok(plan) if dry_run => Ok(Accepted { command: None, consequences: plan.consequences }),
             Ok(plan) => {
                 let consequences = plan.consequences.clone();
-                let command = self.carry_out(now, plan, by, reason);
+                let command = self.execute_plan(now, plan, by, reason);
                 Ok(Accepted { command: Some(command), consequences })
             }
         };
@@ -88,7 +88,7 @@ impl Engine {
 
     /// Records a command and its changes, and begins to track it. Also runs the plan's follow-up, which may
     /// begin a fencing, a reload or jobs.
-    fn carry_out(&mut self, now: Now, plan: CommandPlan, by: String, reason: Option<String>) -> CommandId {
+    fn execute_plan(&mut self, now: Now, plan: CommandPlan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
         self.record_event_by(now, plan.event, &plan.object, None, &by, reason.clone());
         for record in plan.records {
@@ -103,7 +103,8 @@ impl Engine {
             progress: Progress::Running { doing: "accepted".to_owned() },
         });
 
-        // With etcd, the next leader completes the command. It cannot continue a power run.
+        // With etcd, store the goal, so that the next leader can complete the command. An instant command is
+        // already complete, and no other process can continue a power run.
         if self.view().uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
             self.state.record(Record::Goal { id, goal: plan.goal.clone() });
         }
@@ -111,8 +112,8 @@ impl Engine {
         self.run_follow_up(now, id, plan.follow_up, by, reason);
 
         // A command can affect any job, group or maintenance period.
-        self.touch_jobs(now);
-        self.groups.touch_all();
+        self.schedule_job_pass(now);
+        self.groups.mark_all_for_reconcile();
         self.schedule_maintenance(now);
         id
     }
@@ -141,7 +142,7 @@ impl Engine {
             }
 
             FollowUp::Power(host, kind) => {
-                // This variant is also the reason for an operator's power-on or power query.
+                // `FenceReason::Operator` also describes an operator's power-on or power query.
                 let reason = PowerReason::Fence(FenceReason::Operator { comment });
                 self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
             }
@@ -152,12 +153,13 @@ impl Engine {
             FollowUp::Reload(config) => self.reload(now, *config),
 
             FollowUp::Jobs { jobs, secrets, config } => {
+                // The jobs may work on targets that only this new configuration has.
                 if let Some(config) = config {
                     self.reload(now, *config);
                 }
                 self.begin_jobs(now, id, jobs, secrets);
             }
-            FollowUp::Retry(command) => self.open_jobs(now, command, None),
+            FollowUp::Retry(command) => self.reopen_jobs(now, command),
             FollowUp::SkipDrain(system) => self.skip_drain(now, &system),
         }
     }
@@ -180,6 +182,7 @@ impl View<'_> {
 
     /// Validates a command, and returns the changes that it would make.
     fn plan(&self, now: Now, command: Command) -> Result<CommandPlan, Denial> {
+        // A command that names a clone applies to all its instances.
         if let Some(plan) = self.plan_for_clone(now, &command) {
             return plan;
         }
@@ -188,7 +191,7 @@ impl View<'_> {
             Command::Manage { group } => self.plan_manage(group),
             Command::Unmanage { group } => self.plan_unmanage(group),
             Command::Start { target } => {
-                self.check_no_new_addresses(&target)?;
+                self.check_no_nid_change_running(&target)?;
                 self.plan_start(&target)
             }
             Command::Stop { target } => self.plan_stop(&target),
@@ -216,6 +219,7 @@ impl View<'_> {
             }),
 
             Command::Jobs { order, config } => self.plan_jobs(now, *order, config),
+            // Pause, resume, cancel or retry the jobs of an earlier command.
             Command::Steer { command, steering } => self.plan_steering(command, steering),
             Command::SkipDrain { file_system } => self.plan_skip_drain(file_system),
         }

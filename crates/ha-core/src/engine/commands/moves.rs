@@ -67,7 +67,7 @@ impl View<'_> {
         let deactivate = DeniedOperation::Deactivate { host: host.clone() };
 
         let partners = self.partners(host);
-        if !partners.is_empty() && partners.iter().all(|partner| !self.is_active(partner)) {
+        if !partners.is_empty() && partners.iter().all(|partner| !self.is_activated(partner)) {
             return Err(deactivate.because(
                 "Partner host is already deactivated. You cannot deactivate both hosts in a pair.",
             ));
@@ -79,10 +79,10 @@ impl View<'_> {
             }
         }
 
-        // The groups that are about to start there. `best_host` excludes the host that is passed to it.
+        // A group that is about to start there would be stranded too.
         for group in self.groups.of_host(host).filter_map(|id| self.config.groups.get(id)) {
-            if self.is_bound_for(now, group, host)
-                && let Err(obstacles) = self.best_host(now, group, Some(host))
+            if self.is_about_to_start_on(now, group, host)
+                && let Err(obstacles) = self.best_host_except(now, group, Some(host))
             {
                 return Err(deactivate.because(format!(
                     "{} is about to start there, and no other host can run it: {}",
@@ -96,13 +96,14 @@ impl View<'_> {
 
     /// Returns true if a group would be started on a host, because it must leave its current host or is not
     /// running.
-    fn is_bound_for(&self, now: Now, group: &Group, host: &HostId) -> bool {
+    fn is_about_to_start_on(&self, now: Now, group: &Group, host: &HostId) -> bool {
         if !self.is_managed(&group.id) || group.clone_of.is_some() || self.is_stopped_by_operator(group) {
             return false;
         }
 
-        let needs_a_host =
-            self.location(group).is_none_or(|location| location != *host && !self.is_active(&location));
+        let needs_a_host = self
+            .current_host(group)
+            .is_none_or(|location| location != *host && !self.is_activated(&location));
         needs_a_host && self.host_to_start_on(now, group).is_ok_and(|destination| destination == *host)
     }
 
@@ -127,6 +128,7 @@ impl View<'_> {
         }
         consequences.push(format!("no group or clone will run on {host} until it is activated"));
 
+        // `left` also removes the clones and the groups that have no other host.
         let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
         Ok(CommandPlan {
             consequences,
@@ -150,7 +152,7 @@ impl View<'_> {
             return Evacuation::Follows(companion);
         }
 
-        match self.best_host(now, group, Some(host)) {
+        match self.best_host_except(now, group, Some(host)) {
             Ok(destination) => Evacuation::MovesTo(destination),
             Err(obstacles) => Evacuation::Stranded(describe_obstacles(&obstacles)),
         }
@@ -167,7 +169,7 @@ impl View<'_> {
         let mut consequences = Vec::new();
         for group in &groups {
             let from =
-                self.location(group).map_or_else(|| "(not running)".to_owned(), |from| from.to_string());
+                self.current_host(group).map_or_else(|| "(not running)".to_owned(), |from| from.to_string());
             consequences.push(format!("{} will move from {from} to {host}", group.id));
         }
 
@@ -184,13 +186,14 @@ impl View<'_> {
     /// Returns the managed groups that are away from their home `host`. Fails unless all of them can return.
     /// Floating groups, clone instances and groups with `together_with` have no home, and are left out.
     fn groups_to_fail_back(&self, now: Now, host: &HostId) -> Result<Vec<&Group>, Denial> {
+        // A host without partners shares no group with another host, so no group can be away from it.
         if self.partners(host).is_empty() {
             let reason = "Host does not have a failover partner.".to_owned();
             return Err(Denial { kind: DeniedKind::Invalid, operation: None, reason });
         }
 
         let failback = DeniedOperation::Failback { host: host.clone() };
-        if !self.is_active(host) {
+        if !self.is_activated(host) {
             return Err(
                 failback.because("Host is deactivated. Please activate it before running resources on it.")
             );
@@ -218,7 +221,7 @@ impl View<'_> {
         has_home
             && group.home == *host
             && self.is_managed(&group.id)
-            && self.location(group).as_ref() != Some(host)
+            && self.current_host(group).as_ref() != Some(host)
     }
 
     /// Plans the move of a group to `to`, or to the best other host if `to` is `None`. The plan only stores
@@ -241,14 +244,13 @@ impl View<'_> {
             return conflict(format!("Could not move '{id}': {why}."));
         }
 
-        let location = self.location(group);
+        let location = self.current_host(group);
         let to = match to {
             Some(to) => {
                 self.check_destination(now, group, &to)?;
                 to
             }
-            // The current host is passed in order to exclude it.
-            None => self.best_host(now, group, location.as_ref()).or_else(|obstacles| {
+            None => self.best_host_except(now, group, location.as_ref()).or_else(|obstacles| {
                 conflict(format!("Could not move '{id}': {}.", describe_obstacles(&obstacles)))
             })?,
         };
@@ -289,7 +291,7 @@ impl View<'_> {
         if self.phase(id) != Some(Phase::Frozen) {
             return None;
         }
-        Some(format!("{id} is frozen: {}", self.waits_of(id)))
+        Some(format!("{id} is frozen: {}", self.describe_waits(id)))
     }
 
     fn destination_record(&self, group: &GroupId, destination: &HostId) -> Record {

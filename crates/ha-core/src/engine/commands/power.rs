@@ -7,6 +7,7 @@ use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::{CommandPlan, FollowUp};
+use crate::engine::fences::AttemptLimit;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerRun};
 use crate::engine::parts::hosts::OffEvidence;
@@ -44,7 +45,10 @@ impl View<'_> {
 
         let has_something_to_reset = self.state.fences.contains_key(&host)
             || self.state.distrusted_devices.contains_key(&host)
-            || self.hosts.get(&host).is_some_and(|host| host.distrust.is_some() || host.must_fence.is_some());
+            || self
+                .hosts
+                .get(&host)
+                .is_some_and(|host| host.distrust_reason.is_some() || host.must_fence.is_some());
         if !has_something_to_reset {
             return Err(DeniedOperation::Reset { host }.because("Host has not been fenced."));
         }
@@ -143,7 +147,7 @@ impl View<'_> {
 impl Engine {
     pub(super) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
         // The confirmation is stored as a successful attempt, so that the next manager process restores it.
-        let id = self.record_intent(now, host, FenceAction::Confirm, false, by.to_owned());
+        let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
         let result = format!("{by} confirmed that the host is off");
         self.state.record(Record::FenceResult {
             id,
@@ -155,8 +159,8 @@ impl Engine {
 
         let why = "an operator confirmed that the host is off";
         self.abort_power_run(now, host, why);
-        self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
-        self.lose_link(now, host, why);
-        self.host_is_off(now, host);
+        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
+        self.close_and_reconnect(now, host, why);
+        self.handle_host_off(now, host);
     }
 }

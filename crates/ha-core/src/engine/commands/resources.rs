@@ -16,13 +16,13 @@ use crate::engine::view::management::{conflict, not_found};
 impl View<'_> {
     /// Rejects a start or stop in a group that an operator or a job currently controls.
     fn require_managed(&self, verb: &str, target: &str, group: &GroupId) -> Result<(), Denial> {
-        if self.groups.is_new(&target.into()) {
+        if self.groups.is_not_in_service(&target.into()) {
             return conflict(format!("Could not {verb} '{target}': it is not in service yet."));
         }
         if self.is_managed(group) {
             return Ok(());
         }
-        if self.groups.is_held(group) {
+        if self.groups.is_held_by_job(group) {
             return conflict(format!(
                 "Could not {verb} '{target}': {group} is not in service yet, or a job is working \
                      on its device."
@@ -62,17 +62,18 @@ impl View<'_> {
             flags: GroupFlags { stopped: false, ..flags },
         }];
 
-        let path: Vec<&ResourceId> = self.with_ancestors(&resource.spec.id).collect();
+        let is_root = resource.parent.is_none();
+        let needed: Vec<&ResourceId> = self.with_ancestors(&resource.spec.id).collect();
         for member in &group.members {
             let was_stopped = self.state.stopped.contains(member);
-            let stopped = if resource.parent.is_none() || path.contains(&member) {
+            let stopped = if is_root || needed.contains(&member) {
                 false
             } else {
-                // Only the named resource was requested. If the whole group was stopped, each branch that
-                // leaves the path to that resource gets its own flag, and stays stopped.
+                // This member was not requested, so it must not start now that the group's flag is cleared. A
+                // flag on the top of each such branch also keeps the resources below it stopped.
                 let parent = self.config.resources.get(member).and_then(|member| member.parent.as_ref());
-                let leaves_path = parent.is_some_and(|parent| path.contains(&parent));
-                was_stopped || (was_group_stopped && leaves_path)
+                let is_top_of_branch = parent.is_some_and(|parent| needed.contains(&parent));
+                was_stopped || (was_group_stopped && is_top_of_branch)
             };
 
             if stopped != was_stopped {
@@ -161,8 +162,8 @@ impl Engine {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
-            self.resources.invalidate(definition, now);
-            for host in self.resources.candidates(definition) {
+            self.resources.require_reprobe(definition, now);
+            for host in self.resources.candidate_hosts(definition) {
                 self.probe(now, definition, &host);
             }
         }

@@ -19,7 +19,7 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::events::{EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
-use coordinatool_ha_model::ids::{CommandId, FenceId, HostId};
+use coordinatool_ha_model::ids::{FenceId, HostId};
 use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
@@ -28,7 +28,7 @@ use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
-    RunConditions, RunNumber,
+    RunActivity, RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -39,15 +39,26 @@ use crate::power_change::PowerChange;
 const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
 
+/// Whether a power change counts against the limit `fence_attempts`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AttemptLimit {
+    /// The first attempt of an automatic fencing.
+    Applies,
+    Exempt,
+}
+
 impl Engine {
     /// Stores an intent if needed and begins a power run. The new run may replace only a power query or a
     /// fencing that is waiting for a retry. Panics if the host has any other run.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
-        let (procedure, action) = match request.kind {
-            PowerKind::Fence { .. } => (self.plan_change(host, Goal::Off, now.mono), Some(FenceAction::Off)),
-            PowerKind::On => (self.plan_change(host, Goal::On, now.mono), Some(FenceAction::On)),
+        // A run that only queries the power state switches nothing, and needs no intent.
+        let (procedure, intended_action) = match request.kind {
+            PowerKind::Fence { .. } => {
+                (self.plan_power_change(host, Goal::Off, now.mono), Some(FenceAction::Off))
+            }
+            PowerKind::On => (self.plan_power_change(host, Goal::On, now.mono), Some(FenceAction::On)),
             PowerKind::Query | PowerKind::AwaitEarlierAttempt => {
-                (self.plan_change(host, Goal::Status, now.mono), None)
+                (self.plan_power_change(host, Goal::Status, now.mono), None)
             }
             PowerKind::Unfence => {
                 (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
@@ -61,9 +72,12 @@ impl Engine {
         }
 
         // The intent is durable before any device is called, so that a successor waits for those calls.
-        let automatic = request.kind == (PowerKind::Fence { automatic: true });
+        let limit = match request.kind {
+            PowerKind::Fence { automatic: true } => AttemptLimit::Applies,
+            _ => AttemptLimit::Exempt,
+        };
         let reason = format!("{}: {}", request.by, request.reason);
-        let intent = action.map(|action| self.record_intent(now, host, action, automatic, reason));
+        let intent = intended_action.map(|action| self.record_intent(now, host, action, limit, reason));
 
         if matches!(request.kind, PowerKind::Fence { .. }) {
             self.hosts.fencing_begun(host);
@@ -72,10 +86,11 @@ impl Engine {
             self.add_reason_to_last_event(&request.reason);
         }
 
+        // The other connected hosts must still respond after a fencing, or it has hit the wrong machine.
         let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
-        self.fencing.begin_run(host.clone(), request, attempt, None);
+        self.fencing.begin_run(host.clone(), request, attempt, RunActivity::ReadyForNextStep);
         self.assess_host(now, host);
-        self.drive_power(now, host, None);
+        self.continue_power_run(now, host);
     }
 
     /// Ends a host's current run to make room for a new one. Panics if that run may be switching a device.
@@ -85,7 +100,7 @@ impl Engine {
         assert!(is_idle, "cannot begin a power run while another is active: {:?}", run.kind());
 
         let why = "replaced by another power command";
-        self.end_attempt(now, host, &run, false, why);
+        self.end_attempt(now, host, &run, Err(why));
         if let Some(command) = run.request().command {
             let outcome = PowerOutcome::Aborted(why.to_owned());
             self.complete_power_command(now, host, command, PowerKind::Query, &outcome);
@@ -100,8 +115,8 @@ impl Engine {
 
     /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
     /// calls can still be running.
-    fn plan_change(&self, host: &HostId, goal: Goal, from: Mono) -> AttemptProcedure {
-        let change = PowerChange::new(self.view().levels(host), goal);
+    fn plan_power_change(&self, host: &HostId, goal: Goal, from: Mono) -> AttemptProcedure {
+        let change = PowerChange::new(self.view().trusted_fence_levels(host), goal);
         let end = from + change.budget();
         AttemptProcedure::Change(change.ending_by(end))
     }
@@ -111,7 +126,7 @@ impl Engine {
         now: Now,
         host: &HostId,
         action: FenceAction,
-        automatic: bool,
+        limit: AttemptLimit,
         reason: String,
     ) -> FenceId {
         let id = FenceId(self.state.last_fence.0 + 1);
@@ -121,7 +136,7 @@ impl Engine {
             action: action.as_str().to_owned(),
             // Each fence call later extends this deadline with its own record.
             until: now.wall.0,
-            automatic,
+            automatic: limit == AttemptLimit::Applies,
             reason,
             at: now.wall.0,
         });
@@ -142,9 +157,15 @@ impl Engine {
         }
     }
 
+    /// Takes the next step of a host's power run, unless the run is waiting for a device.
+    pub(in crate::engine) fn continue_power_run(&mut self, now: Now, host: &HostId) {
+        self.drive_power(now, host, None);
+    }
+
     /// Advances a host's power run by one step.
-    pub(in crate::engine) fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
-        let conditions = RunConditions { levels: self.view().levels(host), acts: self.view().acts() };
+    fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
+        let conditions =
+            RunConditions { levels: self.view().trusted_fence_levels(host), may_act: self.view().may_act() };
         match self.fencing.advance(host, answer, conditions, now.mono) {
             None => {}
             Some(PowerStep::Call(device, action)) => self.call_device(now, host, device, action),
@@ -179,18 +200,22 @@ impl Engine {
         let outcome = PowerOutcome::from(&verdict);
         self.hosts.power_run_ended(host, outcome.clone(), now);
 
-        let mut command = run.request().command;
+        let mut command_to_complete = run.request().command;
         match (run.kind(), verdict) {
-            (PowerKind::Fence { .. }, Verdict::Off { acted }) => {
+            (PowerKind::Fence { .. }, Verdict::Off { acted: was_switched }) => {
                 // A device that was switched may control another machine, so the other hosts must respond
-                // before the result counts. `acted` is false if the host was already off.
+                // before the result counts. This function is then called again.
                 let unheard = self.bystanders_to_hear(&run);
-                if acted && !unheard.is_empty() {
+                if was_switched && !unheard.is_empty() {
                     self.fencing.verify(host.clone(), run, unheard, now.mono);
                     return self.await_bystanders(now, host);
                 }
-                // This is `None` while the host is still connected. The command then completes later.
-                command = self.fence_succeeded(now, host, &run, acted);
+
+                // A host that is still connected must first go silent. That wait completes the command.
+                self.fence_succeeded(now, host, &run, was_switched);
+                if self.handle_off_report(now, host, command_to_complete) == OffReport::AwaitsSilence {
+                    command_to_complete = None;
+                }
             }
             (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(host, &run) => {
                 return self.schedule_fence_retry(now, host, run, why);
@@ -205,20 +230,21 @@ impl Engine {
             // An unfencing normally ends in `unfencing_finished`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
                 self.fencing.clear_unfencing_queries();
-                self.end_attempt(now, host, &run, false, &outcome.to_string());
+                self.end_attempt(now, host, &run, Err(&outcome.to_string()));
             }
         }
 
-        if let Some(command) = command {
+        if let Some(command) = command_to_complete {
             self.complete_power_command(now, host, command, run.kind(), &outcome);
         }
 
         // Resume whatever has waited for this run.
         self.unfence_if_needed(now, host);
         self.assess_host(now, host);
-        self.groups.touch_host(host);
+        self.groups.mark_groups_of_host(host);
+        // The limits on concurrent fencings and lost hosts may have blocked the fencing of another host.
         if !matches!(run.kind(), PowerKind::Query | PowerKind::Unfence) {
-            self.touch_disconnected_hosts();
+            self.mark_groups_of_disconnected_hosts();
         }
     }
 
@@ -227,9 +253,9 @@ impl Engine {
         let view = self.view();
         run.kind() == (PowerKind::Fence { automatic: true })
             && run.retries() < RETRY_DELAYS.len()
-            && view.acts()
+            && view.may_act()
             && !view.is_distrusted(host)
-            && !view.is_back(host)
+            && !view.needs_no_fencing(host)
     }
 
     /// Schedules a retry of a failed automatic fencing.
@@ -238,36 +264,40 @@ impl Engine {
         self.fence_failed(now, host, &run, &why);
 
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
-        let procedure = self.plan_change(host, Goal::Off, retry_at);
+        let procedure = self.plan_power_change(host, Goal::Off, retry_at);
         let reason = format!("manager: {} (retry)", run.request().reason);
-        let intent = Some(self.record_intent(now, host, FenceAction::Off, false, reason));
+        let intent = Some(self.record_intent(now, host, FenceAction::Off, AttemptLimit::Exempt, reason));
         let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
         self.fencing.retry(host.clone(), run, why, attempt, retry_at);
         self.timers.set(Timer::Power(host.clone()), retry_at);
 
-        self.groups.touch_host(host);
-        self.touch_disconnected_hosts();
+        self.groups.mark_groups_of_host(host);
+        self.mark_groups_of_disconnected_hosts();
     }
 
-    fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, success: bool, result: &str) {
-        if let Some(id) = run.attempt().intent {
-            let host = host.clone();
-            let result = result.to_owned();
-            self.state.record(Record::FenceResult { id, host, success, result, at: now.wall.0 });
-        }
+    /// Stores the result of a run's attempt, if it has an intent. Both cases have a text for the operator.
+    fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, result: Result<&str, &str>) {
+        let Some(id) = run.attempt().intent else { return };
+        let (Ok(text) | Err(text)) = result;
+        self.state.record(Record::FenceResult {
+            id,
+            host: host.clone(),
+            success: result.is_ok(),
+            result: text.to_owned(),
+            at: now.wall.0,
+        });
     }
 
     fn fence_failed(&mut self, now: Now, host: &HostId, run: &PowerRun, why: &str) {
-        self.end_attempt(now, host, run, false, why);
+        self.end_attempt(now, host, run, Err(why));
         self.record_host_event(now, EventKind::FenceFailed, host, why);
     }
 
     /// Records a successful fencing: the devices report the host as off, and no evidence contradicts them.
-    /// Returns the operator's command, if that is complete now.
-    fn fence_succeeded(&mut self, now: Now, host: &HostId, run: &PowerRun, acted: bool) -> Option<CommandId> {
+    fn fence_succeeded(&mut self, now: Now, host: &HostId, run: &PowerRun, was_switched: bool) {
         let request = run.request();
-        let result = if acted { "off" } else { "already off" };
-        self.end_attempt(now, host, run, true, result);
+        let result = if was_switched { "off" } else { "already off" };
+        self.end_attempt(now, host, run, Ok(result));
         self.record_host_event(now, EventKind::Fence, host, format!("{result} ({})", request.reason));
         self.add_reason_to_last_event(&request.reason);
 
@@ -275,12 +305,6 @@ impl Engine {
             self.fencing.schedule_power_on(host.clone());
         }
         self.hosts.require_unfencing(host);
-
-        match self.reported_off(now, host, request.command) {
-            // The command completes later, when the host either goes silent or sends a message.
-            OffReport::AwaitsSilence => None,
-            OffReport::Accepted | OffReport::Ignored => request.command,
-        }
     }
 
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
@@ -298,7 +322,7 @@ impl Engine {
             self.effect(Effect::CancelCall { call });
         }
 
-        self.end_attempt(now, host, &run, false, why);
+        self.end_attempt(now, host, &run, Err(why));
         if let Some(command) = run.request().command {
             self.complete_power_command(
                 now,
@@ -321,7 +345,7 @@ impl Engine {
         if self.hosts.require_fencing(host, MustFence { definition, reason: reason.clone() }) {
             self.record_host_event(now, EventKind::MustFence, host, &reason);
             self.detail_last_event(EventDetail::Fence { reason });
-            self.groups.touch_host(host);
+            self.groups.mark_groups_of_host(host);
         }
     }
 
@@ -335,7 +359,7 @@ impl Engine {
         if let Some(cause) = self.hosts.lift_required_fencing(host, definition) {
             let text = format!("fencing is no longer required (the cause was: {})", cause.reason);
             self.record_host_event(now, EventKind::MustFence, host, text);
-            self.groups.touch_host(host);
+            self.groups.mark_groups_of_host(host);
         }
     }
 
@@ -347,9 +371,10 @@ impl Engine {
         definition: DefinitionId,
         host: &HostId,
     ) {
-        let known = self.resources.known_on(definition, host);
-        let is_resolved =
-            known.is_none_or(|known| known.is_quiet() && !known.is_failed() && known.failed_stops == 0);
+        let observed = self.resources.state_of_definition(definition, host);
+        let is_resolved = observed.is_none_or(|observed| {
+            !observed.has_operation() && !observed.is_failed() && observed.failed_stops == 0
+        });
         if is_resolved {
             self.cancel_required_fencing(now, definition, host);
         }
@@ -357,18 +382,20 @@ impl Engine {
 
     /// Cancels the pending retry of an automatic fencing if the host has reconnected.
     pub(in crate::engine) fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
-        if self.view().is_back(host) && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry) {
+        if self.view().needs_no_fencing(host)
+            && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry)
+        {
             self.abort_power_run(now, host, "the host reconnected before the next attempt");
         }
     }
 
     /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
-    pub(in crate::engine) fn distrust(&mut self, now: Now, host: &HostId, why: String) {
-        if !self.hosts.distrust(host, &why) {
+    pub(in crate::engine) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: String) {
+        if !self.hosts.distrust_fence_devices(host, &why) {
             return;
         }
         self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
         self.record_host_event(now, EventKind::FenceFailed, host, why);
-        self.groups.touch_host(host);
+        self.groups.mark_groups_of_host(host);
     }
 }

@@ -28,8 +28,13 @@ pub(super) enum OffReport {
 impl Engine {
     /// Handles a report from the fence devices that a host is off. If the host is still connected, the
     /// manager first waits for it to go silent, and `command` completes after that wait.
-    pub(super) fn reported_off(&mut self, now: Now, host: &HostId, command: Option<CommandId>) -> OffReport {
-        let Some(entry) = self.hosts.get(host).filter(|entry| entry.distrust.is_none()) else {
+    pub(super) fn handle_off_report(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        command: Option<CommandId>,
+    ) -> OffReport {
+        let Some(entry) = self.hosts.get(host).filter(|entry| entry.distrust_reason.is_none()) else {
             return OffReport::Ignored;
         };
 
@@ -41,17 +46,19 @@ impl Engine {
             return OffReport::AwaitsSilence;
         }
 
-        self.hosts.prove_off(host, OffEvidence::FenceDevice, now.mono);
-        self.host_is_off(now, host);
+        self.hosts.record_off_proof(host, OffEvidence::FenceDevice, now.mono);
+        self.handle_host_off(now, host);
         OffReport::Accepted
     }
 
     pub(super) fn power_query_finished(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
         match outcome {
             PowerOutcome::Off => {
-                self.reported_off(now, host, None);
+                self.handle_off_report(now, host, None);
             }
-            PowerOutcome::On => self.seen_on(now, host, "but its fence devices now report that it is on"),
+            PowerOutcome::On => {
+                self.handle_host_on(now, host, "but its fence devices now report that it is on")
+            }
             // The power state is queried again before the off-proof is used.
             PowerOutcome::Unknown(_) | PowerOutcome::Aborted(_) => self.retry_power_query_later(now, host),
         }
@@ -59,7 +66,7 @@ impl Engine {
 
     /// Creates the off-proof for a host that was reported as off, if it has been silent for long enough.
     pub(in crate::engine) fn accept_silence_if_due(&mut self, now: Now, host: &HostId) {
-        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.silence) else { return };
+        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.awaited_silence) else { return };
         if now.mono < silence.until {
             self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
         } else {
@@ -70,11 +77,11 @@ impl Engine {
     /// Creates the off-proof for a host that was reported as off, and can send no further message.
     pub(in crate::engine) fn accept_silence(&mut self, now: Now, host: &HostId) {
         let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
-        self.lose_link(now, host, "powered off");
+        self.close_and_reconnect(now, host, "powered off");
 
         // The proof is as old as the report of the fence devices.
-        self.hosts.prove_off(host, OffEvidence::FenceDevice, silence.received_at);
-        self.host_is_off(now, host);
+        self.hosts.record_off_proof(host, OffEvidence::FenceDevice, silence.received_at);
+        self.handle_host_off(now, host);
 
         if let Some(command) = silence.command {
             self.complete_power_command(
@@ -91,7 +98,7 @@ impl Engine {
     pub(in crate::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
         let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
         let text = "a fence device reported the host as off, but its agent sent a message afterwards";
-        self.distrust(now, host, text.to_owned());
+        self.distrust_fence_devices(now, host, text.to_owned());
 
         if let Some(command) = silence.command {
             let outcome = PowerOutcome::Aborted(text.to_owned());
@@ -99,12 +106,12 @@ impl Engine {
         }
     }
 
-    pub(in crate::engine) fn host_is_off(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn handle_host_off(&mut self, now: Now, host: &HostId) {
         self.hosts.powered_off(host, now.mono);
         self.discard_host_reports(now, host);
         self.resources.host_powered_off(host);
         self.assess_host(now, host);
-        self.groups.touch_host(host);
+        self.groups.mark_groups_of_host(host);
     }
 
     /// Queries a host's fence devices for its power state, because its off-proof is missing or too old.
@@ -129,10 +136,10 @@ impl Engine {
 
     /// Revokes the off-proof of a host that its fence devices or its own kernel have shown to be on. `what`
     /// describes the evidence.
-    pub(in crate::engine) fn seen_on(&mut self, now: Now, host: &HostId, what: &str) {
+    pub(in crate::engine) fn handle_host_on(&mut self, now: Now, host: &HostId, what: &str) {
         self.end_stored_shutdown(now, host);
         let Some(entry) = self.hosts.get(host) else { return };
-        let Some(off) = &entry.off else { return };
+        let Some(off) = &entry.off_proof else { return };
         let text = format!("the host was considered off ({}), {what}", off.evidence);
         self.record_host_event(now, EventKind::Power, host, text);
         self.revoke_off_proof(now, host);
@@ -146,7 +153,7 @@ impl Engine {
         self.hosts.revoke_off_proof(host, now.mono);
         self.clear_confirmation(host);
         self.assess_host(now, host);
-        self.groups.touch_host(host);
+        self.groups.mark_groups_of_host(host);
     }
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.

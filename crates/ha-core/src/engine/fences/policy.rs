@@ -16,24 +16,23 @@ impl Engine {
     /// Fences a host if the policy allows it, because `group` needs proof that the host is off. Returns what
     /// the group is now waiting for. Without fencing, this may still query the power state, or create an
     /// off-proof if the host's watchdog must have reset it.
-    pub(in crate::engine) fn consider_fence(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
+    pub(in crate::engine) fn fence_if_allowed(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
         // A self-protected host resets itself. That is a proof even if its fence devices never respond.
-        if let Some(reset_by) = self.view().watchdog_reset_deadline(id)
-            && self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off.is_none())
-        {
+        let is_lost =
+            self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off_proof.is_none());
+        if is_lost && let Some(reset_by) = self.view().watchdog_reset_deadline(id) {
             if now.mono >= reset_by {
-                self.hosts.prove_off(id, OffEvidence::Watchdog, now.mono);
-                self.record_host_event(now, EventKind::Fence, id, OffEvidence::Watchdog);
-                self.host_is_off(now, id);
+                self.accept_watchdog_reset(now, id);
                 return FenceWait::WatchdogExpired;
             }
-            self.reconcile_by(group, reset_by);
+            self.reconcile_no_later_than(group, reset_by);
         }
 
-        // Let an earlier power run finish, because a host has only one at a time.
-        if self.hosts.get(id).is_some_and(|host| host.silence.is_some()) {
+        // The fence devices have already reported the host as off. It must only stop sending messages.
+        if self.hosts.get(id).is_some_and(|host| host.awaited_silence.is_some()) {
             return FenceWait::AwaitingSilence;
         }
+        // Let an earlier power run finish, because a host has only one at a time.
         if let Some(run) = self.fencing.runs().get(id) {
             return self.progress_of_run(now, id, group, run);
         }
@@ -44,18 +43,31 @@ impl Engine {
                 self.begin_power(now, id, PowerRequest::by_manager(kind, PowerReason::Fence(reason)));
                 FenceWait::PoweringOff
             }
-            Err(FenceDelay::Until(at, wait)) => {
-                self.reconcile_by(group, at);
+            Err(delay) => self.postpone_fencing(now, id, group, delay),
+        }
+    }
+
+    fn accept_watchdog_reset(&mut self, now: Now, id: &HostId) {
+        self.hosts.record_off_proof(id, OffEvidence::Watchdog, now.mono);
+        self.record_host_event(now, EventKind::Fence, id, OffEvidence::Watchdog);
+        self.handle_host_off(now, id);
+    }
+
+    /// Arranges what happens in place of a fencing that is not allowed now: a later check, or power queries.
+    fn postpone_fencing(&mut self, now: Now, id: &HostId, group: &Group, delay: FenceDelay) -> FenceWait {
+        match delay {
+            FenceDelay::Until(at, wait) => {
+                self.reconcile_no_later_than(group, at);
                 wait
             }
-            Err(FenceDelay::Outage(wait)) => {
+            FenceDelay::Outage(wait) => {
                 self.hosts.note_cut_off(now.mono);
                 // The hosts may already be off, for example after a rack lost power. They then need no
                 // fencing.
                 self.poll_power(now, id, group);
                 wait
             }
-            Err(FenceDelay::Indefinite(wait)) => {
+            FenceDelay::Indefinite(wait) => {
                 // A host that is already off needs neither fencing nor an operator.
                 if self.view().may_query_power(now, id) {
                     self.poll_power(now, id, group);
@@ -88,7 +100,7 @@ impl Engine {
     /// Queries a host's power state periodically while a group needs to know whether the host is off.
     fn poll_power(&mut self, now: Now, id: &HostId, group: &Group) {
         if let Some(again) = self.query_power_if_due(now, id) {
-            self.reconcile_by(group, again);
+            self.reconcile_no_later_than(group, again);
         }
     }
 

@@ -19,7 +19,8 @@ impl Engine {
         outcome: &PowerOutcome,
     ) {
         let success = *outcome == PowerOutcome::On;
-        self.end_attempt(now, host, run, success, &outcome.to_string());
+        let text = outcome.to_string();
+        self.end_attempt(now, host, run, if success { Ok(&text) } else { Err(&text) });
         self.record_host_event(now, EventKind::PowerOn, host, outcome);
         if !success {
             // The host may still be off, and a group may need that proof.
@@ -43,8 +44,8 @@ impl Engine {
     }
 
     /// Powers on each automatically fenced host once, as soon as no group needs it to stay off.
-    pub(in crate::engine) fn power_on_fenced(&mut self, now: Now) {
-        if self.fencing.to_power_on().is_empty() || !self.view().acts() {
+    pub(in crate::engine) fn power_on_fenced_hosts(&mut self, now: Now) {
+        if self.fencing.to_power_on().is_empty() || !self.view().may_act() {
             return;
         }
 
@@ -53,15 +54,17 @@ impl Engine {
                 self.fencing.unschedule_power_on(&host);
                 continue;
             }
+            // The host stays scheduled, and is checked again after every event.
             if self.fencing.runs().contains_key(&host) || self.view().in_maintenance(&host) {
                 continue;
             }
 
-            // Powering the host on ends its off-proof, so wait until no failover needs that proof.
-            let is_proven_off = self.hosts.get(&host).is_some_and(|entry| entry.off.is_some());
+            // Powering the host on ends its off-proof, so wait until no failover needs that proof. After a
+            // manager restart, the proof must first be obtained again.
+            let is_proven_off = self.hosts.get(&host).is_some_and(|entry| entry.off_proof.is_some());
             if !is_proven_off {
                 self.query_power(now, &host);
-            } else if !self.view().is_needed_off(now, &host) {
+            } else if !self.view().must_stay_off(now, &host) {
                 self.fencing.unschedule_power_on(&host);
                 self.begin_power(
                     now,
@@ -75,11 +78,11 @@ impl Engine {
     /// Returns false if a fenced host is on again or was reset, or if the manager may no longer power it on.
     fn still_needs_power_on(&self, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
-        let is_on = host.is_up() || host.booting.is_some();
+        let is_on = host.is_up() || host.boot_deadline.is_some();
         self.config.settings.power_on_after_fence
             && !is_on
             && self.view().is_fenced(id)
-            && host.distrust.is_none()
+            && host.distrust_reason.is_none()
     }
 }
 

@@ -12,7 +12,7 @@ use coordinatool_ha_model::state::{FenceAction, Record};
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
-    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
+    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -21,12 +21,12 @@ use crate::power_change::PowerChange;
 impl Engine {
     /// Restores operator confirmations and distrust of fence devices. For each attempt without a recorded
     /// result, waits until its calls have expired and then queries the power state.
-    pub(in crate::engine) fn recover_intents(&mut self, now: Now) {
+    pub(in crate::engine) fn recover_power_intents(&mut self, now: Now) {
         let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
             for attempt in attempts {
                 if attempt.is(FenceAction::Confirm) {
-                    self.hosts.prove_off(host, OffEvidence::Operator, now.mono);
+                    self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
                 } else if attempt.is_open() {
                     let until = open_until.entry(host.clone()).or_insert(attempt.until);
                     *until = attempt.until.max(*until);
@@ -35,7 +35,7 @@ impl Engine {
         }
 
         for (host, why) in &self.state.distrusted {
-            self.hosts.distrust(host, why);
+            self.hosts.distrust_fence_devices(host, why);
         }
 
         for (host, until) in open_until {
@@ -47,7 +47,7 @@ impl Engine {
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
     /// manager process may still be running, and could undo any change that is made before.
     fn wait_for_earlier_attempts(&mut self, now: Now, host: HostId, until: i64) {
-        let levels = self.view().levels(&host);
+        let levels = self.view().trusted_fence_levels(&host);
 
         // Limit the wait, in case the wall clock was changed in the meantime.
         let longest =
@@ -59,7 +59,7 @@ impl Engine {
         let procedure = AttemptProcedure::Change(PowerChange::new(levels, Goal::Status));
         let attempt = PowerAttempt { procedure, intent: None, bystanders: BTreeSet::new() };
         self.timers.set(Timer::Power(host.clone()), expires_at);
-        self.fencing.begin_run(host, request, attempt, Some(expires_at));
+        self.fencing.begin_run(host, request, attempt, RunActivity::PausedUntil(expires_at));
     }
 
     /// Completes the attempts of a previous manager process, after their calls have expired and the power
@@ -76,8 +76,9 @@ impl Engine {
             if was_fencing && !is_off {
                 // The previous manager considered the host lost, and its attempt did not power it off. Allow
                 // this manager to repeat the attempt.
-                self.hosts.resume_fencing(host);
+                self.hosts.allow_repeated_fencing(host);
             }
+            // A power-on or unfencing has succeeded if the host is on.
             self.state.record(Record::FenceResult {
                 id: attempt.id,
                 host: host.clone(),
@@ -92,10 +93,13 @@ impl Engine {
         self.record_host_event(now, kind, host, comment);
 
         // Do not replace a proof that never expires by one that must be renewed.
-        let has_standing_proof =
-            self.hosts.get(host).and_then(|entry| entry.off.as_ref()).is_some_and(OffProof::stands);
+        let has_standing_proof = self
+            .hosts
+            .get(host)
+            .and_then(|entry| entry.off_proof.as_ref())
+            .is_some_and(OffProof::never_expires);
         if is_off && !has_standing_proof {
-            self.reported_off(now, host, None);
+            self.handle_off_report(now, host, None);
         }
     }
 }

@@ -17,7 +17,7 @@ const UNFENCE_RETRY_DELAY: Duration = Duration::from_secs(30);
 impl Engine {
     pub(super) fn plan_unfencing(&self, host: &HostId) -> Unfencing {
         let agent = self.hosts.get(host).and_then(|entry| entry.agent.as_ref());
-        let levels = self.view().levels(host);
+        let levels = self.view().trusted_fence_levels(host);
         let devices = self.fencing.devices_to_unfence(&levels);
         Unfencing::new(levels, agent.map(|agent| agent.boot.clone()), devices)
     }
@@ -25,13 +25,13 @@ impl Engine {
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(in crate::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
-        if !view.acts() || self.fencing.runs().contains_key(host) || !view.awaits_unfencing(host) {
+        if !view.may_act() || self.fencing.runs().contains_key(host) || !view.awaits_unfencing(host) {
             return;
         }
 
         // A host that was just reported as off must not regain access, although it is still connected.
         let Some(entry) = self.hosts.get(host) else { return };
-        if !entry.is_up() || entry.silence.is_some() {
+        if !entry.is_up() || entry.awaited_silence.is_some() {
             return;
         }
         if let Some((_, retry_at)) = entry.unfencing_failed
@@ -41,15 +41,18 @@ impl Engine {
             return;
         }
 
-        // `reserve_agents` fails while the first call of the same fence agent is running for another host.
-        // `unfencing_finished` then calls this function again.
-        let devices = self.fencing.devices_to_unfence(&view.levels(host));
+        // Most fence agents only switch the power, and have nothing to undo.
+        let devices = self.fencing.devices_to_unfence(&view.trusted_fence_levels(host));
         if devices.is_empty() {
-            // The host's fence agents are known to have nothing to undo.
             let boot = entry.agent.as_ref().map(|agent| agent.boot.clone());
             self.hosts.unfencing_succeeded(host, boot);
-            self.groups.touch_host(host);
-        } else if self.fencing.reserve_agents(&devices) {
+            self.groups.mark_groups_of_host(host);
+            return;
+        }
+
+        // The first call of a fence agent shows whether it needs unfencing at all. If another host is making
+        // that call, wait for its answer. `unfencing_finished` then calls this function again.
+        if self.fencing.reserve_agents(&devices) {
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }
     }
@@ -58,9 +61,9 @@ impl Engine {
         let Some(run) = self.fencing.end_run(host) else { return };
         let AttemptProcedure::Unfence(unfencing) = &run.attempt().procedure else { return };
         let failure = unfencing.failure();
-        self.end_attempt(now, host, &run, failure.is_none(), failure.as_deref().unwrap_or("done"));
+        self.end_attempt(now, host, &run, failure.as_deref().map_or(Ok("done"), Err));
 
-        let levels = self.view().levels(host);
+        let levels = self.view().trusted_fence_levels(host);
         match &failure {
             None => self.hosts.unfencing_succeeded(host, unfencing.unfenced_boot(&levels)),
             Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
@@ -73,7 +76,7 @@ impl Engine {
         }
 
         self.assess_host(now, host);
-        self.groups.touch_host(host);
+        self.groups.mark_groups_of_host(host);
         self.unfence_all(now);
     }
 

@@ -54,7 +54,7 @@ impl Engine {
             "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
              controls the right plug"
         );
-        self.distrust(now, host, text.clone());
+        self.distrust_fence_devices(now, host, text.clone());
         self.power_run_finished(now, host, Verdict::Failed(text));
     }
 

@@ -23,20 +23,22 @@ use crate::engine::parts::operations::{QueryError, QueryOrigin};
 const MAX_POOL_ANSWER_AGE: Duration = Duration::from_secs(60);
 
 impl Engine {
-    pub(super) fn survey(
+    pub(super) fn await_survey(
         &mut self,
         now: Now,
         host: &HostId,
         fresh: Freshness,
     ) -> Result<Arc<Survey>, JobHalt> {
         let query = Query::Survey { signatures: false };
-        match self.answer(now, host, QueryTopic::Survey, fresh, |name| query.operation(name))? {
+        match self
+            .cached_answer_or_query(now, host, QueryTopic::Survey, fresh, |name| query.operation(name))?
+        {
             Some(QueryAnswer::Survey(survey)) => Ok(survey),
             _ => Err(JobHalt::Waits(format!("listing the devices of {host}"))),
         }
     }
 
-    pub(super) fn condition(
+    pub(super) fn await_condition(
         &mut self,
         now: Now,
         host: &HostId,
@@ -52,14 +54,16 @@ impl Engine {
         };
 
         let fresh = Freshness { since, age: Duration::MAX };
-        match self.answer(now, host, topic, fresh, |name| Query::Examine(format.clone()).operation(name))? {
+        match self.cached_answer_or_query(now, host, topic, fresh, |name| {
+            Query::Examine(format.clone()).operation(name)
+        })? {
             Some(QueryAnswer::Condition(condition)) => Ok(condition),
             _ => Err(JobHalt::Waits(format!("examining {} on {host}", format.device.path))),
         }
     }
 
     /// Returns the output of `lctl` on a host. The job waits until the call has succeeded.
-    pub(super) fn lctl(
+    pub(super) fn await_lctl_output(
         &mut self,
         now: Now,
         host: &HostId,
@@ -67,7 +71,9 @@ impl Engine {
         fresh: Freshness,
     ) -> Result<Arc<Printed>, JobHalt> {
         let topic = QueryTopic::Lctl(arguments.clone());
-        match self.answer(now, host, topic, fresh, |name| Query::Lctl(arguments.clone()).operation(name))? {
+        match self.cached_answer_or_query(now, host, topic, fresh, |name| {
+            Query::Lctl(arguments.clone()).operation(name)
+        })? {
             Some(QueryAnswer::Printed(printed)) => Ok(printed),
             _ => Err(JobHalt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
         }
@@ -84,8 +90,8 @@ impl Engine {
         host: &HostId,
     ) -> Result<Arc<Imports>, JobHalt> {
         self.await_zfs_agent(host)?;
-        let fresh = Freshness { since: context.since, age: MAX_POOL_ANSWER_AGE };
-        match self.answer(context.now, host, QueryTopic::PoolImports, fresh, |name| {
+        let fresh = Freshness { since: context.proofs_since, age: MAX_POOL_ANSWER_AGE };
+        match self.cached_answer_or_query(context.now, host, QueryTopic::PoolImports, fresh, |name| {
             PoolQuery::PoolImports.operation(name)
         })? {
             Some(QueryAnswer::Imports(imports)) => Ok(imports),
@@ -100,9 +106,9 @@ impl Engine {
         pool: &NewPool,
     ) -> Result<Arc<[Member]>, JobHalt> {
         self.await_zfs_agent(host)?;
-        let fresh = Freshness { since: context.since, age: MAX_POOL_ANSWER_AGE };
+        let fresh = Freshness { since: context.proofs_since, age: MAX_POOL_ANSWER_AGE };
         let topic = QueryTopic::PoolMembers(pool.name.clone());
-        match self.answer(context.now, host, topic, fresh, |name| {
+        match self.cached_answer_or_query(context.now, host, topic, fresh, |name| {
             PoolQuery::PoolMembers(pool.clone()).operation(name)
         })? {
             Some(QueryAnswer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
@@ -113,7 +119,7 @@ impl Engine {
     /// Returns a cached answer that is fresh enough. Otherwise sends the query, unless it is already pending.
     /// Returns `Ok(None)` while the answer is outstanding. The job waits with the reason if the host cannot
     /// run queries, or if the last query has failed.
-    fn answer(
+    fn cached_answer_or_query(
         &mut self,
         now: Now,
         host: &HostId,
@@ -129,15 +135,20 @@ impl Engine {
         }
 
         // Repeat a failed query only after a pause. The job shows the failure in the meantime.
-        let failure = self.answers.failure(host, &topic);
+        let last_failure = self.answers.failure(host, &topic);
         let pause = self.config.settings.heartbeat_interval;
-        let is_due = failure.as_ref().is_none_or(|(_, received_at)| now.mono.since(*received_at) >= pause);
-        if is_due && self.answers.begin_query(host, &topic, now.mono) {
-            // An agent runs one operation per name at a time, so queries that hang do not pile up.
+        let may_send = last_failure.as_ref().is_none_or(|(_, failed_at)| now.mono.since(*failed_at) >= pause);
+        if may_send && self.answers.begin_query(host, &topic, now.mono) {
+            // Name the operation after its topic. An agent runs one operation per name at a time, so queries
+            // that hang do not pile up.
             let name = format!("query {topic:?}").into();
             self.send_query(host, operation(name), QueryOrigin::Jobs(topic, now.mono));
         }
-        failure.map_or(Ok(None), |(why, _)| Err(JobHalt::Waits(why)))
+
+        match last_failure {
+            Some((why, _)) => Err(JobHalt::Waits(why)),
+            None => Ok(None),
+        }
     }
 
     /// Handles the result of a job's query.
@@ -154,7 +165,7 @@ impl Engine {
         };
 
         if self.answers.end_query(host, (topic, requested_at), answer, now.mono) {
-            self.touch_jobs(now);
+            self.schedule_job_pass(now);
         }
     }
 }

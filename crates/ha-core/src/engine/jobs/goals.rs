@@ -36,19 +36,20 @@ impl Engine {
                 None => self.put_into_service(context, system),
             },
             JobGoal::Running(resource) => {
-                self.set_kept_stopped(context, resource, false)?;
+                self.allow_start(context, resource)?;
                 self.await_running(resource)
             }
             JobGoal::Stopped { resource, with_site } => {
-                // A group that was already stopped must stay stopped when the site starts again.
-                let has_stopped_it = self.set_kept_stopped(context, resource, true)?;
+                // `ctool site start` starts the groups that the shutdown of the site has stopped. A group
+                // that was already stopped must stay stopped.
+                let has_stopped_it = self.keep_stopped(context, resource)?;
                 if has_stopped_it && *with_site {
                     let group = self.group_for_job(resource)?;
                     self.record_job(JobRecord::StoppedWithSite { group });
                 }
                 self.await_stopped(context, resource)
             }
-            JobGoal::Changed { place, change } => self.change_once(context, place, change),
+            JobGoal::Changed { place, change } => self.apply_change(context, place, change),
 
             JobGoal::HasNids(nids) => self.await_nids(context, &context.host(), nids),
             JobGoal::Off => self.shut_down(context, &context.host()),
@@ -69,49 +70,58 @@ impl Engine {
         }
         match self.view().is_managed(group) {
             true => Ok(()),
-            false if self.groups.is_held(group) => {
+            false if self.groups.is_held_by_job(group) => {
                 Err(JobHalt::Waits("waiting for an operation on the target's device to finish".to_owned()))
             }
             false => Err(JobHalt::Waits(format!("{group} is unmanaged or in maintenance"))),
         }
     }
 
-    /// Sets or clears the stopped flag of a resource, as an operator's `stop` or `start` would. Returns true
-    /// if the flag changed. Before a change, the job waits until its command is not paused and the group is
-    /// managed. Before a stop, it also waits for the drain of HSM work.
-    fn set_kept_stopped(
-        &mut self,
-        context: &JobContext,
-        resource: &ResourceId,
-        stopped: bool,
-    ) -> Result<bool, JobHalt> {
+    /// Clears the stopped flags that keep a resource from running, as an operator's `start` would.
+    fn allow_start(&mut self, context: &JobContext, resource: &ResourceId) -> Result<(), JobHalt> {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
-
-        // The flag of a root is the flag of its group. Any other resource is also stopped by its ancestors.
-        let is_root = resource.as_str() == group.as_str();
-        let is_kept_stopped = flags.stopped || self.view().is_kept_stopped(resource);
-        if is_kept_stopped == stopped && (!is_root || flags.stopped == stopped) {
-            return Ok(false);
+        if !flags.stopped && !self.view().is_kept_stopped(resource) {
+            return Ok(());
         }
 
-        context.may_act()?;
+        context.await_unpaused()?;
         self.await_managed(&group)?;
-        if stopped {
-            self.await_drain_for_job(context.now, resource)?;
-        }
 
-        let records = if is_root {
-            vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped, ..flags } }]
-        } else if stopped {
-            vec![Record::ResourceStopped { resource: resource.clone(), stopped }]
+        let records = if is_root_of(resource, &group) {
+            vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped: false, ..flags } }]
         } else {
             self.view().records_to_start(resource).map_err(|denial| JobHalt::Fails(denial.to_string()))?
         };
         for record in records {
             self.state.record(record);
         }
-        self.groups.touch(group);
+        self.groups.mark_for_reconcile(group);
+        Ok(())
+    }
+
+    /// Sets the stopped flag of a resource after the drain of HSM work, as an operator's `stop` would.
+    /// Returns false if the resource was already kept stopped.
+    fn keep_stopped(&mut self, context: &JobContext, resource: &ResourceId) -> Result<bool, JobHalt> {
+        let group = self.group_for_job(resource)?;
+        let flags = self.view().group_flags(&group);
+
+        // The flag of a root is the flag of its group. Any other resource is also stopped by its ancestors.
+        let is_root = is_root_of(resource, &group);
+        if flags.stopped || (!is_root && self.view().is_kept_stopped(resource)) {
+            return Ok(false);
+        }
+
+        context.await_unpaused()?;
+        self.await_managed(&group)?;
+        self.await_drain_for_job(context.now, resource)?;
+
+        self.state.record(if is_root {
+            Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped: true, ..flags } }
+        } else {
+            Record::ResourceStopped { resource: resource.clone(), stopped: true }
+        });
+        self.groups.mark_for_reconcile(group);
         Ok(true)
     }
 
@@ -122,7 +132,7 @@ impl Engine {
         }
         self.await_managed(&group)?;
         let phase = self.groups.get(&group).map(|entry| entry.phase);
-        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_touched(&group) {
+        if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_marked(&group) {
             return Err(JobHalt::Fails(self.view().describe_group(&group)));
         }
         Err(JobHalt::Waits(self.view().describe_group(&group)))
@@ -136,8 +146,8 @@ impl Engine {
         let remaining = self
             .resources
             .same_resource(current)
-            .flat_map(|(_, definition)| &definition.on)
-            .find(|(host, known)| !self.is_stopped_for_job(host, known));
+            .flat_map(|(_, definition)| &definition.candidates)
+            .find(|(host, observed)| !self.is_stopped_for_job(host, observed));
         let Some(host) = remaining.map(|(host, _)| host.clone()) else { return Ok(()) };
 
         // The group's reconciliation sends the stop.
@@ -154,12 +164,12 @@ impl Engine {
         )))
     }
 
-    fn is_stopped_for_job(&self, host: &HostId, known: &StateOnHost) -> bool {
+    fn is_stopped_for_job(&self, host: &HostId, observed: &StateOnHost) -> bool {
         match self.hosts.get(host) {
             Some(host) if host.is_up() => {
-                known.is_stopped() && !known.is_changing() && known.unfinished.is_empty()
+                observed.is_stopped() && !observed.is_changing() && observed.unfinished.is_empty()
             }
-            Some(host) => host.off.is_some() || (host.seen && !known.may_be_active()),
+            Some(host) => host.off_proof.is_some() || (host.was_registered && !observed.may_be_active()),
             None => true,
         }
     }
@@ -176,10 +186,10 @@ impl Engine {
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
     /// except plugin actions are idempotent. Returns `Ok` only in a later call, once the step has succeeded.
-    fn change_once(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), JobHalt> {
+    fn apply_change(&mut self, context: &JobContext, place: &Place, change: &Change) -> Result<(), JobHalt> {
         let is_plugin = matches!(change, Change::Plugin(_));
-        // `ends` has the results of this job's earlier steps.
-        if let Some(end) = context.ends.last() {
+        if let Some(end) = context.step_results.last() {
+            // `lctl` fails to remove a setting that is already gone, for example after a step was repeated.
             let was_made_earlier =
                 matches!(change, Change::Lctl(call) if was_removed_already(call, &end.reason));
             if end.outcome.succeeded() || was_made_earlier {
@@ -196,20 +206,30 @@ impl Engine {
             return Err(JobHalt::Fails("the manager restarted before the plugin action began".to_owned()));
         }
 
-        let host = match place {
-            Place::Host(host) => host.clone(),
+        let host = self.host_for_change(context, place, change)?;
+        self.send_step_if_allowed(context, &host, change)
+    }
+
+    /// Returns the host on which a change can be applied now.
+    fn host_for_change(
+        &mut self,
+        context: &JobContext,
+        place: &Place,
+        change: &Change,
+    ) -> Result<HostId, JobHalt> {
+        match place {
+            Place::Host(host) => Ok(host.clone()),
             // On the host where the resource is running.
             Place::Beside(resource) => match self.resources.running_on(resource) {
-                Some(host) => host.clone(),
-                None => return Err(JobHalt::Waits(format!("{resource} is not running"))),
+                Some(host) => Ok(host.clone()),
+                None => Err(JobHalt::Waits(format!("{resource} is not running"))),
             },
             // On a host that could run the resource, which must be proven stopped.
             Place::InPlaceOf(resource) => {
                 self.check_is_kept_stopped(resource)?;
-                self.host_in_place_of(context, resource, change)?
+                self.host_for_offline_change(context, resource, change)
             }
-        };
-        self.send_step_if_allowed(context, &host, change)
+        }
     }
 
     /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last
@@ -225,7 +245,7 @@ impl Engine {
     }
 
     /// Chooses the host for a change to the device of a stopped target, and gathers the proofs for it.
-    fn host_in_place_of(
+    fn host_for_offline_change(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
@@ -233,10 +253,10 @@ impl Engine {
     ) -> Result<HostId, JobHalt> {
         let serial = change.device().map_or("", |device| &device.serial);
         if let Some(pool) = self.pool_of_resource(resource) {
-            self.await_device(context, serial)?;
+            self.await_no_step_on_device(context, serial)?;
             let host = self.await_pool(&pool)?;
             self.await_usable_host(resource, &host)?;
-            self.prove_dataset_unused(context, resource, &pool, &host)?;
+            self.await_dataset_unused(context, resource, &pool, &host)?;
             return Ok(host);
         }
 
@@ -244,8 +264,8 @@ impl Engine {
         let mut hosts = group.iter().flat_map(|group| group.hosts());
         let host = hosts.find(|host| self.await_usable_host(resource, host).is_ok()).cloned();
         let host = host.ok_or_else(|| JobHalt::Waits(format!("no host can run {resource}")))?;
-        self.await_device(context, serial)?;
-        self.prove_unused(context, resource, serial, &host)?;
+        self.await_no_step_on_device(context, serial)?;
+        self.await_disk_unused(context, resource, serial, &host)?;
         Ok(host)
     }
 
@@ -256,10 +276,10 @@ impl Engine {
     }
 
     fn await_nids(&mut self, context: &JobContext, host: &HostId, wanted: &[String]) -> Result<(), JobHalt> {
-        let survey = self.survey(
+        let survey = self.await_survey(
             context.now,
             host,
-            Freshness { since: context.since, age: self.config.settings.proof_age },
+            Freshness { since: context.proofs_since, age: self.config.settings.proof_age },
         )?;
         if wanted.iter().all(|nid| survey.nids.iter().any(|has| is_same_nid(nid, has))) {
             return Ok(());
@@ -277,26 +297,30 @@ impl Engine {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
             // Without a fence device, the shutdown or the silence of the host is the only evidence.
-            if !host.can_be_fenced() && (host.has_left() || host.unanswered) {
+            if !host.can_be_fenced() && (host.has_left() || host.is_kernel_silent) {
                 return Ok(());
             }
             return self.await_power_off(context, id);
         }
 
-        let is_in_progress =
-            host.departure.is_some() || self.operations.changes().values().any(|change| change.host == *id);
-        match context.ends.last() {
+        let is_running_step = self.operations.changes().values().any(|change| change.host == *id);
+        let is_in_progress = host.departure.is_some() || is_running_step;
+        // An agent sends the results that it has kept before its first heartbeat.
+        let may_still_report_result = host.heartbeat == 0;
+
+        let last_request = context.step_results.last().filter(|end| end.outcome != Outcome::Lost);
+        match last_request {
+            // The job's proof window has opened when that request was sent.
             Some(end) if end.outcome.succeeded() => {
-                if !is_in_progress && context.now.mono.since(context.since) > POWER_OFF_TIME {
+                if !is_in_progress && context.now.mono.since(context.proofs_since) > POWER_OFF_TIME {
                     let why = "the host accepted the shutdown request, but is still running or has restarted";
                     return Err(JobHalt::Fails(why.to_owned()));
                 }
             }
-            Some(end) if end.outcome != Outcome::Lost => return Err(JobHalt::Fails(end.to_string())),
-            // There was no request yet, or its result was lost. Until the first heartbeat, the agent may
-            // still report that result.
-            _ if is_in_progress || host.heartbeat == 0 => {}
-            _ => return self.send_step_if_allowed(context, id, &Change::PowerOff),
+            Some(failed) => return Err(JobHalt::Fails(failed.to_string())),
+            // There was no request yet, or its result was lost.
+            None if is_in_progress || may_still_report_result => {}
+            None => return self.send_step_if_allowed(context, id, &Change::PowerOff),
         }
 
         Err(JobHalt::Waits("waiting for the host to power off".to_owned()))
@@ -309,7 +333,7 @@ impl Engine {
             if !self.view().is_distrusted(id) {
                 self.query_power_if_due(context.now, id);
             }
-        } else if self.prove_off(context.now, id, context.since).is_ok() {
+        } else if self.await_off_proof(context.now, id, context.proofs_since).is_ok() {
             // An operator's confirmation can be old, and the host may be booting. So it is accepted last.
             if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
                 return Err(JobHalt::Waits("confirmed off; waiting for the other hosts".to_owned()));
@@ -324,7 +348,7 @@ impl Engine {
     }
 
     fn is_confirmed_off(&self, id: &HostId) -> bool {
-        let proof = self.hosts.get(id).and_then(|host| host.off.as_ref());
+        let proof = self.hosts.get(id).and_then(|host| host.off_proof.as_ref());
         proof.is_some_and(|proof| proof.evidence == OffEvidence::Operator)
     }
 
@@ -342,6 +366,7 @@ impl Engine {
         if !host.can_be_fenced() {
             return Err(JobHalt::Waits("the host has no fence device; power it on manually".to_owned()));
         }
+        // A power-on may replace a running power query, but not a power change, including this job's own.
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Query) {
             return Err(JobHalt::Waits(
                 "waiting for another power operation on the host to finish".to_owned(),
@@ -349,15 +374,15 @@ impl Engine {
         }
 
         let job = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
-        if !job.is_some_and(|job| job.switched_on) {
-            context.may_act()?;
+        if !job.is_some_and(|job| job.has_requested_power_on) {
+            context.await_unpaused()?;
             self.jobs.power_on_begun(context.command, context.index);
             self.begin_power(
                 context.now,
                 id,
                 PowerRequest::by_manager(PowerKind::On, PowerReason::SiteStart),
             );
-        } else if host.booting.is_none() {
+        } else if host.boot_deadline.is_none() {
             let state =
                 host.power.as_ref().map_or_else(|| "none".to_owned(), |(outcome, _)| outcome.to_string());
             return Err(JobHalt::Fails(format!(
@@ -367,4 +392,9 @@ impl Engine {
 
         Err(JobHalt::Waits("waiting for the host to boot".to_owned()))
     }
+}
+
+/// A group has the name of its root resource.
+fn is_root_of(resource: &ResourceId, group: &GroupId) -> bool {
+    resource.as_str() == group.as_str()
 }

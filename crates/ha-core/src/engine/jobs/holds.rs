@@ -24,7 +24,7 @@ impl Engine {
     }
 
     pub(super) fn new_target_of(&self, group: &GroupId) -> Option<&Target> {
-        if !self.groups.is_held(group) {
+        if !self.groups.is_held_by_job(group) {
             return None;
         }
 
@@ -36,7 +36,7 @@ impl Engine {
     /// Returns whether the group of a target is held until the target or its pool is in service.
     fn holds_its_group(&self, target: &Target) -> bool {
         match self.config.pool_resource(target) {
-            Some(pool) => self.groups.is_new(&pool.spec.id),
+            Some(pool) => self.groups.is_not_in_service(&pool.spec.id),
             None => plan::is_new(target, &self.state),
         }
     }
@@ -50,39 +50,45 @@ impl Engine {
             self.record_job(JobRecord::Forgotten { target });
         }
         self.answers.forget_conditions();
-        self.hold_groups(now);
-        self.touch_jobs(now);
+        self.update_held_groups(now);
+        self.schedule_job_pass(now);
     }
 
-    /// Recomputes which groups are held. Also recomputes which ZFS pools and datasets are not in service. A
-    /// group for which either has changed loses its proofs, and is probed again.
-    pub(super) fn hold_groups(&mut self, now: Now) {
-        let new = self.new_zfs_resources().collect();
-        for resource in self.groups.set_new_resources(new) {
-            if let Some(group) = self.config.resources.get(&resource).map(|resource| resource.group.clone()) {
+    /// Recomputes which groups are held, and which ZFS pools and datasets are not in service. A group for
+    /// which either has changed loses its proofs, and is probed again.
+    pub(super) fn update_held_groups(&mut self, now: Now) {
+        let not_in_service = self.new_zfs_resources().collect();
+        for changed in self.groups.set_not_in_service(not_in_service) {
+            if let Some(group) = self.config.resources.get(&changed).map(|resource| resource.group.clone()) {
                 self.renew_proofs(now, &group);
-                self.groups.touch(group);
+                self.groups.mark_for_reconcile(group);
             }
         }
 
-        let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
-        let held = self
-            .targets()
-            .filter(|target| {
-                self.holds_its_group(target)
-                    || target
-                        .serial
-                        .as_ref()
-                        .is_some_and(|serial| changed.contains(&task::operation_on(serial)))
-                    || self.is_pool_being_changed(target)
-            })
-            .filter_map(|target| Some(self.config.resources.get(&target.resource)?.group.clone()));
-        let held: BTreeSet<GroupId> = held.chain(self.groups_on_changed_devices()).collect();
-
-        for group in self.groups.hold_for_jobs(held) {
-            self.renew_proofs(now, &group);
-            self.groups.touch(group);
+        let held = self.groups_to_hold();
+        for changed in self.groups.hold_for_jobs(held) {
+            self.renew_proofs(now, &changed);
+            self.groups.mark_for_reconcile(changed);
         }
+    }
+
+    /// Returns the groups with a target that is not in service, or on whose device or pool a step is
+    /// unfinished.
+    fn groups_to_hold(&self) -> BTreeSet<GroupId> {
+        // A step is named after the serial of its device.
+        let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
+
+        let mut held = self.groups_on_changed_devices();
+        for target in self.targets() {
+            let has_step =
+                target.serial.as_ref().is_some_and(|serial| changed.contains(&task::operation_on(serial)));
+            if (self.holds_its_group(target) || has_step || self.is_pool_being_changed(target))
+                && let Some(resource) = self.config.resources.get(&target.resource)
+            {
+                held.insert(resource.group.clone());
+            }
+        }
+        held
     }
 
     /// Returns true if a step on the pool of a target, or on one of its datasets, is unfinished. Other
@@ -109,7 +115,7 @@ impl Engine {
             return BTreeSet::new();
         }
         let changed = self.resources.iter().filter(|(_, definition)| {
-            definition.on.keys().any(|host| self.is_being_changed(definition, host))
+            definition.candidates.keys().any(|host| self.is_being_changed(definition, host))
         });
         let same = changed.flat_map(|(id, _)| self.resources.same_resource(*id));
         same.filter_map(|(id, _)| self.view().group_of(*id)).collect()
@@ -121,8 +127,8 @@ impl Engine {
         let members = self.config.groups.get(group).into_iter().flat_map(|group| &group.members);
         let definitions = members.filter_map(|member| self.resources.definition_of(member)).map(|(id, _)| id);
         for definition in definitions.collect::<Vec<_>>() {
-            self.resources.discard_proofs(definition);
-            for host in self.resources.candidates(definition) {
+            self.resources.close_proof_window(definition);
+            for host in self.resources.candidate_hosts(definition) {
                 self.timers.set_if_earlier(Timer::Monitor(definition, host), now.mono);
             }
         }

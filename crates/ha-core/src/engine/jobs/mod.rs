@@ -40,10 +40,11 @@ struct JobContext {
     command: CommandId,
     index: usize,
     object: String,
-    /// The start of the job's proof window. See `OpenJob::quiet_since`.
-    since: Mono,
+    /// The start of the job's proof window. Only probes and queries sent since then count as proofs, because
+    /// a step may have changed the device before.
+    proofs_since: Mono,
     /// The results of the job's steps since the last retry, oldest first.
-    ends: Vec<StepEnd>,
+    step_results: Vec<StepEnd>,
     is_paused: bool,
 }
 
@@ -54,7 +55,7 @@ impl JobContext {
     }
 
     /// Makes the job wait if its command is paused. Must be called before any change.
-    fn may_act(&self) -> Result<(), JobHalt> {
+    fn await_unpaused(&self) -> Result<(), JobHalt> {
         if self.is_paused { Err(JobHalt::Waits("paused".to_owned())) } else { Ok(()) }
     }
 }
@@ -64,19 +65,25 @@ impl Engine {
     pub(super) fn resume_jobs(&mut self, now: Now) {
         for id in self.state.jobs.keys().copied().collect::<Vec<_>>() {
             if self.state.commands.get(&id).is_some_and(|command| command.is_running()) {
-                self.open_jobs(now, id, None);
+                self.reopen_jobs(now, id);
             }
         }
     }
 
-    /// Starts to track the jobs of a command, discarding any progress that is not stored.
-    pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Option<Secrets>) {
-        self.jobs.open(id, secrets, now.mono);
-        self.touch_jobs(now);
+    /// Starts to track the jobs of a new command.
+    pub(super) fn open_jobs(&mut self, now: Now, id: CommandId, secrets: Secrets) {
+        self.jobs.open(id, Some(secrets), now.mono);
+        self.schedule_job_pass(now);
+    }
+
+    /// Tracks the jobs of a stored command again. This discards what is not stored, including its secrets.
+    pub(super) fn reopen_jobs(&mut self, now: Now, id: CommandId) {
+        self.jobs.open(id, None, now.mono);
+        self.schedule_job_pass(now);
     }
 
     /// Schedules a pass over the jobs, after an event that they may be waiting for.
-    pub(super) fn touch_jobs(&mut self, now: Now) {
+    pub(super) fn schedule_job_pass(&mut self, now: Now) {
         if !self.jobs.is_empty() {
             let jobs: usize = self.jobs.values().map(|open| open.jobs.len()).sum();
             self.timers.set_if_earlier(
@@ -107,23 +114,26 @@ impl Engine {
     fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
         self.close_lost_steps(now, id);
         self.jobs.begin_pass(id);
-        let Some(all) = self.state.jobs.get(&id) else {
+        let Some(stored_jobs) = self.state.jobs.get(&id) else {
             return Progress::Failed {
                 reason: "the command's jobs are missing from the stored state".to_owned(),
             };
         };
-        if all.control == Control::Cancelled {
+        if stored_jobs.control == Control::Cancelled {
             return self.follow_cancelled(id);
         }
 
         // Only the jobs of the lowest unfinished stage run.
-        let stage = current_stage(&all.jobs);
-        let due =
-            all.jobs.iter().enumerate().filter(|(_, job)| Some(job.stage) == stage && job.end.is_none());
-        for index in due.map(|(index, _)| index).collect::<Vec<_>>() {
+        let stage = current_stage(&stored_jobs.jobs);
+        let open_jobs = stored_jobs
+            .jobs
+            .iter()
+            .enumerate()
+            .filter(|(_, job)| Some(job.stage) == stage && job.end.is_none());
+        for index in open_jobs.map(|(index, _)| index).collect::<Vec<_>>() {
             match self.follow_job(now, id, index) {
-                Ok(()) => self.end_job(now, id, index, None),
-                Err(JobHalt::Fails(why)) => self.end_job(now, id, index, Some(why)),
+                Ok(()) => self.end_job(now, id, index, Ok(())),
+                Err(JobHalt::Fails(why)) => self.end_job(now, id, index, Err(why)),
                 Err(JobHalt::Waits(detail)) => self.jobs.explain(id, index, detail),
             }
         }
@@ -133,8 +143,12 @@ impl Engine {
     /// Advances one job, unless its last step is still running. Returns `Ok` once the job has reached its
     /// goal.
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), JobHalt> {
-        let all = self.state.jobs.get(&command);
-        let Some((all, job)) = all.and_then(|all| Some((all, all.jobs.get(index)?))) else { return Ok(()) };
+        let stored_jobs = self.state.jobs.get(&command);
+        let Some((stored_jobs, job)) =
+            stored_jobs.and_then(|stored_jobs| Some((stored_jobs, stored_jobs.jobs.get(index)?)))
+        else {
+            return Ok(());
+        };
 
         // A shutdown job does not wait for its step, because the host may go down before it reports the
         // result.
@@ -142,32 +156,34 @@ impl Engine {
             && let Some(step) = self.step_under_way(job)
         {
             let doing = format!("on {}: {}", step.host, step.what);
-            let away =
-                self.view().task_obstacle(&step.host).map(|why| format!("; {why}")).unwrap_or_default();
-            return Err(JobHalt::Waits(doing + &away));
+            return Err(JobHalt::Waits(match self.view().task_obstacle(&step.host) {
+                Some(obstacle) => format!("{doing}; {obstacle}"),
+                None => doing,
+            }));
         }
-        if !self.view().acts() {
+        if !self.view().may_act() {
             return Err(JobHalt::Waits("this manager is only observing and cannot run jobs".to_owned()));
         }
 
-        let counted = job.steps.iter().filter(|step| step.number > all.retried_after);
+        // A retry starts afresh, so the steps before it do not count.
+        let steps_since_retry = job.steps.iter().filter(|step| step.number > stored_jobs.retried_after);
         let context = JobContext {
             now,
             command,
             index,
             object: job.object.clone(),
-            // This sends nothing. It returns the time from which answers count as proofs for this job.
-            since: self.jobs.request_proofs(command, index, now.mono),
-            ends: counted.filter_map(|step| step.end.clone()).collect(),
-            is_paused: all.control == Control::Paused,
+            proofs_since: self.jobs.open_proof_window(command, index, now.mono),
+            step_results: steps_since_retry.filter_map(|step| step.end.clone()).collect(),
+            is_paused: stored_jobs.control == Control::Paused,
         };
         let goal = job.goal.clone();
 
         self.advance_to_goal(&context, &goal)
     }
 
-    fn end_job(&mut self, now: Now, command: CommandId, index: usize, failure: Option<String>) {
-        let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
+    fn end_job(&mut self, now: Now, command: CommandId, index: usize, result: Result<(), String>) {
+        let failure = result.err();
+        let job = self.state.jobs.get(&command).and_then(|stored_jobs| stored_jobs.jobs.get(index));
         let Some((Job { object, then, .. }, stored)) = job.cloned().zip(self.state.commands.get(&command))
         else {
             return;
@@ -188,7 +204,7 @@ impl Engine {
         // Only a shutdown job can end while its step is open.
         self.lose_step(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
-        self.touch_jobs(now);
+        self.schedule_job_pass(now);
     }
 
     pub(super) fn record_job(&mut self, record: JobRecord) {

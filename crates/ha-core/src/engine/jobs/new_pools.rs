@@ -21,7 +21,7 @@ use coordinatool_ha_model::state::JobRecord;
 use coordinatool_ha_model::status::Phase;
 
 use super::JobContext;
-use super::new_targets::give_up_after_failures;
+use super::new_targets::{MAX_FORMAT_ATTEMPTS, check_failed_steps};
 use super::proofs::Partitions;
 use crate::engine::machine::Engine;
 use crate::engine::parts::jobs::JobHalt;
@@ -37,13 +37,13 @@ impl Engine {
         let Some(pool) = self.config.zpool(name) else {
             return Err(JobHalt::Fails(format!("pool {name} is no longer in the configuration")));
         };
-        if !self.groups.is_new(&name.into()) {
+        if !self.groups.is_not_in_service(&name.into()) {
             return self.await_running(&name.into());
         }
 
-        // Wait for any unfinished step on this pool.
-        self.await_device(context, &pool_key(name))?;
+        self.await_no_step_on_device(context, &pool_key(name))?;
         let importer = self.find_importer(context, &pool)?;
+        // Only a pool with `vdevs` can be created. This waits until the pool exists.
         if let Some(wanted) = NewPool::of(&pool) {
             self.create_pool(context, &pool, &wanted, importer.as_ref())?;
         }
@@ -55,10 +55,12 @@ impl Engine {
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
 
+        // The group is no longer held, and its reconciliation finds the pool imported. A pool has no serial,
+        // so its name is stored instead.
         self.record_event(context.now, EventKind::InService, name, Some(&importer), None);
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
-        self.hold_groups(context.now);
-        self.touch_jobs(context.now);
+        self.update_held_groups(context.now);
+        self.schedule_job_pass(context.now);
         Err(JobHalt::Waits("the pool is in service; waiting for its group to run".to_owned()))
     }
 
@@ -74,17 +76,21 @@ impl Engine {
     ) -> Result<(), JobHalt> {
         let Some(home) = pool.hosts.first() else { return Ok(()) };
         for disk in &wanted.disks {
-            self.await_device(context, &disk.serial)?;
+            self.await_no_step_on_device(context, &disk.serial)?;
         }
 
         let members = self.pool_members(context, home, wanted)?;
+        // Decide from the state of the disks whether to create the pool, and whose partitions they may have.
         let partitions = match (creation::examine(&members), importer) {
             (PoolCondition::Refused(why), _) => return Err(JobHalt::Fails(format!("{home}: {why}"))),
-            (PoolCondition::Created, Some(_)) => return self.share_pool(context, pool, wanted, &members),
+            (PoolCondition::Created, Some(_)) => {
+                return self.await_pool_on_partners(context, pool, wanted, &members);
+            }
             (PoolCondition::Blank, None) => {
                 self.check_partners_see_blank_disks(context, pool, wanted)?;
                 Partitions::AreForeign
             }
+            // An earlier `zpool create` has written to the disks, but has left no usable pool. Repeat it.
             (PoolCondition::Interrupted | PoolCondition::Created, None) => Partitions::MayBeOwn,
             (PoolCondition::Interrupted, Some(importer)) if importer == home => Partitions::MayBeOwn,
             (PoolCondition::Blank | PoolCondition::Interrupted, Some(importer)) => {
@@ -95,11 +101,10 @@ impl Engine {
             }
         };
 
-        // This fails the job only if earlier steps have failed, or have had no effect.
-        give_up_on_pool(context, pool)?;
+        check_pool_step_limits(context, pool)?;
         let resource = ResourceId::from(pool.name.as_str());
         self.await_usable_host(&resource, home)?;
-        self.prove_disks_unused(context, &resource, &wanted.disks, home, partitions)?;
+        self.await_pool_disks_unused(context, &resource, &wanted.disks, home, partitions)?;
         self.send_pool_step_if_allowed(context, home, &PoolChange::CreatePool(wanted.clone()))
     }
 
@@ -125,30 +130,32 @@ impl Engine {
     /// Makes sure that each failover host finds the disks of a created pool as its home host does. A host
     /// that is off reads the partition tables when it boots. `at_home` is the home host's report on those
     /// disks. A call sends at most one step, which makes a host read the partition tables again.
-    fn share_pool(
+    fn await_pool_on_partners(
         &mut self,
         context: &JobContext,
         pool: &Zpool,
         wanted: &NewPool,
         at_home: &[creation::Member],
     ) -> Result<(), JobHalt> {
-        for host in pool.hosts.iter().skip(1) {
+        let failover_hosts = pool.hosts.iter().skip(1);
+        for host in failover_hosts {
             if !self.hosts.is_up(host) {
-                self.prove_off(context.now, host, context.since)?;
+                self.await_off_proof(context.now, host, context.proofs_since)?;
                 continue;
             }
 
             let members = self.pool_members(context, host, wanted)?;
             for (member, at_home) in members.iter().zip(at_home) {
                 // The disk may have been replaced since the pool was created.
-                if !matches!(at_home.content, MemberContent::Labelled | MemberContent::Prepared) {
+                let is_pool_member =
+                    matches!(at_home.content, MemberContent::Labelled | MemberContent::Prepared);
+                if !is_pool_member {
                     continue;
                 }
 
                 match &member.content {
                     MemberContent::UnreadPartitions => {
-                        // This fails the job only if earlier steps have failed, or have had no effect.
-                        give_up_on_pool(context, pool)?;
+                        check_pool_step_limits(context, pool)?;
                         let change = PoolChange::RereadPartitions(wanted.clone());
                         return self.send_pool_step_if_allowed(context, host, &change);
                     }
@@ -179,7 +186,7 @@ impl Engine {
             if self.hosts.is_up(host) {
                 all.push((host, self.pool_imports(context, host)?));
             } else {
-                self.prove_off(context.now, host, context.since)?;
+                self.await_off_proof(context.now, host, context.proofs_since)?;
             }
         }
 
@@ -222,7 +229,8 @@ impl Engine {
 impl Engine {
     /// Waits until the resource `pool` is running and its group has settled, and returns its host.
     pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, JobHalt> {
-        if self.groups.is_new(pool) {
+        // A pool that is not in service is worth waiting for only while a job is putting it into service.
+        if self.groups.is_not_in_service(pool) {
             let key = pool_key(pool.as_str());
             if self.view().objects_with_open_jobs().any(|(object, _)| object == key) {
                 return Err(JobHalt::Waits(format!("waiting for {key}")));
@@ -235,7 +243,8 @@ impl Engine {
             return Err(JobHalt::Fails(format!("the target's pool is stopped; run `ctool ha start {pool}`")));
         }
 
-        // A step holds the group, which must not delay the start of the pool's other targets.
+        // The manager starts nothing in a group while a step works on it. So let the pool's other targets
+        // start first.
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         match self.resources.running_on(pool) {
             Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
@@ -270,10 +279,11 @@ impl Engine {
     }
 }
 
-fn give_up_on_pool(context: &JobContext, pool: &Zpool) -> Result<(), JobHalt> {
-    give_up_after_failures(context, 1)?;
+/// Fails the job of a pool if a step has failed, or if its steps have no effect.
+fn check_pool_step_limits(context: &JobContext, pool: &Zpool) -> Result<(), JobHalt> {
+    check_failed_steps(context, MAX_FORMAT_ATTEMPTS)?;
 
-    let successes = context.ends.iter().filter(|end| end.outcome.succeeded()).count();
+    let successes = context.step_results.iter().filter(|end| end.outcome.succeeded()).count();
     if successes >= pool.hosts.len() + SPARE_STEPS {
         return Err(JobHalt::Fails("the job's steps report success, but the disks do not change".to_owned()));
     }

@@ -29,6 +29,8 @@ use crate::engine::parts::jobs::JobHalt;
 /// The job fails after this many failed steps. Retries are needed because a step can be killed, and a first
 /// mount can coincide with a failover of the MGS.
 const MAX_STEP_ATTEMPTS: usize = 3;
+/// A format or `zpool create` that has failed is not repeated, unless it was killed.
+pub(super) const MAX_FORMAT_ATTEMPTS: usize = 1;
 /// The maximum age of the MGS's answer about which target indexes are in use.
 const MAX_INDEX_AGE: Duration = Duration::from_secs(30);
 
@@ -52,16 +54,28 @@ impl Engine {
             return Err(JobHalt::Fails(format!("{} is no longer in the configuration", context.object)));
         };
 
+        // A target that is in service, or has nothing to format, only has to start.
         if !plan::is_new(target, &self.state) {
             return self.await_running(&target.resource);
         }
         let (Some(format), Some(home)) = (Format::of(system, target), target.hosts.first()) else {
             return self.await_running(&target.resource);
         };
+        self.advance_new_target(context, system, target, home, format)
+    }
 
+    /// Examines the device of a new target, and takes the step that it needs next: the format, the first
+    /// mount, or the record that the target is in service. The job then always waits or fails.
+    fn advance_new_target(
+        &mut self,
+        context: &JobContext,
+        system: &FileSystem,
+        target: &Target,
+        home: &HostId,
+        format: Format,
+    ) -> Result<(), JobHalt> {
         let serial = format.device.serial.clone();
-        // Wait for any unfinished step on this device.
-        self.await_device(context, &serial)?;
+        self.await_no_step_on_device(context, &serial)?;
         self.check_has_no_other_device(target)?;
 
         // Only the host that has imported the pool can see a dataset.
@@ -71,9 +85,10 @@ impl Engine {
             None => home.clone(),
         };
 
-        let condition = self.condition(context.now, host, &format, context.since)?;
+        let condition = self.await_condition(context.now, host, &format, context.proofs_since)?;
+        // An MGS that is about to be formatted or mounted has no record of existing targets.
         if target.is_mgs && !matches!(condition, Condition::Refused(_) | Condition::Registered) {
-            self.check_is_first(system, target)?;
+            self.check_mgs_is_first_target(system, target)?;
         }
 
         let change = match condition {
@@ -83,11 +98,10 @@ impl Engine {
                 return Err(JobHalt::Waits("the target is in service; waiting for it to start".to_owned()));
             }
             Condition::Blank | Condition::Unused => {
-                // Do not format again after one failed step, unless that step was killed.
-                give_up_after(context, 1)?;
+                check_step_limits(context, MAX_FORMAT_ATTEMPTS)?;
                 self.check_pool_of(context, target, host)?;
                 if condition == Condition::Blank {
-                    self.check_partners(context, target, &format)?;
+                    self.check_partners_accept_device(context, target, &format)?;
                     // Detect an index conflict before formatting, if the MGS is available.
                     self.check_index(context, system, target, FirstMount::NeverTried)?;
                 }
@@ -103,8 +117,8 @@ impl Engine {
         // Both steps write to the device, so no host may be using it.
         self.await_usable_host(&target.resource, host)?;
         match &pool {
-            Some(pool) => self.prove_dataset_unused(context, &target.resource, pool, host)?,
-            None => self.prove_unused(context, &target.resource, &serial, host)?,
+            Some(pool) => self.await_dataset_unused(context, &target.resource, pool, host)?,
+            None => self.await_disk_unused(context, &target.resource, &serial, host)?,
         }
         self.send_step_if_allowed(context, host, &change)
     }
@@ -115,8 +129,8 @@ impl Engine {
         let serial = target.storage_id().cloned().unwrap_or(serial);
         self.record_job(JobRecord::InService { target: target.name.clone(), serial });
 
-        self.hold_groups(context.now);
-        self.touch_jobs(context.now);
+        self.update_held_groups(context.now);
+        self.schedule_job_pass(context.now);
     }
 
     /// Returns `Ok` once a formatted target may register with the MGS.
@@ -129,25 +143,30 @@ impl Engine {
         format: &Format,
         first_mount: FirstMount,
     ) -> Result<(), JobHalt> {
-        give_up_after(context, MAX_STEP_ATTEMPTS)?;
+        check_step_limits(context, MAX_STEP_ATTEMPTS)?;
         if first_mount == FirstMount::Tried {
-            self.unmount(context, target, host)?;
+            self.unmount_after_interrupted_mount(context, target, host)?;
         }
 
-        self.check_is_shared(context, target, format)?;
+        self.check_partners_see_format(context, target, format)?;
         self.await_predecessors(system, target)?;
         self.await_failovers(context, system)?;
         self.check_index(context, system, target, first_mount)
     }
 
     /// Unmounts a target that an interrupted first mount left mounted, and waits until it is stopped.
-    fn unmount(&mut self, context: &JobContext, target: &Target, home: &HostId) -> Result<(), JobHalt> {
+    fn unmount_after_interrupted_mount(
+        &mut self,
+        context: &JobContext,
+        target: &Target,
+        home: &HostId,
+    ) -> Result<(), JobHalt> {
         if self.target_location(target) != Some(home) {
             return Ok(());
         }
         let Some((definition, _)) = self.resources.definition_of(&target.resource) else { return Ok(()) };
 
-        context.may_act()?;
+        context.await_unpaused()?;
         self.await_usable_host(&target.resource, home)?;
         self.send_operation(context.now, definition, home, Action::Stop);
         Err(JobHalt::Waits(
@@ -156,20 +175,22 @@ impl Engine {
     }
 
     /// Returns the host on which a target is running, if the target is in service.
-    fn serves(&self, target: &Target) -> Option<HostId> {
+    fn host_in_service(&self, target: &Target) -> Option<HostId> {
         if plan::is_new(target, &self.state) { None } else { self.target_location(target).cloned() }
     }
 
     /// Checks that each connected failover host also finds a device that it would format under the target's
     /// path.
-    fn check_partners(
+    fn check_partners_accept_device(
         &mut self,
         context: &JobContext,
         target: &Target,
         format: &Format,
     ) -> Result<(), JobHalt> {
         for host in self.connected_partners(target) {
-            if let Condition::Refused(why) = self.condition(context.now, host, format, context.since)? {
+            if let Condition::Refused(why) =
+                self.await_condition(context.now, host, format, context.proofs_since)?
+            {
                 return Err(JobHalt::Fails(format!("{host}: {why}")));
             }
         }
@@ -178,14 +199,14 @@ impl Engine {
 
     /// Checks that the connected failover hosts also see the new format. Equal serials are not enough,
     /// because the local disks of cloned virtual machines share a serial.
-    fn check_is_shared(
+    fn check_partners_see_format(
         &mut self,
         context: &JobContext,
         target: &Target,
         format: &Format,
     ) -> Result<(), JobHalt> {
         for host in self.connected_partners(target) {
-            if self.condition(context.now, host, format, context.since)? == Condition::Blank {
+            if self.await_condition(context.now, host, format, context.proofs_since)? == Condition::Blank {
                 return Err(JobHalt::Fails(format!(
                     "{} is still blank on {host} after formatting: that host sees a different disk \
                          with the same serial, or reads stale data from a cache",
@@ -221,7 +242,7 @@ impl Engine {
 
     /// Rejects a new MGS if another target of its file system is not new. An empty MGS has no record of
     /// existing targets, and an empty MDT0000 has no record of their objects.
-    fn check_is_first(&self, system: &FileSystem, mgs: &Target) -> Result<(), JobHalt> {
+    fn check_mgs_is_first_target(&self, system: &FileSystem, mgs: &Target) -> Result<(), JobHalt> {
         match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
             Some(Target { name, .. }) => Err(JobHalt::Fails(format!(
                 "{name} may be registered with another MGS; if it is a new target, add it after {} \
@@ -238,7 +259,9 @@ impl Engine {
     fn await_predecessors(&self, system: &FileSystem, target: &Target) -> Result<(), JobHalt> {
         let first = system.targets.iter().filter(|other| other.role == Role::Mdt && other.index == 0);
         let mut before = first.chain([&system.mgs]).filter(|other| other.rank() < target.rank());
-        let Some(awaited) = before.rfind(|other| self.serves(other).is_none()) else { return Ok(()) };
+        let Some(awaited) = before.rfind(|other| self.host_in_service(other).is_none()) else {
+            return Ok(());
+        };
         let name = &awaited.name;
         if plan::is_new(awaited, &self.state)
             && !self.view().objects_with_open_jobs().any(|(object, _)| object == name)
@@ -259,8 +282,8 @@ impl Engine {
     /// one target at a time (`server_start_lock` in `lustre/target/tgt_mount.c`), so a failover to that
     /// server would be delayed for just as long.
     fn await_failovers(&mut self, context: &JobContext, system: &FileSystem) -> Result<(), JobHalt> {
-        if let Some(known) = self.jobs.get(&context.command).and_then(|open| open.failovers.clone()) {
-            return known;
+        if let Some(cached) = self.jobs.get(&context.command).and_then(|open| open.failovers.clone()) {
+            return cached;
         }
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
         let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_failing_over(target));
@@ -299,22 +322,28 @@ impl Engine {
         target: &Target,
         first_mount: FirstMount,
     ) -> Result<(), JobHalt> {
+        // An MGS does not register with another one.
         if target.is_mgs {
             return Ok(());
         }
-        let Some(mgs) = self.serves(&system.mgs) else { return Ok(()) };
+        let Some(mgs) = self.host_in_service(&system.mgs) else { return Ok(()) };
 
         // The MGS has a log with the name of each registered target.
-        let fresh = Freshness { since: context.since, age: MAX_INDEX_AGE };
-        let logs = self.lctl(context.now, &mgs, llog::list(), fresh)?;
+        let fresh = Freshness { since: context.proofs_since, age: MAX_INDEX_AGE };
+        let logs = self.await_lctl_output(context.now, &mgs, llog::list(), fresh)?;
         if !logs.output.split_whitespace().any(|log| log == target.name) {
             return Ok(());
         }
 
-        // The registration is this target's own if it names no NID of another host.
+        // An interrupted first mount may have registered the target. The client log lists the NIDs of each
+        // target, and the registration is this target's own if it names no NID of another host.
         if first_mount == FirstMount::Tried {
-            let client_log =
-                self.lctl(context.now, &mgs, llog::print(&format!("{}-client", system.name)), fresh)?;
+            let client_log = self.await_lctl_output(
+                context.now,
+                &mgs,
+                llog::print(&format!("{}-client", system.name)),
+                fresh,
+            )?;
             let registered = llog::targets(&client_log.output).remove(&target.name).unwrap_or_default();
             let own: Vec<&String> =
                 target.hosts.iter().filter_map(|host| system.nids.get(host)).flatten().collect();
@@ -330,11 +359,11 @@ impl Engine {
     }
 }
 
-/// Like [`give_up_after_failures`], but also fails the job if its steps have no effect.
-fn give_up_after(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
-    give_up_after_failures(context, failures)?;
+/// Like [`check_failed_steps`], but also fails the job if its steps have no effect.
+fn check_step_limits(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
+    check_failed_steps(context, failures)?;
 
-    if context.ends.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 {
+    if context.step_results.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 {
         return Err(JobHalt::Fails(
             "the job's steps report success, but the device does not change".to_owned(),
         ));
@@ -344,12 +373,14 @@ fn give_up_after(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
 
 /// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
 /// lost does not count as failed, because the device shows whether it took effect.
-pub(super) fn give_up_after_failures(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
-    let Some(last) = context.ends.last().filter(|last| has_failed(&last.outcome)) else { return Ok(()) };
+pub(super) fn check_failed_steps(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
+    let Some(last) = context.step_results.last().filter(|last| has_failed(&last.outcome)) else {
+        return Ok(());
+    };
 
     // A step that was killed did not fail by itself, so it is always worth repeating.
     let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
-    let failed = context.ends.iter().filter(|end| has_failed(&end.outcome)).count();
+    let failed = context.step_results.iter().filter(|end| has_failed(&end.outcome)).count();
     if failed >= limit { Err(JobHalt::Fails(last.to_string())) } else { Ok(()) }
 }
 

@@ -38,7 +38,7 @@ fn first_halt(halts: Vec<JobHalt>) -> Result<(), JobHalt> {
 impl Engine {
     /// Gathers all proofs for a step on `host`. The agent on `host` checks for itself that the device is not
     /// in use there.
-    pub(super) fn prove_unused(
+    pub(super) fn await_disk_unused(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
@@ -47,15 +47,15 @@ impl Engine {
     ) -> Result<(), JobHalt> {
         self.may_send_step(context, host)?;
         let mut halts: Vec<JobHalt> = self.await_surveys(context).err().into_iter().collect();
-        halts.extend(self.prove_stopped(context, resource, host).err());
+        halts.extend(self.await_stopped_proofs(context, resource, host).err());
         halts.extend(
-            self.prove_unused_elsewhere(context, resource, serial, host, Partitions::AreForeign).err(),
+            self.await_unused_elsewhere(context, resource, serial, host, Partitions::AreForeign).err(),
         );
         first_halt(halts)
     }
 
-    /// Like [`Self::prove_unused`], for all disks of a pool. The pool may be imported on `host` already.
-    pub(super) fn prove_disks_unused(
+    /// Like [`Self::await_disk_unused`], for all disks of a pool. The pool may be imported on `host` already.
+    pub(super) fn await_pool_disks_unused(
         &mut self,
         context: &JobContext,
         pool: &ResourceId,
@@ -65,16 +65,16 @@ impl Engine {
     ) -> Result<(), JobHalt> {
         self.may_send_step(context, host)?;
         let mut halts = Vec::from_iter(self.await_surveys(context).err());
-        halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
+        halts.extend(self.await_stopped_elsewhere(context, pool, host).err());
         for disk in disks {
-            halts.extend(self.prove_unused_elsewhere(context, pool, &disk.serial, host, partitions).err());
+            halts.extend(self.await_unused_elsewhere(context, pool, &disk.serial, host, partitions).err());
         }
         first_halt(halts)
     }
 
     /// Gathers all proofs for a step on a dataset. Only a host that has imported the `pool` can use the
     /// dataset, so the disks need no proofs.
-    pub(super) fn prove_dataset_unused(
+    pub(super) fn await_dataset_unused(
         &mut self,
         context: &JobContext,
         dataset: &ResourceId,
@@ -82,13 +82,13 @@ impl Engine {
         host: &HostId,
     ) -> Result<(), JobHalt> {
         self.may_send_step(context, host)?;
-        let mut halts = Vec::from_iter(self.prove_stopped(context, dataset, host).err());
-        halts.extend(self.prove_stopped_elsewhere(context, pool, host).err());
+        let mut halts = Vec::from_iter(self.await_stopped_proofs(context, dataset, host).err());
+        halts.extend(self.await_stopped_elsewhere(context, pool, host).err());
         first_halt(halts)
     }
 
     /// Gathers the proofs of all hosts except `host` that may see the disk with this serial.
-    fn prove_unused_elsewhere(
+    fn await_unused_elsewhere(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
@@ -101,18 +101,18 @@ impl Engine {
             self.resources
                 .definition_of(resource)
                 .into_iter()
-                .flat_map(|(_, definition)| definition.on.keys().cloned()),
+                .flat_map(|(_, definition)| definition.candidates.keys().cloned()),
         );
         others.retain(|other| other != host && self.hosts.contains_key(other));
         let halts =
-            others.iter().filter_map(|other| self.prove_unused_on(context, serial, other, partitions).err());
+            others.iter().filter_map(|other| self.await_unused_on(context, serial, other, partitions).err());
         first_halt(halts.collect())
     }
 
     /// Checks that `host` does not use the disk with this serial. A connected host must show that in a fresh
     /// list of its devices, and any other host must be proven off. If the disk is in use, the job fails
     /// instead of waiting.
-    fn prove_unused_on(
+    fn await_unused_on(
         &mut self,
         context: &JobContext,
         serial: &str,
@@ -120,23 +120,25 @@ impl Engine {
         partitions: Partitions,
     ) -> Result<(), JobHalt> {
         if !self.hosts.is_up(host) {
-            return self.prove_off(context.now, host, context.since);
+            return self.await_off_proof(context.now, host, context.proofs_since);
         }
-        let survey = self.survey(
+        let survey = self.await_survey(
             context.now,
             host,
-            Freshness { since: context.since, age: self.config.settings.proof_age },
+            Freshness { since: context.proofs_since, age: self.config.settings.proof_age },
         )?;
 
-        // A disk with partitions always counts as in use. Its partitions also report any other use of the
-        // disk. So if the partitions may be the job's own, check them instead of the whole disk.
-        let mut same: Vec<_> =
+        // The agent reports a disk with partitions as in use, which would block a job that has made these
+        // partitions itself. Such a job checks the partitions instead. They also show any use of the whole
+        // disk.
+        let mut to_check: Vec<_> =
             survey.devices.iter().filter(|device| device.is_partition_of(serial)).collect();
-        if partitions == Partitions::AreForeign || same.is_empty() {
-            same = survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial)).collect();
+        if partitions == Partitions::AreForeign || to_check.is_empty() {
+            to_check =
+                survey.devices.iter().filter(|device| device.serial.as_deref() == Some(serial)).collect();
         }
 
-        match same.iter().find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
+        match to_check.iter().find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
             Some((path, how)) => {
                 Err(JobHalt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
             }
@@ -144,7 +146,9 @@ impl Engine {
         }
     }
 
-    pub(super) fn prove_off(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), JobHalt> {
+    /// Waits until a host has an off-proof from `since` or later. Queries its power state, but never fences
+    /// it.
+    pub(super) fn await_off_proof(&mut self, now: Now, id: &HostId, since: Mono) -> Result<(), JobHalt> {
         match self.view().off_proof(id, ProofWindow { since, now: now.mono }) {
             OffProofState::Valid => return Ok(()),
             OffProofState::Stale => self.query_power(now, id),
@@ -159,8 +163,8 @@ impl Engine {
     /// by all jobs in one pass.
     fn await_surveys(&mut self, context: &JobContext) -> Result<(), JobHalt> {
         let Some(open) = self.jobs.get(&context.command) else { return Ok(()) };
-        if let Some(known) = &open.surveys {
-            return known.clone();
+        if let Some(cached) = &open.surveys {
+            return cached.clone();
         }
         let now = context.now;
         let since = open.begun;
@@ -170,9 +174,9 @@ impl Engine {
         {
             let surveyed = self.answers.was_surveyed(&host, since);
             if is_up {
-                halts.extend(self.survey(now, &host, Freshness { since, age: MAX_SURVEY_AGE }).err());
+                halts.extend(self.await_survey(now, &host, Freshness { since, age: MAX_SURVEY_AGE }).err());
             } else if !surveyed {
-                halts.extend(self.prove_off(now, &host, since).err());
+                halts.extend(self.await_off_proof(now, &host, since).err());
             }
         }
         let found = first_halt(halts);
@@ -181,7 +185,7 @@ impl Engine {
     }
 
     /// Gathers the proofs that a resource is inactive on every host, as for a start, but fences no host.
-    fn prove_stopped(
+    fn await_stopped_proofs(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
@@ -190,8 +194,8 @@ impl Engine {
         self.gather_stopped_proofs(context, resource, target, |_| true)
     }
 
-    /// Like [`Self::prove_stopped`], but the resource may be running on `target`.
-    fn prove_stopped_elsewhere(
+    /// Like [`Self::await_stopped_proofs`], but the resource may be running on `target`.
+    fn await_stopped_elsewhere(
         &mut self,
         context: &JobContext,
         resource: &ResourceId,
@@ -201,7 +205,7 @@ impl Engine {
             context,
             resource,
             target,
-            |missing| !matches!(missing, MissingProof::Active(host, _) if host == target),
+            |missing| !matches!(missing, MissingProof::MayBeActive(host, _) if host == target),
         )
     }
 
@@ -215,7 +219,7 @@ impl Engine {
         let Some((definition, _)) = self.resources.definition_of(resource) else {
             return Err(JobHalt::Fails(format!("{resource} is no longer in the configuration")));
         };
-        let window = ProofWindow { since: context.since, now: context.now.mono };
+        let window = ProofWindow { since: context.proofs_since, now: context.now.mono };
         let missing = self.view().missing_proofs(definition, target, window);
 
         // Request all missing proofs at once, although only one reason is shown.
@@ -236,46 +240,43 @@ impl Engine {
         proof: MissingProof,
     ) -> JobHalt {
         let now = context.now;
-        let host = match proof {
-            // The host has not yet reported what the previous manager started. There is nothing to request:
-            // it reports that when it connects.
-            MissingProof::Registration(host) => {
+        let awaited_host = match proof {
+            // There is nothing to request: the host reports its resources when it connects.
+            MissingProof::NotRegistered(host) => {
                 return JobHalt::Waits(WaitReason::HostNotRegistered { host }.to_string());
             }
             // A fresh probe has found the resource running, or has failed. The job can only wait.
-            MissingProof::Active(host, definition) => {
-                let known = self.resources.known_on(definition, &host);
-                let detail =
-                    known.and_then(|known| known.comment.as_deref()).unwrap_or("the probe found it running");
+            MissingProof::MayBeActive(host, definition) => {
+                let observed = self.resources.state_of_definition(definition, &host);
+                let detail = observed
+                    .and_then(|observed| observed.comment.as_deref())
+                    .unwrap_or("the probe found it running");
                 return JobHalt::Waits(format!("{resource} may be active on {host}: {detail}"));
             }
-            // The host is not connected, and its off-proof is too old or absent. Query its power state.
-            MissingProof::PowerStatus(host) | MissingProof::Host(host) => {
-                match self.prove_off(now, &host, context.since) {
+            // This queries the power state of the host.
+            MissingProof::OffProofOutdated(host) | MissingProof::Unreachable(host) => {
+                match self.await_off_proof(now, &host, context.proofs_since) {
                     Ok(()) => host,
                     Err(halt) => return halt,
                 }
             }
-            // An operation on the resource is in progress there. Only wait for its end.
-            MissingProof::Busy(host, _) => host,
-            // The host is connected, but has no recent probe that settles the state.
-            MissingProof::Probe(host, definition) => {
+            MissingProof::OperationInProgress(host, _) => host,
+            MissingProof::NeedsProbe(host, definition) => {
                 self.probe(now, definition, &host);
                 host
             }
             // Probes find the resource not running, but it was started there and never stopped. Only a
             // successful stop proves that it is inactive.
-            MissingProof::Stop(host) => {
+            MissingProof::NeedsStop(host) => {
                 // The resource may have been started under an older definition.
-                let dead = self
-                    .resources
-                    .same_resource(definition)
-                    .find(|(_, entry)| entry.on.get(&host).is_some_and(|known| known.has_died()));
+                let dead = self.resources.same_resource(definition).find(|(_, entry)| {
+                    entry.candidates.get(&host).is_some_and(|observed| observed.has_died())
+                });
                 self.send_operation(now, dead.map_or(definition, |(id, _)| *id), &host, Action::Stop);
                 host
             }
         };
 
-        JobHalt::Waits(format!("checking that {resource} is stopped on {host}"))
+        JobHalt::Waits(format!("checking that {resource} is stopped on {awaited_host}"))
     }
 }

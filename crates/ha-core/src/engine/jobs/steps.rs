@@ -65,20 +65,27 @@ impl Engine {
     ) -> Result<(), JobHalt> {
         let unfinished = unfinished_change(host, &operation.resource);
         let doing = JobHalt::Waits(format!("on {host}: {what}"));
-        let Some(order) = self.send_unchecked(host, operation) else { return Err(doing) };
+        let Some(operation_id) = self.send_unchecked(host, operation) else { return Err(doing) };
 
         let number = self.state.jobs.get(&context.command).map_or(0, |all| all.last_step) + 1;
-        let step = Step { number, what, host: host.clone(), order, began: context.now.wall.0, end: None };
+        let step = Step {
+            number,
+            what,
+            host: host.clone(),
+            order: operation_id,
+            began: context.now.wall.0,
+            end: None,
+        };
         self.record_job(JobRecord::Step { command: context.command, job: context.index, step });
-        self.jobs.discard_proofs(context.command, context.index);
-        self.operations.change_begun(order, unfinished);
-        self.hold_groups(context.now);
+        self.jobs.close_proof_window(context.command, context.index);
+        self.operations.change_begun(operation_id, unfinished);
+        self.update_held_groups(context.now);
         Err(doing)
     }
 
     /// Checks whether any step may be sent to a host now. This is also checked before proofs are gathered.
     pub(super) fn may_send_step(&self, context: &JobContext, host: &HostId) -> Result<(), JobHalt> {
-        context.may_act()?;
+        context.await_unpaused()?;
         if let Some(why) = self.view().task_obstacle(host) {
             return Err(JobHalt::Waits(why));
         }
@@ -90,8 +97,8 @@ impl Engine {
             )));
         }
 
-        let again = context.since + self.config.settings.heartbeat_interval;
-        match context.ends.last() {
+        let again = context.proofs_since + self.config.settings.heartbeat_interval;
+        match context.step_results.last() {
             Some(end) if !end.outcome.succeeded() && context.now.mono < again => {
                 Err(JobHalt::Waits(format!("waiting to retry after a failed step: {end}")))
             }
@@ -107,7 +114,11 @@ impl Engine {
     }
 
     /// Waits while any change to a device is unfinished, whichever job or manager began it.
-    pub(super) fn await_device(&mut self, context: &JobContext, serial: &str) -> Result<(), JobHalt> {
+    pub(super) fn await_no_step_on_device(
+        &mut self,
+        context: &JobContext,
+        serial: &str,
+    ) -> Result<(), JobHalt> {
         let name = task::operation_on(serial);
         let mut changes = self.operations.changes().values();
         let earlier = changes
@@ -116,7 +127,7 @@ impl Engine {
 
         // That change may still alter the device, so nothing that is known about it counts as a proof.
         let host = change.host.clone();
-        self.jobs.discard_proofs(context.command, context.index);
+        self.jobs.close_proof_window(context.command, context.index);
         Err(JobHalt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
     }
 
@@ -126,39 +137,42 @@ impl Engine {
         self.effect(Effect::Send { link, message: ToAgent::Forget { orders: vec![end.order] } });
         if end.unfinished {
             self.operations.change_left_processes(end.order, host.clone(), end.resource);
-            self.hold_groups(now);
+            self.update_held_groups(now);
         } else {
-            self.step_emptied(now, end.order);
+            self.step_processes_exited(now, end.order);
         }
     }
 
     /// Handles the exit of an operation's last process.
-    pub(in crate::engine) fn step_emptied(&mut self, now: Now, order: OperationId) {
-        if self.operations.end_change(order) {
-            self.hold_groups(now);
+    pub(in crate::engine) fn step_processes_exited(&mut self, now: Now, operation_id: OperationId) {
+        if self.operations.end_change(operation_id) {
+            self.update_held_groups(now);
         }
-        self.touch_jobs(now);
+        self.schedule_job_pass(now);
     }
 
-    pub(in crate::engine) fn step_refused(&mut self, now: Now, order: OperationId, why: &Refusal) {
-        if !self.operations.changes().contains_key(&order) {
+    pub(in crate::engine) fn step_refused(&mut self, now: Now, operation_id: OperationId, why: &Refusal) {
+        if !self.operations.changes().contains_key(&operation_id) {
             return;
         }
         match why {
             Refusal::Unacceptable(why) | Refusal::NotStored(why) => {
-                self.end_step(now, order, Outcome::NotRun(why.clone()), String::new());
+                self.end_step(now, operation_id, Outcome::NotRun(why.clone()), String::new());
             }
-            passing => {
-                self.end_step(now, order, Outcome::Lost, format!("the agent refused the step: {passing}"))
-            }
+            passing => self.end_step(
+                now,
+                operation_id,
+                Outcome::Lost,
+                format!("the agent refused the step: {passing}"),
+            ),
         }
-        self.step_emptied(now, order);
+        self.step_processes_exited(now, operation_id);
     }
 
     /// Records an unfinished job step that an agent reports during the epoch registration.
     pub(in crate::engine) fn note_unfinished_step(&mut self, now: Now, host: &HostId, left: &Unfinished) {
         self.operations.change_begun(left.order, unfinished_change(host, &left.resource));
-        self.hold_groups(now);
+        self.update_held_groups(now);
     }
 
     /// Discards the answers and running steps of a host. The host then provides no proofs until it is
@@ -166,12 +180,12 @@ impl Engine {
     pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.answers.outdate(host);
         if self.operations.abandon_changes(host) {
-            self.hold_groups(now);
+            self.update_held_groups(now);
         }
-        self.touch_jobs(now);
+        self.schedule_job_pass(now);
     }
 
-    fn end_step(&mut self, now: Now, order: OperationId, outcome: Outcome, reason: String) {
+    fn end_step(&mut self, now: Now, operation_id: OperationId, outcome: Outcome, reason: String) {
         let mut jobs = self
             .state
             .jobs
@@ -179,7 +193,7 @@ impl Engine {
             .rev()
             .flat_map(|(id, all)| (0..).zip(&all.jobs).map(move |job| (*id, job)));
         let found = jobs.find_map(|(id, (index, job))| {
-            Some((id, index, job.open_step().filter(|step| step.order == order)?))
+            Some((id, index, job.open_step().filter(|step| step.order == operation_id)?))
         });
         let Some((command, job, step)) = found else { return };
         let step = Step { end: Some(StepEnd { at: now.wall.0, outcome, reason }), ..step.clone() };
@@ -203,7 +217,9 @@ impl Engine {
         for (index, id) in open.map(|(index, step)| (index, step.host.clone())).collect::<Vec<_>>() {
             match self.hosts.get(&id) {
                 None => self.lose_step(now, command, index, "the host is no longer in the configuration"),
-                Some(host) if host.off.is_some() => self.lose_step(now, command, index, "the host is off"),
+                Some(host) if host.off_proof.is_some() => {
+                    self.lose_step(now, command, index, "the host is off")
+                }
                 Some(host) if host.is_up() && host.heartbeat > 0 => {
                     self.lose_step(now, command, index, "the agent has no record of the step");
                 }
@@ -218,7 +234,7 @@ impl Engine {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
         let left: Vec<Step> = jobs.filter_map(|job| self.step_under_way(job)).cloned().collect();
         for step in &left {
-            let host = self.hosts.get(&step.host).filter(|host| host.is_up() && self.view().acts());
+            let host = self.hosts.get(&step.host).filter(|host| host.is_up() && self.view().may_act());
             if let Some(link) = host.and_then(|host| host.link()) {
                 self.effect(Effect::Send { link, message: ToAgent::Abandon { order: step.order } });
             }

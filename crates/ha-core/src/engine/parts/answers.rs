@@ -48,8 +48,14 @@ pub(crate) struct Freshness {
 struct Entry {
     /// When the pending query was sent, if there is one.
     pending: Option<Mono>,
-    /// The last answer, the time its query was sent, and the time it arrived.
-    received_at: Option<(QueryAnswer, Mono, Mono)>,
+    last: Option<ReceivedAnswer>,
+}
+
+#[derive(Debug)]
+struct ReceivedAnswer {
+    answer: QueryAnswer,
+    requested_at: Mono,
+    received_at: Mono,
 }
 
 /// The cache of answers. It is cleared when no command with jobs is running.
@@ -99,15 +105,17 @@ impl Answers {
         fresh: Freshness,
         now: Mono,
     ) -> Option<&QueryAnswer> {
-        let (answer, requested_at, received_at) = self.hosts.get(host)?.get(topic)?.received_at.as_ref()?;
+        let ReceivedAnswer { answer, requested_at, received_at } =
+            self.hosts.get(host)?.get(topic)?.last.as_ref()?;
         let is_fresh = *requested_at >= fresh.since && now.since(*received_at) <= fresh.age;
         if is_fresh && !matches!(answer, QueryAnswer::Failed(_)) { Some(answer) } else { None }
     }
 
     /// Why and when the last query failed, if it did.
     pub(crate) fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(String, Mono)> {
-        match &self.hosts.get(host)?.get(topic)?.received_at {
-            Some((QueryAnswer::Failed(why), _, received_at)) => Some((why.clone(), *received_at)),
+        let last = self.hosts.get(host)?.get(topic)?.last.as_ref()?;
+        match &last.answer {
+            QueryAnswer::Failed(why) => Some((why.clone(), last.received_at)),
             _ => None,
         }
     }
@@ -137,7 +145,8 @@ impl Answers {
                 self.seen_by.entry(serial).or_default().insert(host.clone());
             }
         }
-        *entry = Entry { pending: None, received_at: Some((answer, requested_at, now)) };
+        *entry =
+            Entry { pending: None, last: Some(ReceivedAnswer { answer, requested_at, received_at: now }) };
         true
     }
 }

@@ -42,8 +42,8 @@ impl Eligibility {
     }
 
     /// Returns the group and host of an operation, if it is a running test.
-    pub(crate) fn test_of(&self, order: OperationId) -> Option<&(GroupId, HostId)> {
-        self.running.get(&order)
+    pub(crate) fn test_of(&self, operation_id: OperationId) -> Option<&(GroupId, HostId)> {
+        self.running.get(&operation_id)
     }
 
     pub(crate) fn is_running(&self, group: &GroupId, host: &HostId) -> bool {
@@ -53,12 +53,12 @@ impl Eligibility {
 
 /// State transitions.
 impl Eligibility {
-    pub(crate) fn test_begun(&mut self, order: OperationId, group: GroupId, host: HostId) {
-        self.running.insert(order, (group, host));
+    pub(crate) fn test_begun(&mut self, operation_id: OperationId, group: GroupId, host: HostId) {
+        self.running.insert(operation_id, (group, host));
     }
 
-    pub(crate) fn test_ended(&mut self, order: OperationId, failure: Option<String>, now: Mono) {
-        let Some((group, host)) = self.running.remove(&order) else { return };
+    pub(crate) fn test_ended(&mut self, operation_id: OperationId, failure: Option<String>, now: Mono) {
+        let Some((group, host)) = self.running.remove(&operation_id) else { return };
         self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
     }
 

@@ -19,7 +19,7 @@ pub(crate) struct GroupEntry {
     pub waits_for: Vec<WaitReason>,
     /// The host on which the group last ran. It is the first choice for a restart after the whole group has
     /// failed.
-    pub place: Option<HostId>,
+    pub last_host: Option<HostId>,
     /// The host on which the group is running or is about to start.
     pub planned: Option<HostId>,
     /// When the group last stopped running completely.
@@ -37,7 +37,7 @@ impl GroupEntry {
         Self {
             phase: Phase::Unknown,
             waits_for: Vec::new(),
-            place: None,
+            last_host: None,
             planned: None,
             down_since: now.mono,
             up_since: None,
@@ -54,12 +54,12 @@ pub(crate) struct Groups {
     by_host: BTreeMap<HostId, BTreeSet<GroupId>>,
     /// Groups to reconcile. With a thousand hosts, reconciling all groups after each of many losses would
     /// take longer than `detection_time`, and healthy hosts would count as lost while their heartbeats wait.
-    touched: BTreeSet<GroupId>,
+    marked: BTreeSet<GroupId>,
     /// Groups that wait for another group to start or stop.
     held_back: BTreeSet<GroupId>,
     held_by_jobs: BTreeSet<GroupId>,
     /// The resources of ZFS pools and datasets that are not in service.
-    new_resources: BTreeSet<ResourceId>,
+    not_in_service: BTreeSet<ResourceId>,
     /// When a resource that failed on a host may be started there again.
     retries: BTreeMap<(ResourceId, HostId), Mono>,
 }
@@ -87,20 +87,20 @@ impl Groups {
             .is_some_and(|entry| entry.phase == Phase::Running && entry.waits_for.is_empty())
     }
 
-    pub(crate) fn is_touched(&self, group: &GroupId) -> bool {
-        self.touched.contains(group)
+    pub(crate) fn is_marked(&self, group: &GroupId) -> bool {
+        self.marked.contains(group)
     }
 
     /// Returns true if jobs hold the group, because its target is not in service or a change to its device is
     /// unfinished.
-    pub(crate) fn is_held(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_held_by_job(&self, group: &GroupId) -> bool {
         self.held_by_jobs.contains(group)
     }
 
     /// Returns true for the resource of a ZFS pool or dataset that is not in service. Such a dataset is never
     /// started, although the rest of its group is managed.
-    pub(crate) fn is_new(&self, resource: &ResourceId) -> bool {
-        self.new_resources.contains(resource)
+    pub(crate) fn is_not_in_service(&self, resource: &ResourceId) -> bool {
+        self.not_in_service.contains(resource)
     }
 
     pub(crate) fn retry_at(&self, resource: &ResourceId, host: &HostId) -> Option<Mono> {
@@ -110,36 +110,36 @@ impl Groups {
 
 /// The queue of groups to reconcile.
 impl Groups {
-    pub(crate) fn touch(&mut self, group: GroupId) {
-        self.touched.insert(group);
+    pub(crate) fn mark_for_reconcile(&mut self, group: GroupId) {
+        self.marked.insert(group);
     }
 
-    pub(crate) fn touch_host(&mut self, host: &HostId) {
-        self.touched.extend(self.by_host.get(host).into_iter().flatten().cloned());
+    pub(crate) fn mark_groups_of_host(&mut self, host: &HostId) {
+        self.marked.extend(self.by_host.get(host).into_iter().flatten().cloned());
     }
 
     /// Marks the groups of a host for reconciliation, except those that are running and not waiting.
-    pub(crate) fn touch_unsteady(&mut self, host: &HostId) {
+    pub(crate) fn mark_unsteady_groups_of_host(&mut self, host: &HostId) {
         let unsteady: Vec<GroupId> =
             self.of_host(host).filter(|group| !self.is_steady(group)).cloned().collect();
-        self.touched.extend(unsteady);
+        self.marked.extend(unsteady);
     }
 
-    pub(crate) fn touch_all(&mut self) {
-        self.touched.extend(self.entries.keys().cloned());
+    pub(crate) fn mark_all_for_reconcile(&mut self) {
+        self.marked.extend(self.entries.keys().cloned());
     }
 
-    pub(crate) fn take_touched(&mut self) -> BTreeSet<GroupId> {
-        std::mem::take(&mut self.touched)
+    pub(crate) fn take_marked(&mut self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.marked)
     }
 
-    /// Defers a group until the next [`Self::touch_held_back`].
+    /// Defers a group until the next [`Self::mark_held_back_groups`].
     pub(crate) fn hold_back(&mut self, group: GroupId) {
         self.held_back.insert(group);
     }
 
-    pub(crate) fn touch_held_back(&mut self) {
-        self.touched.append(&mut self.held_back);
+    pub(crate) fn mark_held_back_groups(&mut self) {
+        self.marked.append(&mut self.held_back);
     }
 }
 
@@ -158,7 +158,7 @@ impl Groups {
         self.by_host.clear();
         for (name, resource) in &config.resources {
             let Some((id, _)) = resources.definition_of(name) else { continue };
-            for host in resources.same_resource(id).flat_map(|(_, definition)| definition.on.keys()) {
+            for host in resources.same_resource(id).flat_map(|(_, definition)| definition.candidates.keys()) {
                 self.add_host(&resource.group, host);
             }
         }
@@ -169,7 +169,7 @@ impl Groups {
     }
 
     /// Stores the result of a reconciliation, and returns the previous phase.
-    pub(crate) fn reconciled(
+    pub(crate) fn store_phase(
         &mut self,
         group: &GroupId,
         phase: Phase,
@@ -186,26 +186,26 @@ impl Groups {
             if was == Phase::Running {
                 entry.down_since = now.mono;
             }
-            self.touch_held_back();
+            self.mark_held_back_groups();
         }
         Some(was)
     }
 
-    pub(crate) fn plan_on(&mut self, group: &GroupId, host: Option<&HostId>) {
+    pub(crate) fn set_planned_host(&mut self, group: &GroupId, host: Option<&HostId>) {
         let Some(entry) = self.entries.get_mut(group) else { return };
         entry.planned = host.cloned();
     }
 
     /// Makes a host the first choice for restarting a group.
-    pub(crate) fn settle_on(&mut self, group: &GroupId, host: HostId) {
+    pub(crate) fn set_last_host(&mut self, group: &GroupId, host: HostId) {
         let Some(entry) = self.entries.get_mut(group) else { return };
-        entry.place = Some(host);
+        entry.last_host = Some(host);
     }
 
     /// Stops preferring the host on which the group last ran.
-    pub(crate) fn forget_place(&mut self, group: &GroupId) {
+    pub(crate) fn forget_last_host(&mut self, group: &GroupId) {
         let Some(entry) = self.entries.get_mut(group) else { return };
-        entry.place = None;
+        entry.last_host = None;
     }
 
     /// Updates the times of a clone instance. Returns true if it has come up or gone down.
@@ -232,10 +232,10 @@ impl Groups {
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
     }
 
-    /// Replaces the set behind [`Self::is_new`]. Returns the resources that have entered or left it.
-    pub(crate) fn set_new_resources(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
-        let before = std::mem::replace(&mut self.new_resources, new);
-        before.symmetric_difference(&self.new_resources).cloned().collect()
+    /// Replaces the set behind [`Self::is_not_in_service`]. Returns the resources that have entered or left it.
+    pub(crate) fn set_not_in_service(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
+        let before = std::mem::replace(&mut self.not_in_service, new);
+        before.symmetric_difference(&self.not_in_service).cloned().collect()
     }
 
     pub(crate) fn delay_retry(&mut self, resource: ResourceId, host: HostId, until: Mono) {
@@ -253,7 +253,7 @@ impl Groups {
             let group = config.resources.get(resource).and_then(|one| config.groups.get(&one.group));
             if let Some(sibling) = group.filter(|group| group.clone_of == instance.clone_of) {
                 *at = now;
-                self.touched.insert(sibling.id.clone());
+                self.marked.insert(sibling.id.clone());
             }
         }
     }

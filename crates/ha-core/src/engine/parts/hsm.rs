@@ -132,7 +132,7 @@ impl HsmState {
         self.entries.get(system)?.drain.as_ref()
     }
 
-    pub(crate) fn is_stopping(&self, group: &GroupId) -> bool {
+    pub(crate) fn is_stopping_mdt(&self, group: &GroupId) -> bool {
         self.stopping.contains(group)
     }
 
@@ -147,21 +147,22 @@ impl HsmState {
         self.entries.retain(|system, _| is_configured(system));
     }
 
-    pub(crate) fn want_stop(&mut self, group: &GroupId) {
+    pub(crate) fn set_stopping_mdt(&mut self, group: &GroupId) {
         self.stopping.insert(group.clone());
     }
 
-    pub(crate) fn forget_stop(&mut self, group: &GroupId) {
+    pub(crate) fn clear_stopping_mdt(&mut self, group: &GroupId) {
         self.stopping.remove(group);
     }
 
     /// Adds an MDT to the drain of its file system. Returns true if this began a new drain. A new drain
     /// schedules the call that holds HSM work. `time_limit` and `origin` apply only to a new drain, so an MDT
     /// that joins later does not extend the deadline.
-    pub(crate) fn join(
+    pub(crate) fn add_mdt_to_drain(
         &mut self,
         system: &str,
-        (mdt, host): (&ResourceId, &HostId),
+        mdt: &ResourceId,
+        host: &HostId,
         now: Now,
         time_limit: Duration,
         origin: DrainOrigin,
@@ -177,6 +178,7 @@ impl HsmState {
             return false;
         }
 
+        // A new drain replaces an overdue one, and takes over its MDTs.
         let mut mdts = entry.drain.take().map(|drain| drain.mdts).unwrap_or_default();
         mdts.insert(mdt.clone(), host.clone());
         entry.drain = Some(Drain {

@@ -23,9 +23,9 @@ pub(crate) struct OpenCommand {
 #[derive(Debug, Default)]
 pub(crate) struct OpenJob {
     /// Since when the job has had no step in progress. Only queries sent after this time count as proofs.
-    pub quiet_since: Option<Mono>,
+    pub proofs_since: Option<Mono>,
     /// The job has requested the power-on of its host.
-    pub switched_on: bool,
+    pub has_requested_power_on: bool,
     /// The job's current activity or reason for waiting, shown in its status.
     pub detail: String,
 }
@@ -83,19 +83,19 @@ impl Jobs {
 
     /// Returns the start of a job's proof window, and opens the window if necessary. Call this only while no
     /// step of the job is running.
-    pub(crate) fn request_proofs(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
-        self.job_mut(command, index).map_or(now, |job| *job.quiet_since.get_or_insert(now))
+    pub(crate) fn open_proof_window(&mut self, command: CommandId, index: usize, now: Mono) -> Mono {
+        self.job_mut(command, index).map_or(now, |job| *job.proofs_since.get_or_insert(now))
     }
 
     /// Closes a job's proof window. A step may be changing the device, so earlier answers no longer count.
-    pub(crate) fn discard_proofs(&mut self, command: CommandId, index: usize) {
+    pub(crate) fn close_proof_window(&mut self, command: CommandId, index: usize) {
         let Some(job) = self.job_mut(command, index) else { return };
-        job.quiet_since = None;
+        job.proofs_since = None;
     }
 
     pub(crate) fn power_on_begun(&mut self, command: CommandId, index: usize) {
         let Some(job) = self.job_mut(command, index) else { return };
-        job.switched_on = true;
+        job.has_requested_power_on = true;
     }
 
     pub(crate) fn explain(&mut self, command: CommandId, index: usize, detail: String) {

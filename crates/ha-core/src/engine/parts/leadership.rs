@@ -37,8 +37,8 @@ pub(crate) struct Leadership {
     /// The epoch of another manager that has taken over.
     superseded: Option<Epoch>,
     takeover: Takeover,
-    begun: Mono,
-    begun_at: i64,
+    started_at: Mono,
+    started_at_wall: i64,
     clock: Now,
     /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection
     /// time.
@@ -84,13 +84,13 @@ impl Leadership {
     }
 
     /// Returns the start time of this manager process, moved forward by the length of each pause.
-    pub(crate) fn begun(&self) -> Mono {
-        self.begun
+    pub(crate) fn started_at(&self) -> Mono {
+        self.started_at
     }
 
     /// Returns the wall-clock start time of this manager process, for display.
-    pub(crate) fn begun_at(&self) -> i64 {
-        self.begun_at
+    pub(crate) fn started_at_wall(&self) -> i64 {
+        self.started_at_wall
     }
 
     /// When the wall clock was last recorded.
@@ -143,8 +143,8 @@ impl Leadership {
             lost: start.lost.clone(),
             superseded: None,
             takeover: Takeover::Inactive,
-            begun: now.mono,
-            begun_at: now.wall.0,
+            started_at: now.mono,
+            started_at_wall: now.wall.0,
             clock: now,
             unheard: BTreeSet::new(),
             expected: BTreeMap::new(),
@@ -233,6 +233,6 @@ impl Leadership {
     }
 
     pub(crate) fn manager_paused(&mut self, length: Duration) {
-        self.begun += length;
+        self.started_at += length;
     }
 }

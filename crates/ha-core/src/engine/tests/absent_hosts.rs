@@ -7,10 +7,12 @@ use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
 use coordinatool_ha_model::state::{Position, Record, State};
 use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, pair};
 use super::shutdowns::shut_down;
 use crate::engine::LostState;
+use crate::engine::parts::hosts::Liveness;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -47,7 +49,10 @@ fn assert_waits_for_confirmation(harness: &mut Harness) {
     assert!(!harness.log.iter().any(|line| line.starts_with("start ost1")), "{:?}", harness.log);
     let alerts = harness.status().alerts;
     assert!(
-        alerts.iter().any(|alert| alert.command.as_deref() == Some("ctool ha confirm-off h1")),
+        alerts
+            .iter()
+            .any(|alert| alert.common.suggested_action
+                == Some(SuggestedCommand::ConfirmOff { host: "h1".into() })),
         "{alerts:?}"
     );
 }
@@ -58,7 +63,8 @@ fn a_shutdown_survives_restarts_and_detaching() {
     for replace_manager in [restart, restart, detach] {
         replace_manager(&mut harness);
         harness.run(10 * MINUTE);
-        assert_eq!(harness.host_status("h1").detail, "shut down cleanly");
+        let liveness = harness.engine.view().assess(&"h1".into(), harness.now.mono).unwrap().liveness;
+        assert_eq!((harness.host_status("h1").state, liveness), (HostState::Off, Liveness::ShutDown));
         harness.host("h0").active.remove("ost1");
         harness.until("ost1 is restarted", |harness| harness.hosts["h0"].active.contains("ost1"));
     }

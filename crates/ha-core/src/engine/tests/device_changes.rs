@@ -27,9 +27,8 @@ fn answers_of_a_replaced_fence_device_are_ignored() {
     harness.run(Duration::from_secs(20));
     let state = harness.engine.state();
     let results = state.fences["h1"].iter().filter_map(|attempt| attempt.result.as_ref());
-    let changed: Vec<_> =
-        results.filter(|(_, text)| text.contains("were reconfigured during the attempt")).collect();
-    assert_eq!(changed.len(), 1, "{:?}", state.fences);
+    let failures: Vec<_> = results.filter(|(success, _)| !success).map(|(_, text)| text).collect();
+    assert_eq!(failures, ["the host's fence devices were reconfigured during the attempt"]);
     harness.runs_on("h0", "h0");
     assert_eq!(
         harness.calls.first().map(String::as_str),

@@ -366,7 +366,7 @@ fn a_confirmation_cancels_the_running_fence_call() {
     harness.until("the fence agent runs", |harness| !harness.held.is_empty());
     harness.crash("h1");
     let accepted = harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    assert!(accepted.consequences.iter().any(|line| line.contains("will be cancelled")), "{accepted:?}");
+    assert!(accepted.consequences[1].contains("will be cancelled"), "{accepted:?}");
     assert!(harness.held.is_empty(), "{:?}", harness.held);
     harness.runs_on("h0", "h0");
 }
@@ -391,10 +391,8 @@ fn the_alert_of_a_fenced_host_shows_whether_automatic_fencing_is_disabled() {
         harness.host("h1").silent = true;
         harness.runs_on("h0", "h0");
         let alerts = harness.status().alerts;
-        assert!(
-            alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains(expected)),
-            "{alerts:#?}"
-        );
+        let fenced = alerts.iter().find(|alert| alert.kind == AlertKind::HostFenced && alert.object == "h1");
+        assert!(fenced.unwrap().text.contains(expected), "{alerts:#?}");
     }
 }
 

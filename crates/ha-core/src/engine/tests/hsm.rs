@@ -72,11 +72,20 @@ fn progress(harness: &Harness, id: CommandId) -> Progress {
     harness.engine.command_status(id).unwrap().progress
 }
 
-/// Waits for the end of a command. Returns its result and the seconds that it took.
-fn finish(harness: &mut Harness, id: CommandId) -> (String, u64) {
+/// Waits for the end of a command. Returns its progress and the seconds that it took.
+fn await_end(harness: &mut Harness, id: CommandId) -> (Progress, u64) {
     let began = harness.now.mono;
     harness.until("the command has ended", |it| !matches!(progress(it, id), Progress::Running { .. }));
-    (format!("{:?}", progress(harness, id)), harness.now.mono.since(began).as_secs())
+    (progress(harness, id), harness.now.mono.since(began).as_secs())
+}
+
+/// Waits for the success of a command. Returns its result for the operator and the seconds that it took.
+#[track_caller]
+fn finish(harness: &mut Harness, id: CommandId) -> (String, u64) {
+    match await_end(harness, id) {
+        (Progress::Done { result }, seconds) => (result, seconds),
+        (other, _) => panic!("the command has not succeeded: {other:?}"),
+    }
 }
 
 fn has_alert(harness: &Harness, kind: AlertKind) -> bool {
@@ -111,7 +120,7 @@ fn every_command_that_stops_an_mdt_drains_first_and_resumes_afterwards() {
         let id = begin(&mut harness, command.clone());
         harness.run(30 * SECOND);
         assert!(harness.log.iter().all(|line| line.contains("OST")), "{command:?}: {:?}", harness.log);
-        let doing = format!("{:?}", progress(&harness, id));
+        let Progress::Running { doing } = progress(&harness, id) else { panic!("{command:?} has ended") };
         let wait = WaitReason::DrainingHsm {
             file_system: "fs".to_owned(),
             progress: DrainProgress::RequestsRunning { count: 3 },
@@ -120,7 +129,7 @@ fn every_command_that_stops_an_mdt_drains_first_and_resumes_afterwards() {
         assert!(has_alert(&harness, AlertKind::HsmHeld));
         running(&mut harness, 0);
         let (result, seconds) = finish(&mut harness, id);
-        assert!(result.starts_with("Done") && result.contains("was drained in 3"), "{command:?}: {result}");
+        assert!(result.contains("was drained in 3"), "{command:?}: {result}");
         assert!(seconds < 5 && !has_alert(&harness, AlertKind::HsmNotDrained));
         assert_resumed(&mut harness);
     }
@@ -153,7 +162,7 @@ fn a_daemon_that_cannot_drain_delays_a_move_only_briefly() {
         let id = begin(&mut harness, move_mdt());
         let (result, seconds) = finish(&mut harness, id);
         let why = if kind.is_some() { "hsm1 is down" } else { "the HSM daemon did not respond" };
-        assert!(result.starts_with("Done") && result.contains(&format!("not drained: {why}")), "{result}");
+        assert!(result.contains(&format!("not drained: {why}")), "{result}");
         assert!(seconds == expected && has_alert(&harness, AlertKind::HsmNotDrained), "{kind:?}: {seconds}");
     }
 }
@@ -189,7 +198,7 @@ fn hsm_work_resumes_when_the_command_is_cancelled_or_fails() {
     let id = begin(&mut harness, move_mdt());
     harness.run(5 * SECOND);
     begin(&mut harness, Command::Maintenance { target: Some("h1".into()), time: 600 * SECOND });
-    assert!(finish(&mut harness, id).0.starts_with("Failed"));
+    assert!(matches!(await_end(&mut harness, id), (Progress::Failed { .. }, _)));
     assert_resumed(&mut harness);
 }
 

@@ -13,6 +13,7 @@ use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, finished, pair};
 use crate::engine::LostState;
@@ -242,11 +243,9 @@ fn a_manager_without_its_state_waits_for_a_takeover() {
     harness.run(Duration::from_secs(60));
     assert_eq!(harness.host_status("h1").state, HostState::Refused);
     let alerts = harness.status().alerts;
-    assert!(
-        alerts
-            .iter()
-            .any(|alert| { alert.object == "h1" && alert.command.as_deref() == Some("ctool ha takeover") })
-    );
+    assert!(alerts.iter().any(|alert| {
+        alert.object == "h1" && alert.common.suggested_action == Some(SuggestedCommand::Takeover)
+    }));
     assert!(harness.calls.is_empty());
     harness.submit(Command::Takeover).unwrap();
     harness.runs_on("h0", "h1");

@@ -105,11 +105,15 @@ fn previews_and_progress_describe_the_command() {
     assert_eq!(accepted.consequences, ["no group will be placed on h0; none is running there now"]);
     harness.submit(Command::Activate { host: "h0".into() }).unwrap();
     harness.submit(stop("ost0")).unwrap();
-    let doing = harness.status().commands[0].progress.clone();
-    assert!(
-        matches!(&doing, Progress::Done { .. })
-            || matches!(&doing, Progress::Running { doing } if !doing.contains("starting")),
-        "{doing:?}"
+    let progress = harness.status().commands[0].progress.clone();
+    assert!(matches!(progress, Progress::Done { .. }), "{progress:?}");
+
+    // The group's phase is `Starting` while one member changes, but the command is about a stop.
+    harness.host("h1").hung.insert(("stop", "ost1".into()));
+    harness.submit(stop("ost1")).unwrap();
+    assert_eq!(
+        harness.status().commands[0].progress,
+        Progress::Running { doing: "ost1 is stopping".to_owned() }
     );
 }
 

@@ -8,7 +8,7 @@ use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_model::status::{AlertKind, HostState, Phase};
 
 use super::harness::{Harness, pair};
 
@@ -112,6 +112,7 @@ fn the_agent_down_alert_announces_the_fencing() {
     harness.cut("h1");
     harness.run(Duration::from_secs(1));
     let alert = harness.status().alerts.into_iter().find(|alert| alert.object == "h1").unwrap();
+    assert_eq!(alert.kind, AlertKind::AgentDown);
     assert!(
         alert.text.contains("unless the agent is back within 30 s, the host will be powered off"),
         "{alert:?}"

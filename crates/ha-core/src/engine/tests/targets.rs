@@ -8,7 +8,7 @@ use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::ids::{Epoch, ManagerRun, OperationId};
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::protocol::{Action, Unfinished};
-use coordinatool_ha_model::reasons::Obstacle;
+use coordinatool_ha_model::reasons::{Obstacle, WaitReason};
 use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::Severity;
 
@@ -56,9 +56,10 @@ fn without_another_service_node_the_target_stays_down_with_an_alert() {
     harness.crash("h0");
     harness.run(MINUTE);
     assert_eq!(starts(&harness), ["h0"]);
-    let waits = harness.group(MDT).waits_for.join("; ");
+    let waits = harness.waits(MDT);
+    let [WaitReason::NoHost { obstacles, .. }] = &waits[..] else { panic!("{waits:?}") };
     let obstacle = Obstacle::NotServiceNode { host: "h1".into(), target: MDT.to_owned() };
-    assert!(waits.contains(&obstacle.to_string()), "{waits}");
+    assert!(obstacles.contains(&obstacle), "{waits:?}");
 }
 
 #[test]

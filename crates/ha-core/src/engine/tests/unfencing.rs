@@ -73,12 +73,10 @@ fn a_host_whose_unfencing_failed_gets_no_groups() {
     harness.until("h1 connected", |harness| harness.host_status("h1").state == HostState::Connected);
     let denied = harness.submit(Command::Failback { host: "h1".into() }).unwrap_err();
     assert!(denied.message.contains("no key"), "{denied}");
-    let alert = harness
-        .status()
-        .alerts
-        .into_iter()
-        .find(|alert| alert.kind == AlertKind::UnfencingFailed && alert.text.contains("no key"));
-    assert_eq!(alert.map(|alert| alert.object), Some("h1".to_owned()));
+    let alerts = harness.status().alerts;
+    let alert = alerts.iter().find(|alert| alert.kind == AlertKind::UnfencingFailed).unwrap();
+    assert_eq!(alert.object, "h1");
+    assert!(alert.text.contains("no key"), "{alert:?}");
     // The unfencing is retried.
     harness.unfencing.insert("h1".into(), DeviceAnswer::Done);
     harness.run(Duration::from_secs(60));

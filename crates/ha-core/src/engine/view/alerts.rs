@@ -72,6 +72,7 @@ impl View<'_> {
             );
         }
 
+        // The configuration still names etcd, but this manager runs from a local copy of the state.
         if self.state.detached && !self.uses_etcd() && self.config.source.is_some() {
             let text = "this manager is detached from etcd, so no standby can take over";
             alerts.push(
@@ -88,7 +89,7 @@ impl View<'_> {
     }
 
     fn cluster_alert(&self, kind: AlertKind, text: impl Into<String>) -> DetailedAlert {
-        DetailedAlert::new(kind, DetailedAlert::CLUSTER, text, self.leadership.begun_at())
+        DetailedAlert::new(kind, DetailedAlert::CLUSTER, text, self.leadership.started_at_wall())
     }
 }
 
@@ -120,11 +121,11 @@ impl View<'_> {
             return None;
         }
 
-        if !host.can_be_fenced() || host.distrust.is_some() || self.last_fence_error(id).is_some() {
+        if !host.can_be_fenced() || host.distrust_reason.is_some() || self.last_fence_error(id).is_some() {
             Some(SuggestedCommand::ConfirmOff { host: id.clone() })
         } else if self.is_fenced(id) {
             Some(SuggestedCommand::Reset { host: id.clone() })
-        } else if self.would_fence(id) {
+        } else if self.accepts_fence_command(id) {
             Some(SuggestedCommand::Fence { host: id.clone(), force: false })
         } else {
             // No other host can take the groups. Their own alerts suggest a command.
@@ -134,7 +135,7 @@ impl View<'_> {
 
     /// Describes what the manager will do if a host's agent stays down.
     fn agent_down_consequence(&self, id: &HostId) -> String {
-        if !self.acts() {
+        if !self.may_act() {
             return "this manager is only observing and will take no action".to_owned();
         }
 
@@ -162,7 +163,7 @@ impl View<'_> {
         let mut alerts = Vec::new();
         if let Some(must_fence) = &host.must_fence {
             let text = format!("the host must be fenced: {}", must_fence.reason);
-            let fence = SuggestedCommand::Fence { host: id.clone(), force: !self.would_fence(id) };
+            let fence = SuggestedCommand::Fence { host: id.clone(), force: !self.accepts_fence_command(id) };
             alerts.push(host_alert(AlertKind::HostMustBeFenced, id, host, text).with_suggestion(fence));
         }
 
@@ -223,14 +224,15 @@ impl View<'_> {
         };
 
         let mut alerts = Vec::new();
-        if let Some(why) = &host.distrust {
+        if let Some(why) = &host.distrust_reason {
             alerts.push(
                 host_alert(AlertKind::FenceDeviceDistrusted, id, host, why).with_suggestion(remedy.clone()),
             );
         }
         for (device, why) in self.state.distrusted_devices.get(id).into_iter().flatten() {
-            // The device of the last trusted level has passed its reason on to the host. Report it once.
-            if host.distrust.as_ref() != Some(why) {
+            // When the last trusted device is distrusted, the whole host is too, with the same reason. The
+            // alert above already has that reason.
+            if host.distrust_reason.as_ref() != Some(why) {
                 let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, why);
                 alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
             }
@@ -307,7 +309,10 @@ impl View<'_> {
         } else {
             group.waits_for.iter().find_map(WaitReason::suggested_command)
         };
-        Some(DetailedAlert::new(kind, id.as_str(), self.waits_of(id), group.since).with_suggestion(command))
+        Some(
+            DetailedAlert::new(kind, id.as_str(), self.describe_waits(id), group.since)
+                .with_suggestion(command),
+        )
     }
 
     fn abandoned_move_alerts(&self) -> Vec<DetailedAlert> {
@@ -329,9 +334,9 @@ impl View<'_> {
     /// Returns one alert for each configured resource that duplicates an earlier one.
     fn duplicate_resource_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
-        for (id, definition) in self.resources.iter().filter(|(_, definition)| definition.current) {
+        for (id, definition) in self.resources.iter().filter(|(_, definition)| definition.is_configured) {
             let mut earlier = definition.aliases.range(..id).filter_map(|alias| self.resources.get(alias));
-            let Some(original) = earlier.find(|alias| alias.current) else { continue };
+            let Some(original) = earlier.find(|alias| alias.is_configured) else { continue };
 
             let text = format!(
                 "this resource duplicates {}: all parameters that {} marks as unique are equal, so only one \
@@ -339,8 +344,12 @@ impl View<'_> {
                 original.spec.id, definition.spec.kind
             );
             let name = definition.spec.id.as_str();
-            let alert =
-                DetailedAlert::new(AlertKind::DuplicateResource, name, text, self.leadership.begun_at());
+            let alert = DetailedAlert::new(
+                AlertKind::DuplicateResource,
+                name,
+                text,
+                self.leadership.started_at_wall(),
+            );
             alerts.push(alert.with_suggestion(SuggestedCommand::Reload));
         }
         alerts
@@ -365,9 +374,11 @@ impl View<'_> {
             let text =
                 format!("{which} configured but not in service, and will not be started or failed over");
 
-            // The lowest two ranks are the MGS and MDT0000, without which the file system does not exist.
+            // The targets rank in their start order. The first two are the MGS and MDT0000, without which the
+            // file system does not exist.
+            let lacks_mgs_or_first_mdt = new.iter().any(|target| target.rank() < 2);
             let file_system = system.name.clone();
-            let remedy = if new.iter().any(|target| target.rank() < 2) {
+            let remedy = if lacks_mgs_or_first_mdt {
                 SuggestedCommand::CreateFileSystem { file_system }
             } else {
                 SuggestedCommand::ExtendFileSystem { file_system }
@@ -377,7 +388,7 @@ impl View<'_> {
                 AlertKind::TargetNotInService,
                 &system.name,
                 text,
-                self.leadership.begun_at(),
+                self.leadership.started_at_wall(),
             );
             alerts.push(alert.with_suggestion(remedy));
         }

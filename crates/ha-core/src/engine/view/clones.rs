@@ -17,7 +17,7 @@ impl View<'_> {
     /// Returns true if a clone instance indicates the health of its host. An instance that is stopped by an
     /// operator or unmanaged does not.
     pub(crate) fn instance_counts(&self, instance: &Group) -> bool {
-        self.acts() && self.is_managed(&instance.id) && !self.is_stopped_by_operator(instance)
+        self.may_act() && self.is_managed(&instance.id) && !self.is_stopped_by_operator(instance)
     }
 
     /// Returns the instances, on one host, of the clones that a group prefers.
@@ -69,7 +69,7 @@ impl View<'_> {
         self.unhealthy(now, group, location)?;
         let (down_since, _) = self.down_on(now, group, location)?;
 
-        let host = self.best_host(now, group, Some(location)).ok()?;
+        let host = self.best_host_except(now, group, Some(location)).ok()?;
         let settled_at = self.healthy_since(group, &host)? + self.config.settings.leave_after;
         if now.mono >= settled_at && self.is_spared(group, &host, down_since) { Some(host) } else { None }
     }
@@ -79,15 +79,15 @@ impl View<'_> {
     fn is_spared(&self, group: &Group, host: &HostId, failure_began: Mono) -> bool {
         let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
         members
-            .filter_map(|member| self.resources.known(member, host))
-            .filter(|known| known.is_running())
-            .all(|known| known.requested_at >= failure_began && known.failed_monitors == 0)
+            .filter_map(|member| self.resources.state_of(member, host))
+            .filter(|observed| observed.is_running())
+            .all(|observed| observed.requested_at >= failure_began && observed.failed_monitors == 0)
     }
 
     /// Returns the phase of a clone instance whose host is unavailable. The host has its own alert, so the
     /// instance gets none.
     pub(crate) fn phase_without_host(&self, instance: &Group) -> Option<Phase> {
-        if instance.clone_of.is_none() || self.can_take(instance, &instance.home).is_ok() {
+        if instance.clone_of.is_none() || self.can_run_ignoring_failures(instance, &instance.home).is_ok() {
             return None;
         }
         Some(self.observed_phase(instance, None))

@@ -7,11 +7,11 @@ use coordinatool_ha_model::reasons::Obstacle;
 
 use super::View;
 
-use crate::engine::parts::resources::{KnownState, StateOnHost};
+use crate::engine::parts::resources::{ObservedState, StateOnHost};
 
 impl View<'_> {
     fn location_of(&self, group: &GroupId) -> Option<HostId> {
-        self.location(self.config.groups.get(group)?)
+        self.current_host(self.config.groups.get(group)?)
     }
 
     /// Checks whether the placement of other groups allows a group to start on a host.
@@ -33,12 +33,12 @@ impl View<'_> {
     /// Checks that a group is neither on a host nor about to start there.
     fn check_is_absent(&self, group: &Group, host: &HostId) -> Result<(), Obstacle> {
         let planned = self.groups.get(&group.id).and_then(|entry| entry.planned.as_ref());
-        let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
+        let mut states = group.members.iter().filter_map(|member| self.resources.state_of(member, host));
 
         if planned == Some(host) || states.clone().any(StateOnHost::may_be_active) {
             return Err(Obstacle::OccupiedBy { other: group.id.clone(), host: host.clone() });
         }
-        if states.any(|known| known.state == KnownState::Unknown) {
+        if states.any(|observed| observed.state == ObservedState::Unknown) {
             return Err(Obstacle::MayBeOccupiedBy { other: group.id.clone(), host: host.clone() });
         }
         Ok(())
@@ -56,7 +56,7 @@ impl View<'_> {
         let others = group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id));
         let mut staying =
             others.filter(|other| other.position < group.position || other.rules.together_with.is_some());
-        let other = staying.find(|other| self.location(other).as_ref() == Some(location))?;
+        let other = staying.find(|other| self.current_host(other).as_ref() == Some(location))?;
         Some(Obstacle::SharedWith { other: other.id.clone(), host: location.clone() })
     }
 }

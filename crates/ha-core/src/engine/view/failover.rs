@@ -17,7 +17,7 @@ impl View<'_> {
     pub(crate) fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
         for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {
-            let Some(location) = self.location(group) else { continue };
+            let Some(location) = self.current_host(group) else { continue };
             if let Some(obstacles) = self.obstacles_on_all_others(now, group, &location) {
                 stranded.entry((location, obstacles)).or_default().push(group);
             }
@@ -34,7 +34,7 @@ impl View<'_> {
         !group.failover.is_empty()
             && group.rules.together_with.is_none()
             && self.phase(&group.id) == Some(Phase::Running)
-            && self.acts()
+            && self.may_act()
             && self.is_managed(&group.id)
     }
 
@@ -55,7 +55,7 @@ impl View<'_> {
 
         // The alert began no earlier than the last state change of any host that could run these groups.
         let hosts = groups.iter().flat_map(|group| group.hosts()).filter_map(|id| self.hosts.get(id));
-        let since = hosts.map(|host| host.since.0).max().unwrap_or(self.leadership.begun_at());
+        let since = hosts.map(|host| host.since.0).max().unwrap_or(self.leadership.started_at_wall());
 
         DetailedAlert::new(AlertKind::NoFailoverHost, host.as_str(), text, since)
             .with_detail(groups.first().map_or("", |group| group.id.as_str()))

@@ -43,7 +43,12 @@ impl View<'_> {
     }
 
     /// Returns how a resource's failures rule out a host, if they do.
-    pub(crate) fn exhaustion(&self, now: Now, resource: &ResourceId, host: &HostId) -> Option<Exhaustion> {
+    pub(crate) fn failure_limit_reached(
+        &self,
+        now: Now,
+        resource: &ResourceId,
+        host: &HostId,
+    ) -> Option<Exhaustion> {
         let policy = self.config.resources.get(resource)?.failures;
 
         let mut soft_failures = 0;
@@ -116,7 +121,7 @@ impl View<'_> {
         resource: &ResourceId,
         mut hosts: impl Iterator<Item = &'h HostId>,
     ) -> bool {
-        hosts.all(|host| self.exhaustion(now, resource, host).is_some())
+        hosts.all(|host| self.failure_limit_reached(now, resource, host).is_some())
     }
 
     /// Returns until when a resource stays stopped because it has a configuration error or has reached its

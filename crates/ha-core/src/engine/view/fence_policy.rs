@@ -62,6 +62,7 @@ impl View<'_> {
         host: &HostEntry,
         group: &Group,
     ) -> Result<FenceReason, FenceWait> {
+        // A host that was removed from the configuration has no fence devices.
         if host.config.is_none() {
             return Err(FenceWait::HostRemoved { group: group.id.clone() });
         }
@@ -78,6 +79,7 @@ impl View<'_> {
             }
             // The host has shut down, but the group was not seen stopped during that shutdown.
             HostState::Off => Err(FenceWait::NotProvenStopped { group: group.id.clone(), detail }),
+            // The agent responds, but this manager cannot use it.
             HostState::Refused => Err(FenceWait::HostRefused { detail }),
             HostState::Connected | HostState::Suspect | HostState::AgentDown => {
                 Err(FenceWait::HostNotLost { detail })
@@ -118,7 +120,7 @@ impl View<'_> {
         if !host.can_be_fenced() {
             return Err(blocked(reason, FenceBlocker::NoFenceDevice));
         }
-        if let Some(why) = &host.distrust {
+        if let Some(why) = &host.distrust_reason {
             return Err(FenceWait::DevicesDistrusted { why: why.clone() });
         }
         if let Some(group) = self.unmanaged_group_on(id) {
@@ -142,7 +144,7 @@ impl View<'_> {
         let has_failover_host = if host.must_fence.is_some() {
             others.iter().any(|other| self.can_run_on(now, group, other).is_ok())
         } else {
-            others.iter().any(|other| self.can_take(group, other).is_ok())
+            others.iter().any(|other| self.can_run_ignoring_failures(group, other).is_ok())
         };
         if has_failover_host {
             return Ok(());
@@ -154,7 +156,7 @@ impl View<'_> {
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.
     fn check_attempts(&self, now: Now, id: &HostId, host: &HostEntry) -> Result<(), FenceBlocker> {
-        if host.resumed {
+        if host.has_interrupted_fencing {
             return Ok(());
         }
         let Some(limit) = self.fence_limit(now, id) else { return Ok(()) };
@@ -208,8 +210,9 @@ impl View<'_> {
                 return Err(fence.because("Host has already been fenced."));
             }
 
+            // A partner is another host of one of this host's groups. One must be able to take them over.
             let partners = self.partners(host);
-            let active: Vec<&HostId> = partners.iter().filter(|partner| self.is_active(partner)).collect();
+            let active: Vec<&HostId> = partners.iter().filter(|partner| self.is_activated(partner)).collect();
             if !partners.is_empty() && active.is_empty() {
                 return Err(fence.because("Partner is deactivated."));
             }
@@ -225,7 +228,7 @@ impl View<'_> {
     }
 
     /// Returns true if `ctool ha fence` would be accepted without `--force`.
-    pub(crate) fn would_fence(&self, host: &HostId) -> bool {
+    pub(crate) fn accepts_fence_command(&self, host: &HostId) -> bool {
         self.check_operator_fence(host, false).is_ok()
     }
 
@@ -235,13 +238,13 @@ impl View<'_> {
     pub(crate) fn may_query_power(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         let is_unreachable = matches!(host.state, HostState::Lost | HostState::Unseen) || host.has_left();
-        if host.distrust.is_some() || !is_unreachable {
+        if host.distrust_reason.is_some() || !is_unreachable {
             return false;
         }
 
         let is_known = self.state.seen.contains(id) || self.state.fences.contains_key(id);
-        let had_time = now.mono.since(self.leadership.begun()) >= self.config.settings.detection_time;
-        is_known || (had_time && host.unanswered)
+        let had_time = now.mono.since(self.leadership.started_at()) >= self.config.settings.detection_time;
+        is_known || (had_time && host.is_kernel_silent)
     }
 
     /// Returns an unmanaged group that was last seen active on a host. Such a group prevents automatic
@@ -249,7 +252,7 @@ impl View<'_> {
     pub(crate) fn unmanaged_group_on(&self, host: &HostId) -> Option<&GroupId> {
         self.groups
             .of_host(host)
-            .filter(|id| !self.is_managed(id) && !self.is_instance(id) && !self.groups.is_held(id))
+            .filter(|id| !self.is_managed(id) && !self.is_instance(id) && !self.groups.is_held_by_job(id))
             .find(|id| self.was_last_active_on(id, host))
     }
 
@@ -258,8 +261,8 @@ impl View<'_> {
         group
             .members
             .iter()
-            .filter_map(|member| self.resources.known(member, host))
-            .any(|known| known.last_active)
+            .filter_map(|member| self.resources.state_of(member, host))
+            .any(|observed| observed.was_last_active)
     }
 
     /// Returns the reason if `fence_attempts` forbids another automatic fencing of a host.
@@ -318,7 +321,7 @@ impl View<'_> {
         // Count the hosts that were lost together with the most recent one, and are not proven off.
         let settings = &self.config.settings;
         let window = settings.detection_time + settings.heartbeat_interval * 2;
-        let losses = all.iter().filter(|host| host.off.is_none()).filter_map(|host| host.lost_at);
+        let losses = all.iter().filter(|host| host.off_proof.is_none()).filter_map(|host| host.lost_at);
         let newest = losses.clone().max()?;
         let lost =
             losses.filter(|at| newest.since(*at) <= window && now.mono.since(*at) < window * 1000).count();
@@ -333,7 +336,7 @@ impl View<'_> {
     }
 
     /// Returns the configured fence levels of a host, except those that contain a distrusted device.
-    pub(crate) fn levels(&self, host: &HostId) -> Vec<FenceLevel> {
+    pub(crate) fn trusted_fence_levels(&self, host: &HostId) -> Vec<FenceLevel> {
         let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
             return Vec::new();
         };
@@ -346,16 +349,16 @@ impl View<'_> {
     }
 
     /// Returns true if a host is connected and no resource requires it to be fenced.
-    pub(crate) fn is_back(&self, host: &HostId) -> bool {
+    pub(crate) fn needs_no_fencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.is_up() && entry.must_fence.is_none())
     }
 
     pub(crate) fn is_distrusted(&self, host: &HostId) -> bool {
-        self.hosts.get(host).is_some_and(|entry| entry.distrust.is_some())
+        self.hosts.get(host).is_some_and(|entry| entry.distrust_reason.is_some())
     }
 
     /// Returns true if a group is still failing over and needs this host to stay off.
-    pub(crate) fn is_needed_off(&self, now: Now, host: &HostId) -> bool {
+    pub(crate) fn must_stay_off(&self, now: Now, host: &HostId) -> bool {
         let mut groups = self.groups.of_host(host).filter_map(|id| self.config.groups.get(id));
         groups.any(|group| {
             let is_settled = matches!(
@@ -365,7 +368,7 @@ impl View<'_> {
             !is_settled
                 && !self.is_stopped_by_operator(group)
                 && self.is_managed(&group.id)
-                && self.best_host(now, group, Some(host)).is_ok()
+                && self.best_host_except(now, group, Some(host)).is_ok()
         })
     }
 
@@ -394,9 +397,9 @@ impl View<'_> {
 /// explained.
 fn is_visible(host: &HostEntry) -> bool {
     // Watchdog resets do not count, because they also occur when this manager is cut off.
-    let was_seen_off = host.off.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);
+    let was_seen_off = host.off_proof.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);
     // Neither does a stored shutdown, because the host may have booted while no manager was running.
-    let was_seen_leaving = host.has_left() && host.seen;
+    let was_seen_leaving = host.has_left() && host.was_registered;
 
     host.is_up() || was_seen_off || was_seen_leaving
 }

@@ -49,7 +49,10 @@ impl View<'_> {
         }
 
         let is_stopped = self.resources.definition_of(&target.resource).is_some_and(|(_, definition)| {
-            definition.on.iter().all(|(host, known)| self.is_down(host, known) || known.left_stopped)
+            definition
+                .candidates
+                .iter()
+                .all(|(host, observed)| self.is_down(host, observed) || observed.stopped_in_shutdown)
         });
         if is_stopped { TargetState::Stopped } else { TargetState::Unknown }
     }

@@ -39,9 +39,9 @@ impl View<'_> {
 
     /// Returns true if a resource belongs to a floating group and was never started or seen running on the
     /// host since its last stop.
-    pub(crate) fn is_only_chosen(&self, definition: DefinitionId, host: &HostId) -> bool {
+    pub(crate) fn is_unused_floating_candidate(&self, definition: DefinitionId, host: &HostId) -> bool {
         let group = self.group_of(definition).and_then(|group| self.config.groups.get(&group));
-        let known = self.resources.known_on(definition, host);
-        group.is_some_and(|group| group.rules.floats) && known.is_some_and(|known| !known.unstopped)
+        let observed = self.resources.state_of_definition(definition, host);
+        group.is_some_and(|group| group.rules.floats) && observed.is_some_and(|observed| !observed.needs_stop)
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
 }
 
 /// Returns true if stopping `resource` stops `mdt`.
-pub(crate) fn stops(config: &Config, resource: &ResourceId, mdt: &ResourceId) -> bool {
+pub(crate) fn stop_includes(config: &Config, resource: &ResourceId, mdt: &ResourceId) -> bool {
     let mut with_ancestors =
         std::iter::successors(Some(mdt), |child| config.resources.get(*child)?.parent.as_ref());
     with_ancestors.any(|ancestor| ancestor == resource)
@@ -55,21 +55,22 @@ impl View<'_> {
             .is_some_and(|entry| entry.is_up() && entry.departure.is_none() && entry.must_fence.is_none());
 
         !is_serving
-            || group.members.iter().any(|member| self.has_failed_on(now, member, host))
+            || group.members.iter().any(|member| self.has_member_failed_on(now, member, host))
             || self.unhealthy(now, group, host).is_some()
             || self.failed_test(group, host).is_some()
     }
 
-    fn has_failed_on(&self, now: Now, member: &ResourceId, host: &HostId) -> bool {
+    fn has_member_failed_on(&self, now: Now, member: &ResourceId, host: &HostId) -> bool {
         let Some((_, definition)) = self.resources.definition_of(member) else { return false };
-        definition.is_broken_on(host)
-            || (!self.resources.is_running(member, host) && self.exhaustion(now, member, host).is_some())
+        definition.has_failed_on(host)
+            || (!self.resources.is_running(member, host)
+                && self.failure_limit_reached(now, member, host).is_some())
     }
 
     /// Returns true if a group that wants to leave its host does so for a command or by its configuration.
     pub(crate) fn is_planned_move(&self, group: &Group, from: &HostId, to: &HostId) -> bool {
         self.state.groups.get(&group.id).is_some_and(|flags| flags.wanted_on.as_ref() == Some(to))
-            || !self.is_active(from)
+            || !self.is_activated(from)
             || !group.hosts().any(|host| host == from)
             || (group.auto_failback && group.home == *to)
     }
@@ -81,7 +82,7 @@ impl View<'_> {
     /// Returns true while an MDT of the drain is about to stop, is stopping, or is on its way to another
     /// host.
     pub(crate) fn needs_hold(&self, system: &str, drain: &Drain) -> bool {
-        if !self.acts() {
+        if !self.may_act() {
             return false;
         }
 
@@ -106,14 +107,15 @@ impl View<'_> {
             }
             _ => false,
         };
-        self.is_managed(id) && (is_changing || self.hsm.is_stopping(id))
+        self.is_managed(id) && (is_changing || self.hsm.is_stopping_mdt(id))
     }
 
     fn stops_or_starts_an_mdt(&self, job: &Job, system: &str) -> bool {
         let (JobGoal::Stopped { resource, .. } | JobGoal::Running(resource)) = &job.goal else {
             return false;
         };
-        hsm_mdts(self.config).any(|mdt| mdt.system == system && stops(self.config, resource, mdt.resource))
+        hsm_mdts(self.config)
+            .any(|mdt| mdt.system == system && stop_includes(self.config, resource, mdt.resource))
     }
 
     /// Returns true if a goal requires stopping an MDT that runs on `host`.
@@ -123,16 +125,17 @@ impl View<'_> {
                 to != host && self.group_of_mdt(mdt).is_some_and(|group| groups.contains(group))
             }
             Goal::Empty(from) => from == host,
-            Goal::Down { resource, .. } => stops(self.config, resource, mdt),
+            Goal::Down { resource, .. } => stop_includes(self.config, resource, mdt),
             Goal::All(goals) => goals.iter().any(|goal| self.goal_stops(goal, mdt, host)),
             Goal::Instant | Goal::Up { .. } | Goal::Power(_) => false,
         }
     }
 
     fn jobs_stop(&self, jobs: &[Job], mdt: &ResourceId) -> bool {
-        jobs.iter().any(
-            |job| matches!(&job.goal, JobGoal::Stopped { resource, .. } if stops(self.config, resource, mdt)),
-        )
+        jobs.iter().any(|job| match &job.goal {
+            JobGoal::Stopped { resource, .. } => stop_includes(self.config, resource, mdt),
+            _ => false,
+        })
     }
 
     /// Returns the running commands that stop an MDT of the drain.
@@ -171,7 +174,7 @@ impl View<'_> {
     }
 
     /// Returns the progress of a drain, or `None` if the MDTs of the file system need not wait.
-    pub(crate) fn draining(&self, system: &str) -> Option<WaitReason> {
+    pub(crate) fn drain_wait_reason(&self, system: &str) -> Option<WaitReason> {
         let drain = self.hsm.drain(system).filter(|drain| drain.stage == DrainStage::Draining)?;
         let progress = match (&drain.error, drain.running) {
             (Some(error), _) => DrainProgress::DaemonUnavailable { error: error.clone() },
@@ -202,7 +205,7 @@ impl View<'_> {
         let drain = self.hsm.drain(system)?;
         let since = drain.began.wall.0;
 
-        if let Some(wait) = self.draining(system) {
+        if let Some(wait) = self.drain_wait_reason(system) {
             let skip = SuggestedCommand::SkipDrain { file_system: system.to_owned() };
             return Some(
                 DetailedAlert::new(AlertKind::HsmHeld, system, wait.to_string(), since).with_suggestion(skip),

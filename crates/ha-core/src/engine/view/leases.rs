@@ -41,8 +41,11 @@ impl View<'_> {
 
         // A previous manager cannot have acknowledged a heartbeat that was sent after this manager process
         // started.
-        let last =
-            if host.last_message_at.is_none() { self.leadership.begun() } else { host.last_acknowledged? };
+        let last = if host.last_message_at.is_none() {
+            self.leadership.started_at()
+        } else {
+            host.last_acknowledged?
+        };
         // The factor is 1 + 2 rho, assuming that server clocks drift apart by less than 500 ppm.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)

@@ -62,9 +62,9 @@ impl View<'_> {
 
     fn assess_connected(&self, host: &HostEntry, is_being_fenced: bool, now: Mono) -> Assessment {
         let settings = &self.config.settings;
-        let sign = host.last_message_at.unwrap_or(now);
-        let late_after = sign + settings.heartbeat_interval * 3;
-        let timeout = sign + settings.detection_time;
+        let last_heard = host.last_message_at.unwrap_or(now);
+        let late_after = last_heard + settings.heartbeat_interval * 3;
+        let timeout = last_heard + settings.detection_time;
         let is_late = now > late_after;
         let liveness = match host.departure {
             _ if is_being_fenced => Liveness::BeingFenced,
@@ -79,7 +79,7 @@ impl View<'_> {
     /// Assesses a host that is neither connected nor in a lasting state, so that only time decides when it is
     /// lost.
     fn assess_unreachable(&self, id: &HostId, host: &HostEntry, now: Mono) -> Assessment {
-        if let Some(deadline) = host.booting.filter(|deadline| now < *deadline) {
+        if let Some(deadline) = host.boot_deadline.filter(|deadline| now < *deadline) {
             return Assessment::until(Liveness::Booting, deadline);
         }
 
@@ -97,33 +97,31 @@ impl View<'_> {
         // A host that refuses connections is running, and only its agent is down. It gets `agent_grace`
         // instead of `detection_time`.
         let Settings { detection_time, agent_grace, heartbeat_interval, .. } = self.config.settings;
-        let last_heard = host.last_message_at.unwrap_or(self.leadership.begun());
-        let (deadline, waiting, expired) = match host.refused_since {
-            Some(since) => (
-                (since + agent_grace).max(last_heard + detection_time.min(agent_grace)),
-                Liveness::AgentDown,
-                Liveness::GraceExpired(agent_grace),
-            ),
-            None => (
-                last_heard + detection_time,
-                Liveness::Disconnected,
-                Liveness::DetectionExpired(now.since(last_heard)),
-            ),
+        let last_heard = host.last_message_at.unwrap_or(self.leadership.started_at());
+        let (deadline, before_deadline, after_deadline) = match host.refused_since {
+            Some(since) => {
+                let deadline = (since + agent_grace).max(last_heard + detection_time.min(agent_grace));
+                (deadline, Liveness::AgentDown, Liveness::GraceExpired(agent_grace))
+            }
+            None => {
+                let silence = now.since(last_heard);
+                (last_heard + detection_time, Liveness::Disconnected, Liveness::DetectionExpired(silence))
+            }
         };
         if now < deadline {
-            return Assessment::until(waiting, deadline);
+            return Assessment::until(before_deadline, deadline);
         }
 
         // Other hosts may be lost at the same moment, so the decision to fence comes one heartbeat later.
-        Assessment::until(expired, now + heartbeat_interval + Duration::from_millis(1))
+        Assessment::until(after_deadline, now + heartbeat_interval + Duration::from_millis(1))
     }
 
     fn first_contact(&self, id: &HostId, host: &HostEntry) -> FirstContact {
         let must_answer = self.config.settings.startup_fencing || self.leadership.must_answer(id);
-        if host.seen || host.resumed || must_answer {
+        if host.was_registered || host.has_interrupted_fencing || must_answer {
             FirstContact::NotAwaited
         } else if self.state.seen.contains(id) {
-            FirstContact::AwaitedUntil(self.leadership.begun() + FIRST_CONTACT_TIMEOUT)
+            FirstContact::AwaitedUntil(self.leadership.started_at() + FIRST_CONTACT_TIMEOUT)
         } else {
             FirstContact::AwaitedForever
         }
@@ -161,7 +159,7 @@ impl View<'_> {
 
 /// The state of a disconnected host that only an event can end. The cases are in order of precedence.
 fn lasting_liveness(host: &HostEntry, is_being_fenced: bool) -> Option<Liveness> {
-    if let Some(off) = &host.off {
+    if let Some(off) = &host.off_proof {
         return Some(Liveness::ProvenOff(off.evidence));
     }
     if host.has_left() {

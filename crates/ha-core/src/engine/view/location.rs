@@ -25,7 +25,7 @@ impl View<'_> {
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
             for (_, entry) in self.resources.same_resource(definition) {
-                for host in entry.here() {
+                for host in entry.running_or_changing_on() {
                     let members = here.entry(host.clone()).or_default();
                     if members.last() != Some(member) {
                         members.push(member.clone());
@@ -37,43 +37,45 @@ impl View<'_> {
     }
 
     /// Returns whether a group is on no host, on one host or on several.
-    pub(crate) fn place(&self, group: &Group) -> GroupLocation<'_> {
-        if self.is_shared(group) {
-            return self.place_of_shared(group);
+    pub(crate) fn location(&self, group: &Group) -> GroupLocation<'_> {
+        if self.is_remote_mount(group) {
+            return self.location_of_remote_mount(group);
         }
-        let mut place = GroupLocation::Nowhere;
+        let mut location = GroupLocation::Nowhere;
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
             for (_, entry) in self.resources.same_resource(definition) {
-                for (host, _) in entry.on.iter().filter(|(_, known)| known.is_here()) {
-                    match place {
-                        GroupLocation::Nowhere => place = GroupLocation::On(host),
+                for (host, _) in
+                    entry.candidates.iter().filter(|(_, observed)| observed.is_running_or_changing())
+                {
+                    match location {
+                        GroupLocation::Nowhere => location = GroupLocation::On(host),
                         GroupLocation::On(other) if other == host => {}
                         GroupLocation::On(_) | GroupLocation::Several => return GroupLocation::Several,
                     }
                 }
             }
         }
-        place
+        location
     }
 
     /// Returns true if a group consists only of remote file systems, which several hosts may safely mount at
     /// the same time.
-    pub(crate) fn is_shared(&self, group: &Group) -> bool {
+    pub(crate) fn is_remote_mount(&self, group: &Group) -> bool {
         let mut members = group.members.iter().filter_map(|member| self.config.resources.get(member));
         members.all(|resource| storage::is_remote(&resource.spec))
     }
 
     /// Locates a group of remote file systems. Mounts on other hosts are ignored as long as the group's own
     /// host can run it.
-    fn place_of_shared(&self, group: &Group) -> GroupLocation<'_> {
-        let last_host = self.groups.get(&group.id).and_then(|entry| entry.place.as_ref());
+    fn location_of_remote_mount(&self, group: &Group) -> GroupLocation<'_> {
+        let last_host = self.groups.get(&group.id).and_then(|entry| entry.last_host.as_ref());
         let may_be_away = !self.hosts.is_up(&group.home) || group.rules.floats;
         let failover_hosts = if may_be_away { group.failover.as_slice() } else { &[] };
 
         for host in last_host.into_iter().chain([&group.home]).chain(failover_hosts) {
-            let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
-            if states.any(StateOnHost::is_here) {
+            let mut states = group.members.iter().filter_map(|member| self.resources.state_of(member, host));
+            if states.any(StateOnHost::is_running_or_changing) {
                 return self
                     .hosts
                     .get_key_value(host)
@@ -84,8 +86,8 @@ impl View<'_> {
     }
 
     /// Returns the host of a group, if it is on exactly one.
-    pub(crate) fn location(&self, group: &Group) -> Option<HostId> {
-        match self.place(group) {
+    pub(crate) fn current_host(&self, group: &Group) -> Option<HostId> {
+        match self.location(group) {
             GroupLocation::On(host) => Some(host.clone()),
             GroupLocation::Nowhere | GroupLocation::Several => None,
         }
@@ -93,10 +95,11 @@ impl View<'_> {
 
     /// Returns the host on which a group has failed or died, if there is exactly one. The group must be
     /// stopped there before it is restarted.
-    pub(crate) fn location_in_error(&self, group: &Group) -> Option<HostId> {
+    pub(crate) fn host_with_failed_member(&self, group: &Group) -> Option<HostId> {
         let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
-        let mut failed = definitions
-            .flat_map(|(_, definition)| definition.on.keys().filter(|host| definition.is_broken_on(host)));
+        let mut failed = definitions.flat_map(|(_, definition)| {
+            definition.candidates.keys().filter(|host| definition.has_failed_on(host))
+        });
         let first = failed.next()?;
         if failed.all(|other| other == first) { Some(first.clone()) } else { None }
     }
@@ -109,8 +112,8 @@ impl View<'_> {
         }
 
         let definitions = group.members.iter().filter_map(|member| self.resources.definition_of(member));
-        let mut candidates = definitions.flat_map(|(_, definition)| &definition.on);
-        if candidates.all(|(host, known)| self.is_down(host, known)) {
+        let mut candidates = definitions.flat_map(|(_, definition)| &definition.candidates);
+        if candidates.all(|(host, observed)| self.is_down(host, observed)) {
             Phase::Stopped
         } else {
             Phase::Unknown
@@ -123,16 +126,19 @@ impl View<'_> {
     }
 
     /// Returns true if a resource was reported as not running on a host, or the host is off.
-    pub(crate) fn is_down(&self, host: &HostId, known: &StateOnHost) -> bool {
-        known.does_not_run() || self.hosts.get(host).is_some_and(|host| host.off.is_some())
+    pub(crate) fn is_down(&self, host: &HostId, observed: &StateOnHost) -> bool {
+        observed.is_reported_not_running()
+            || self.hosts.get(host).is_some_and(|host| host.off_proof.is_some())
     }
 
     /// Returns the groups that are or were last seen on a host. Clones are excluded, because they never move.
     pub(crate) fn groups_on(&self, host: &HostId) -> Vec<GroupId> {
         let mut found = Vec::new();
         for group in self.config.groups.values().filter(|group| group.clone_of.is_none()) {
-            let mut states = group.members.iter().filter_map(|member| self.resources.known(member, host));
-            if states.any(|known| known.is_here() || known.is_failed() || known.last_active) {
+            let mut states = group.members.iter().filter_map(|member| self.resources.state_of(member, host));
+            if states.any(|observed| {
+                observed.is_running_or_changing() || observed.is_failed() || observed.was_last_active
+            }) {
                 found.push(group.id.clone());
             }
         }
@@ -142,11 +148,9 @@ impl View<'_> {
     /// Returns true if any member of a group may still be on a host. This includes a member whose stop has
     /// failed or has not been confirmed by a probe.
     pub(crate) fn may_be_on(&self, group: &Group, host: &HostId) -> bool {
-        group
-            .members
-            .iter()
-            .filter_map(|member| self.resources.known(member, host))
-            .any(|known| known.is_here() || (!known.is_stopped() && known.may_be_active()))
+        group.members.iter().filter_map(|member| self.resources.state_of(member, host)).any(|observed| {
+            observed.is_running_or_changing() || (!observed.is_stopped() && observed.may_be_active())
+        })
     }
 
     /// Returns true if all ancestors of a resource are running. Checking only the parent is not enough,
@@ -154,8 +158,8 @@ impl View<'_> {
     pub(crate) fn ancestors_run(&self, member: &ResourceId, host: &HostId) -> bool {
         self.with_ancestors(member).skip(1).all(|ancestor| {
             self.resources
-                .known(ancestor, host)
-                .is_some_and(|known| known.is_running() && !known.is_changing())
+                .state_of(ancestor, host)
+                .is_some_and(|observed| observed.is_running() && !observed.is_changing())
         })
     }
 
@@ -177,8 +181,8 @@ impl View<'_> {
         let Some((current, _)) = self.resources.definition_of(resource) else { return true };
         self.resources
             .same_resource(current)
-            .filter(|(id, other)| **id == current || !other.current)
-            .filter_map(|(_, definition)| definition.on.get(host))
-            .all(|known| known.is_stopped() && known.is_quiet())
+            .filter(|(id, other)| **id == current || !other.is_configured)
+            .filter_map(|(_, definition)| definition.candidates.get(host))
+            .all(|observed| observed.is_stopped() && !observed.has_operation())
     }
 }

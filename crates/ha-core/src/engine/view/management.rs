@@ -20,7 +20,7 @@ pub(crate) fn not_found<T>(message: impl Into<String>) -> Result<T, Denial> {
 
 impl View<'_> {
     /// Returns true if this manager may start, stop and fence.
-    pub(crate) fn acts(&self) -> bool {
+    pub(crate) fn may_act(&self) -> bool {
         self.leadership.manages() && self.leadership.superseded().is_none() && self.state.went_back.is_none()
     }
 
@@ -64,7 +64,7 @@ impl View<'_> {
         partners
     }
 
-    pub(crate) fn is_active(&self, host: &HostId) -> bool {
+    pub(crate) fn is_activated(&self, host: &HostId) -> bool {
         !self.state.hosts.get(host).is_some_and(|flags| flags.deactivated)
     }
 
@@ -79,7 +79,7 @@ impl View<'_> {
         if flags.is_some_and(|flags| flags.unmanaged || flags.maintenance_until.is_some()) {
             return false;
         }
-        if self.state.maintenance_until.is_some() || self.groups.is_held(group) {
+        if self.state.maintenance_until.is_some() || self.groups.is_held_by_job(group) {
             return false;
         }
         let Some(group) = self.config.groups.get(group) else { return false };
@@ -97,11 +97,13 @@ impl View<'_> {
         let mut awaited = Vec::new();
         for (id, definition) in group.members.iter().filter_map(|member| self.resources.definition_of(member))
         {
-            for (host, known) in definition.on.iter().filter(|(_, known)| known.reprobe.is_some()) {
+            for (host, observed) in
+                definition.candidates.iter().filter(|(_, observed)| observed.reprobe.is_some())
+            {
                 // A host that cannot be probed may never answer. The start rule still needs its proof, and
                 // has it fenced if necessary.
                 let can_be_probed = self.hosts.is_up(host)
-                    && known.unfinished.is_empty()
+                    && observed.unfinished.is_empty()
                     && !self.has_retired_with_same_name(definition, host);
                 if can_be_probed {
                     awaited.push((id, host.clone()));
@@ -123,8 +125,8 @@ impl View<'_> {
 
     /// Returns true if the manager is responsible for keeping this definition running.
     pub(crate) fn is_definition_managed(&self, definition: DefinitionId) -> bool {
-        let current = self.resources.get(&definition).is_some_and(|definition| definition.current);
-        current && self.acts() && self.group_of(definition).is_some_and(|group| self.is_managed(&group))
+        let current = self.resources.get(&definition).is_some_and(|definition| definition.is_configured);
+        current && self.may_act() && self.group_of(definition).is_some_and(|group| self.is_managed(&group))
     }
 
     /// Returns true if it counts as a failure when this resource stops running on a host. It does not during
@@ -136,7 +138,7 @@ impl View<'_> {
     /// Returns true if an operator has stopped this resource or one of its ancestors, or if it is a dataset
     /// that is not in service.
     pub(crate) fn is_kept_stopped(&self, member: &ResourceId) -> bool {
-        if self.groups.is_new(member) && !self.config.groups.contains_key(member.as_str()) {
+        if self.groups.is_not_in_service(member) && !self.config.groups.contains_key(member.as_str()) {
             return true;
         }
 

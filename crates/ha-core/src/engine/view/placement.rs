@@ -21,10 +21,10 @@ impl View<'_> {
     /// Checks whether a group can be started on a host, taking earlier failures and the host's health into
     /// account.
     pub(crate) fn can_run_on(&self, now: Now, group: &Group, id: &HostId) -> Result<(), Obstacle> {
-        self.can_take(group, id)?;
+        self.can_run_ignoring_failures(group, id)?;
 
         for member in group.members.iter().filter(|member| self.affects_placement(now, group, member)) {
-            if let Some(cause) = self.exhaustion(now, member, id) {
+            if let Some(cause) = self.failure_limit_reached(now, member, id) {
                 return Err(Obstacle::Failed { member: member.clone(), cause, host: id.clone() });
             }
         }
@@ -33,20 +33,21 @@ impl View<'_> {
 
     /// Checks whether a group can be started on a host, ignoring earlier failures. Clones also run on
     /// deactivated hosts.
-    pub(crate) fn can_take(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
+    pub(crate) fn can_run_ignoring_failures(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         if let Some(target) = self.nids.unreachable_target(&group.id, id) {
             return Err(Obstacle::NotServiceNode { host: id.clone(), target: target.clone() });
         }
         self.check_available(group, id)
     }
 
-    /// Like [`Self::can_take`], but does not check whether clients would find the group's targets on the
-    /// host. Returns the first obstacle. Apart from the host's own state, these are a failed test of the
-    /// group there, and the rules `apart_from` and `together_with`.
+    /// Like [`Self::can_run_ignoring_failures`], but does not check whether clients would find the group's
+    /// targets on the host. Returns the first obstacle. Apart from the host's own state, these are a failed
+    /// test of the group there, and the rules `apart_from` and `together_with`.
     pub(crate) fn check_available(&self, group: &Group, id: &HostId) -> Result<(), Obstacle> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::UnknownHost { host: id.clone() }) };
 
         if let Some(flags) = self.state.hosts.get(id) {
+            // Clones also run on a deactivated host, unless it has left the cluster (`ctool ha leave`).
             if flags.deactivated && (group.clone_of.is_none() || flags.left) {
                 return Err(Obstacle::Deactivated { host: id.clone() });
             }
@@ -61,6 +62,7 @@ impl View<'_> {
         if let Some(must_fence) = &host.must_fence {
             return Err(Obstacle::MustBeFenced { host: id.clone(), reason: must_fence.reason.clone() });
         }
+        // A host with a connection can still be late with its heartbeats, or be about to lose its power.
         if !host.is_up() || host.state != HostState::Connected {
             return Err(self.disconnection(group, id, host));
         }
@@ -117,7 +119,7 @@ impl View<'_> {
     /// Returns the hosts of a group in order of preference. A host may appear more than once.
     fn preferred<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = &'a HostId> {
         let entry = self.groups.get(&group.id);
-        let last_host = entry.and_then(|entry| entry.place.as_ref());
+        let last_host = entry.and_then(|entry| entry.last_host.as_ref());
         let planned = if group.rules.floats { entry.and_then(|entry| entry.planned.as_ref()) } else { None };
         let earlier_choices =
             last_host.into_iter().chain(planned).filter(|choice| group.hosts().any(|host| host == *choice));
@@ -129,16 +131,25 @@ impl View<'_> {
         self.wanted_on(group).into_iter().chain(earlier_choices).chain(all.flatten())
     }
 
-    /// Returns the best host for a group, excluding `except` and hosts where it failed too often. Otherwise
-    /// returns the reasons why no host qualifies.
-    pub(crate) fn best_host(
+    /// Returns the best host for a group other than `except`, or else the reasons why no host qualifies.
+    pub(crate) fn best_host_except(
         &self,
         now: Now,
         group: &Group,
         except: Option<&HostId>,
     ) -> Result<HostId, Vec<Obstacle>> {
+        self.first_usable_host(now, group, self.preferred(group).filter(|host| Some(*host) != except))
+    }
+
+    /// Returns the first of `hosts` that can run a group, and on which it has not failed too often.
+    fn first_usable_host<'h>(
+        &self,
+        now: Now,
+        group: &Group,
+        hosts: impl Iterator<Item = &'h HostId>,
+    ) -> Result<HostId, Vec<Obstacle>> {
         let mut obstacles = Vec::new();
-        for host in self.preferred(group).filter(|host| Some(*host) != except) {
+        for host in hosts {
             match self.can_run_on(now, group, host) {
                 Ok(()) => return Ok(host.clone()),
                 // Wait for this host rather than settle for a worse one.
@@ -153,7 +164,7 @@ impl View<'_> {
     /// Returns the best host for a group that is not running. As a last resort, this is the host where it
     /// failed least often.
     pub(crate) fn host_to_start_on(&self, now: Now, group: &Group) -> Result<HostId, Vec<Obstacle>> {
-        let obstacles = match self.best_host(now, group, None) {
+        let obstacles = match self.first_usable_host(now, group, self.preferred(group)) {
             Ok(host) => return Ok(host),
             Err(obstacles) => obstacles,
         };
@@ -161,7 +172,8 @@ impl View<'_> {
             return Err(obstacles);
         }
 
-        let available = self.preferred(group).filter(|host| self.can_take(group, host).is_ok());
+        let available =
+            self.preferred(group).filter(|host| self.can_run_ignoring_failures(group, host).is_ok());
         let least_failed = available.min_by_key(|host| {
             group.members.iter().map(|member| self.failures_on(now, member, host)).sum::<usize>()
         });
@@ -170,13 +182,14 @@ impl View<'_> {
 
     /// Returns when a group with `auto_failback` may return to its home host, provided that the host stays
     /// healthy.
-    pub(crate) fn returns_at(&self, group: &Group) -> Option<Mono> {
+    pub(crate) fn failback_time(&self, group: &Group) -> Option<Mono> {
         let since = self.healthy_since(group, &group.home)?;
         Some(since + self.config.settings.failback_after)
     }
 
     /// Decides whether a group should leave its current host.
     pub(crate) fn relocation(&self, now: Now, group: &Group, location: &HostId) -> Relocation {
+        // A clone has one instance for each host, so an instance never moves.
         if group.clone_of.is_some() {
             return Relocation::Stay;
         }
@@ -192,9 +205,9 @@ impl View<'_> {
             };
         }
 
-        // The group must not stay. `best_host` excludes the host that is passed to it.
+        // The group must not stay, for example because its host is deactivated.
         if let Some(cause) = self.reason_to_leave(now, group, location) {
-            return match self.best_host(now, group, Some(location)) {
+            return match self.best_host_except(now, group, Some(location)) {
                 Ok(destination) => Relocation::MoveTo(destination),
                 Err(obstacles) => Relocation::Blocked(WaitReason::CannotLeave { cause, obstacles }),
             };
@@ -212,14 +225,14 @@ impl View<'_> {
 
     /// Returns why a group should not stay on its host.
     fn reason_to_leave(&self, now: Now, group: &Group, location: &HostId) -> Option<Obstacle> {
-        if !self.is_active(location) {
+        if !self.is_activated(location) {
             return Some(Obstacle::Deactivated { host: location.clone() });
         }
 
         // Earlier failures do not move a member that is running now.
         for member in group.members.iter().filter(|member| !self.resources.is_running(member, location)) {
             if self.affects_placement(now, group, member)
-                && let Some(cause) = self.exhaustion(now, member, location)
+                && let Some(cause) = self.failure_limit_reached(now, member, location)
             {
                 return Some(Obstacle::Failed { member: member.clone(), cause, host: location.clone() });
             }
@@ -234,7 +247,7 @@ impl View<'_> {
     fn is_failback_due(&self, now: Now, group: &Group, location: &HostId) -> bool {
         group.auto_failback
             && group.home != *location
-            && self.returns_at(group).is_some_and(|at| now.mono >= at)
+            && self.failback_time(group).is_some_and(|at| now.mono >= at)
             && self.can_run_on(now, group, &group.home).is_ok()
     }
 }

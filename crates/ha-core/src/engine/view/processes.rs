@@ -11,13 +11,16 @@ impl View<'_> {
     fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Definition> {
         let all = self.resources.retired_processes().map(|(_, definition)| definition);
         all.filter(move |definition| {
-            definition.on.get(host).is_some_and(|known| !known.is_stopped() || !known.is_quiet())
+            definition
+                .candidates
+                .get(host)
+                .is_some_and(|observed| !observed.is_stopped() || observed.has_operation())
         })
     }
 
     /// Returns the first removed process of a group that is not known to be stopped on a host. The group's
     /// root is ignored.
-    pub(crate) fn retired_of(&self, group: &str, host: &HostId) -> Option<&Definition> {
+    pub(crate) fn next_retired_process(&self, group: &str, host: &HostId) -> Option<&Definition> {
         self.retired_on(host)
             .find(|definition| group_of(&definition.spec) == Some(group) && !definition.is_process_root())
     }
@@ -25,6 +28,6 @@ impl View<'_> {
     /// Returns true if a removed process with the same name may still be running on a host. The agent
     /// identifies processes by name and would mistake the old one for the new one.
     pub(crate) fn has_retired_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
-        definition.current && self.retired_on(host).any(|other| other.spec.id == definition.spec.id)
+        definition.is_configured && self.retired_on(host).any(|other| other.spec.id == definition.spec.id)
     }
 }

@@ -19,22 +19,23 @@ use crate::engine::parts::resources::{DefinitionId, StateOnHost};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingProof {
     /// The host is connected, and the resource must be probed there again.
-    Probe(HostId, DefinitionId),
+    NeedsProbe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
-    PowerStatus(HostId),
-    /// The host is unreachable and not known to be off.
-    Host(HostId),
+    OffProofOutdated(HostId),
+    /// The host is unreachable and not known to be off. Also stands for a target of the start that is not
+    /// connected, or is no candidate.
+    Unreachable(HostId),
     /// Probes report the resource as not running, but it was started on the host and has not been stopped
     /// since.
-    Stop(HostId),
+    NeedsStop(HostId),
     /// An operation on the resource is in progress on the host.
-    Busy(HostId, DefinitionId),
+    OperationInProgress(HostId, DefinitionId),
     /// The resource is active on the host, or may be because its probe failed.
-    Active(HostId, DefinitionId),
+    MayBeActive(HostId, DefinitionId),
     /// After a takeover or leader change, the host has not yet reported which resources the previous manager
     /// started there. This wait has a timeout, because one dead host must not keep the groups of all other
     /// hosts down.
-    Registration(HostId),
+    NotRegistered(HostId),
 }
 
 /// The period from which evidence counts as a proof.
@@ -64,8 +65,8 @@ impl View<'_> {
         target: &HostId,
         now: Mono,
     ) -> Vec<MissingProof> {
-        let wanted_since = self.resources.get(&definition).and_then(|wanted| wanted.wanted_since);
-        self.missing_proofs(definition, target, ProofWindow { since: wanted_since.unwrap_or(now), now })
+        let proofs_since = self.resources.get(&definition).and_then(|wanted| wanted.proofs_since);
+        self.missing_proofs(definition, target, ProofWindow { since: proofs_since.unwrap_or(now), now })
     }
 
     /// Returns the proofs that a start of `definition` on `target` lacks within `window`. Every candidate
@@ -82,30 +83,33 @@ impl View<'_> {
 
         // Several hosts may mount a remote file system at the same time, so only the target needs a proof for
         // it.
-        let shared = storage::is_remote(&wanted.spec);
+        let is_remote = storage::is_remote(&wanted.spec);
         for (id, other) in self.resources.same_resource(definition) {
-            for (host, known) in other.on.iter().filter(|(host, _)| !shared || *host == target) {
+            for (host, observed) in other.candidates.iter().filter(|(host, _)| !is_remote || *host == target)
+            {
                 missing.extend(match self.hosts.get(host) {
-                    Some(entry) if entry.is_up() => self.missing_stopped_proof(*id, host, known, window),
+                    Some(entry) if entry.is_up() => self.missing_stopped_proof(*id, host, observed, window),
                     Some(entry) if host != target => {
-                        self.missing_while_disconnected(host, entry, known, window)
+                        self.missing_while_disconnected(host, entry, observed, window)
                     }
                     // The host is unknown, or it is the target and not connected. An off-proof does not help
                     // there.
-                    _ => Some(MissingProof::Host(host.clone())),
+                    _ => Some(MissingProof::Unreachable(host.clone())),
                 });
             }
         }
 
-        // The previous manager may have started the resource on a host that is not a known candidate.
-        missing.extend(self.leadership.awaited_by_takeover().cloned().map(MissingProof::Registration));
+        // The previous manager may have started the resource on a host that is not a known candidate. So
+        // after a takeover, and after a change of the leader in etcd, every host must first report its
+        // resources.
+        missing.extend(self.leadership.awaited_by_takeover().cloned().map(MissingProof::NotRegistered));
         if self.uses_etcd() {
-            missing.extend(self.leadership.awaited_by_succession().cloned().map(MissingProof::Registration));
+            missing.extend(self.leadership.awaited_by_succession().cloned().map(MissingProof::NotRegistered));
         }
 
         // A start on a host that is no candidate would be unknown to the next manager.
-        if !wanted.on.contains_key(target) {
-            missing.push(MissingProof::Host(target.clone()));
+        if !wanted.candidates.contains_key(target) {
+            missing.push(MissingProof::Unreachable(target.clone()));
         }
         missing
     }
@@ -116,23 +120,23 @@ impl View<'_> {
         &self,
         definition: DefinitionId,
         host: &HostId,
-        known: &StateOnHost,
+        observed: &StateOnHost,
         window: ProofWindow,
     ) -> Option<MissingProof> {
-        if !known.is_quiet() {
-            return Some(MissingProof::Busy(host.clone(), definition));
+        if observed.has_operation() {
+            return Some(MissingProof::OperationInProgress(host.clone(), definition));
         }
-        let fresh = self.is_fresh(known.requested_at, known.received_at, window);
-        if fresh && known.is_stopped() {
+        let fresh = self.is_fresh(observed.requested_at, observed.received_at, window);
+        if fresh && observed.is_stopped() {
             return None;
         }
-        if fresh && known.has_died() {
-            return Some(MissingProof::Stop(host.clone()));
+        if fresh && observed.has_died() {
+            return Some(MissingProof::NeedsStop(host.clone()));
         }
-        if fresh && (known.is_running() || known.is_failed()) {
-            return Some(MissingProof::Active(host.clone(), definition));
+        if fresh && (observed.is_running() || observed.is_failed()) {
+            return Some(MissingProof::MayBeActive(host.clone(), definition));
         }
-        Some(MissingProof::Probe(host.clone(), definition))
+        Some(MissingProof::NeedsProbe(host.clone(), definition))
     }
 
     /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly
@@ -141,24 +145,26 @@ impl View<'_> {
         &self,
         host: &HostId,
         entry: &HostEntry,
-        known: &StateOnHost,
+        observed: &StateOnHost,
         window: ProofWindow,
     ) -> Option<MissingProof> {
-        if entry.has_left() && known.left_stopped {
+        if entry.has_left() && observed.stopped_in_shutdown {
             return None;
         }
         match self.off_proof(host, window) {
             OffProofState::Valid => None,
-            OffProofState::Stale => Some(MissingProof::PowerStatus(host.clone())),
-            OffProofState::Absent => Some(MissingProof::Host(host.clone())),
+            OffProofState::Stale => Some(MissingProof::OffProofOutdated(host.clone())),
+            OffProofState::Absent => Some(MissingProof::Unreachable(host.clone())),
         }
     }
 
     /// Off-proof: the fence devices reported the host as off within the window, an operator confirmed it, or
     /// its watchdog has fired. Any later sign of life has removed the proof.
     pub(crate) fn off_proof(&self, host: &HostId, window: ProofWindow) -> OffProofState {
-        match self.hosts.get(host).and_then(|host| host.off.as_ref()) {
-            Some(off) if off.stands() || self.is_fresh(off.read, off.read, window) => OffProofState::Valid,
+        match self.hosts.get(host).and_then(|host| host.off_proof.as_ref()) {
+            Some(off) if off.never_expires() || self.is_fresh(off.obtained_at, off.obtained_at, window) => {
+                OffProofState::Valid
+            }
             Some(_) => OffProofState::Stale,
             None => OffProofState::Absent,
         }

@@ -30,7 +30,7 @@ impl View<'_> {
     /// Returns the alerts of one file system: one for each target that runs on a host where clients cannot
     /// find it, and one for each host where that would happen after a failover.
     fn service_node_alerts_of(&self, system: &FileSystem, nodes: &ServiceNodes) -> Vec<DetailedAlert> {
-        let since = self.leadership.begun_at();
+        let since = self.leadership.started_at_wall();
         let mut alerts = Vec::new();
 
         let mut at_risk: BTreeMap<&HostId, Vec<&str>> = BTreeMap::new();

@@ -9,7 +9,7 @@ use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::status::Phase;
 
 use super::View;
-use crate::engine::parts::resources::KnownState;
+use crate::engine::parts::resources::ObservedState;
 
 /// What a parent asks of a shared resource on one host. The highest value of all parents decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether an instance of a shared resource is needed. Returns `None` for any other group.
-    pub(crate) fn need_for(&self, instance: &Group) -> Option<SharedNeed> {
+    pub(crate) fn need_of_shared_resource(&self, instance: &Group) -> Option<SharedNeed> {
         instance.clone_of.as_ref()?;
         let parents = self.parents_of(instance);
         let need = parents.iter().map(|parent| self.need_of(parent, &instance.home)).max()?;
@@ -78,16 +78,16 @@ impl<'a> View<'a> {
     }
 
     fn need_by_state(&self, resource: &ResourceId, host: &HostId) -> SharedNeed {
-        let Some(known) = self.resources.known(resource, host) else { return SharedNeed::Unneeded };
-        match (known.pending, known.state) {
+        let Some(observed) = self.resources.state_of(resource, host) else { return SharedNeed::Unneeded };
+        match (observed.pending, observed.state) {
             (Some((_, Action::Stop)), _) => SharedNeed::Unneeded,
-            (Some((_, Action::Start)), _) | (_, KnownState::Unknown) => SharedNeed::Undecided,
-            (_, KnownState::Running { .. }) => SharedNeed::Needed,
+            (Some((_, Action::Start)), _) | (_, ObservedState::Unknown) => SharedNeed::Undecided,
+            (_, ObservedState::Running { .. }) => SharedNeed::Needed,
             // A single report that a started resource is not running may be wrong.
-            (_, KnownState::Stopped) if known.unstopped && known.not_running_reports == 1 => {
+            (_, ObservedState::Stopped) if observed.needs_stop && observed.not_running_reports == 1 => {
                 SharedNeed::Undecided
             }
-            (_, KnownState::Stopped | KnownState::NotInstalled | KnownState::Failed(_)) => {
+            (_, ObservedState::Stopped | ObservedState::NotInstalled | ObservedState::Failed(_)) => {
                 SharedNeed::Unneeded
             }
         }

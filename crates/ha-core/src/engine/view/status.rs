@@ -15,7 +15,7 @@ use coordinatool_ha_model::status::{
 
 use super::View;
 use crate::engine::parts::hosts::HostEntry;
-use crate::engine::parts::resources::{KnownState, StateOnHost};
+use crate::engine::parts::resources::{ObservedState, StateOnHost};
 
 /// The number of recent commands that the status lists.
 const MAX_LISTED_COMMANDS: usize = 50;
@@ -63,7 +63,7 @@ impl View<'_> {
     }
 
     /// Returns the reasons why a group is waiting, as one text.
-    pub(crate) fn waits_of(&self, group: &GroupId) -> String {
+    pub(crate) fn describe_waits(&self, group: &GroupId) -> String {
         self.groups.get(group).map(|entry| join(&entry.waits_for, "; ")).unwrap_or_default()
     }
 
@@ -83,14 +83,15 @@ impl View<'_> {
         if entry.waits_for.is_empty() {
             format!("{group} {phase}")
         } else {
-            format!("{group} {phase} ({})", self.waits_of(group))
+            format!("{group} {phase} ({})", self.describe_waits(group))
         }
     }
 
     /// Builds the status of a host. `active` means that no operator has deactivated it. `fenced` means that
     /// it was fenced, or that an automatic fencing was attempted, since its last reset.
     fn host_status(&self, id: &HostId, host: &HostEntry) -> HostStatus {
-        let address = if host.address.contains(':') {
+        let is_ipv6 = host.address.contains(':');
+        let address = if is_ipv6 {
             format!("[{}]:{}", host.address, host.port)
         } else {
             format!("{}:{}", host.address, host.port)
@@ -103,7 +104,7 @@ impl View<'_> {
             state: host.state,
             detail: host.detail.clone(),
             since: host.since.0,
-            active: self.is_active(id),
+            active: self.is_activated(id),
             fenced: self.is_fenced(id),
             power: host
                 .power
@@ -124,7 +125,7 @@ impl View<'_> {
         let entry = self.groups.get(&group.id);
         let flags = self.group_flags(&group.id);
 
-        // A floating group has no home, so its current host takes that place.
+        // A floating group may run on any of many hosts and has no home. Show its chosen host as the home.
         let planned = entry.and_then(|entry| entry.planned.as_ref());
         let home = match planned {
             Some(planned) if group.rules.floats => planned,
@@ -139,7 +140,7 @@ impl View<'_> {
             waits_for: entry.iter().flat_map(|entry| &entry.waits_for).map(ToString::to_string).collect(),
             home: home.clone(),
             failover: group.hosts().filter(|host| *host != home).cloned().collect(),
-            location: self.location(group),
+            location: self.current_host(group),
             stopped_by_operator: flags.stopped || group.rules.is_stopped(),
             maintenance_until: flags.maintenance_until,
             resources: self.member_statuses(now, group),
@@ -171,15 +172,20 @@ impl View<'_> {
             let depth = parent_depth.map_or(0, |depth| depth + 1);
             depths.insert(member, depth);
 
-            let candidates =
-                self.resources.definition_of(member).into_iter().flat_map(|(_, definition)| &definition.on);
+            let candidates = self
+                .resources
+                .definition_of(member)
+                .into_iter()
+                .flat_map(|(_, definition)| &definition.candidates);
             statuses.push(ResourceStatus {
                 id: member.clone(),
                 kind: resource.spec.kind.clone(),
                 parameters: without_secrets(&resource.definition().parameters),
                 parent: resource.parent.clone(),
                 depth,
-                on: candidates.map(|(host, known)| (host.clone(), self.seen(host, known))).collect(),
+                on: candidates
+                    .map(|(host, observed)| (host.clone(), self.displayed_state(host, observed)))
+                    .collect(),
                 failures: self.counting_failures(now, member).cloned().collect(),
                 stopped_by_operator: self.state.stopped.contains(member),
             });
@@ -188,28 +194,30 @@ impl View<'_> {
     }
 
     /// Returns the state of a resource on a host, as the status shows it.
-    fn seen(&self, id: &HostId, known: &StateOnHost) -> Seen {
+    fn displayed_state(&self, id: &HostId, observed: &StateOnHost) -> Seen {
         let host = self.hosts.get(id);
-        let state = match (known.pending, known.state) {
+        let state = match (observed.pending, observed.state) {
             (Some((_, Action::Start)), _) => SeenState::Starting,
             (Some((_, Action::Stop)), _) => SeenState::Stopping,
-            (_, KnownState::Running { degraded: false }) => SeenState::Running,
-            (_, KnownState::Running { degraded: true }) => SeenState::Degraded,
-            (_, KnownState::Stopped | KnownState::NotInstalled) => SeenState::Stopped,
-            (_, KnownState::Failed(_)) => SeenState::Error,
+            (_, ObservedState::Running { degraded: false }) => SeenState::Running,
+            (_, ObservedState::Running { degraded: true }) => SeenState::Degraded,
+            (_, ObservedState::Stopped | ObservedState::NotInstalled) => SeenState::Stopped,
+            (_, ObservedState::Failed(_)) => SeenState::Error,
             // No resource can be running on a host that is off.
-            (_, KnownState::Unknown) if host.is_some_and(|host| host.off.is_some()) => SeenState::Stopped,
-            (_, KnownState::Unknown) => SeenState::Unknown,
+            (_, ObservedState::Unknown) if host.is_some_and(|host| host.off_proof.is_some()) => {
+                SeenState::Stopped
+            }
+            (_, ObservedState::Unknown) => SeenState::Unknown,
         };
 
         // Without a comment from the resource agent, explain why the state is unknown.
-        let comment = match &known.comment {
+        let comment = match &observed.comment {
             Some(comment) => Some(comment.to_string()),
             None if state != SeenState::Unknown => None,
-            None if !known.unfinished.is_empty() => Some("an operation is unfinished".to_owned()),
+            None if !observed.unfinished.is_empty() => Some("an operation is unfinished".to_owned()),
             None => host.filter(|host| !host.is_up()).map(|host| host.detail.clone()),
         };
-        Seen { state, comment, since: known.since.0 }
+        Seen { state, comment, since: observed.since.0 }
     }
 }
 

@@ -108,15 +108,14 @@ proptest! {
         answers in prop::collection::vec(any_answer(), 400),
     ) {
         let mut change = PowerChange::new(levels.clone(), goal);
+        let mut without_deadline = change.clone().ending_by(Mono::MAX);
         let mut now = Mono(0);
         let mut answer = None;
         let mut answers = answers.into_iter().cycle();
         loop {
-            match change.step(now, answer.take()) {
-                Step::Over(Verdict::Failed(words)) => {
-                    prop_assert!(!words.contains("not enough time left"), "{}", words);
-                    break;
-                }
+            let step = change.step(now, answer.clone());
+            prop_assert_eq!(&step, &without_deadline.step(now, answer.take()));
+            match step {
                 Step::Over(_) => break,
                 Step::Wait(until) => now = until,
                 Step::Call { level, device, .. } => {

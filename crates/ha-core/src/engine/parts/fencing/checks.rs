@@ -21,7 +21,7 @@ pub(crate) struct DeviceCheck {
     /// The problem of each failing device, for operators.
     pub problems: BTreeMap<DeviceSlot, String>,
     /// When each device reported the host as off although it was connected.
-    pub off: BTreeMap<DeviceSlot, Mono>,
+    pub off_reports: BTreeMap<DeviceSlot, Mono>,
 }
 
 impl Fencing {
@@ -33,7 +33,7 @@ impl Fencing {
         problem: Option<String>,
     ) -> bool {
         let check = self.checks.entry(host.clone()).or_default();
-        check.off.remove(&slot);
+        check.off_reports.remove(&slot);
         match problem {
             Some(problem) => check.problems.insert(slot, problem).is_none(),
             None => check.problems.remove(&slot).is_some(),
@@ -41,8 +41,8 @@ impl Fencing {
     }
 
     /// Records that a device check has reported a connected host as off.
-    pub(crate) fn suspect_device(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
-        self.checks.entry(host.clone()).or_default().off.insert(slot, now);
+    pub(crate) fn note_off_report(&mut self, host: &HostId, slot: DeviceSlot, now: Mono) {
+        self.checks.entry(host.clone()).or_default().off_reports.insert(slot, now);
     }
 
     /// Records a message from the host. Removes and returns the devices whose "off" report it disproves.
@@ -56,17 +56,17 @@ impl Fencing {
         tolerance: Duration,
     ) -> BTreeSet<DeviceSlot> {
         match self.checks.get_mut(host) {
-            Some(check) if check.off.values().all(|received_at| now > *received_at + tolerance) => {
-                std::mem::take(&mut check.off).into_keys().collect()
+            Some(check) if check.off_reports.values().all(|received_at| now > *received_at + tolerance) => {
+                std::mem::take(&mut check.off_reports).into_keys().collect()
             }
             _ => BTreeSet::new(),
         }
     }
 
     /// Discards the suspicious "off" reports for a host. Its connection has ended, so they may be correct.
-    pub(crate) fn clear_suspicions(&mut self, host: &HostId) {
+    pub(crate) fn discard_off_reports(&mut self, host: &HostId) {
         if let Some(check) = self.checks.get_mut(host) {
-            check.off.clear();
+            check.off_reports.clear();
         }
     }
 

@@ -15,7 +15,7 @@ use self::unfencing::UnfencingNeed;
 pub(crate) use checks::{DeviceCheck, DeviceSlot};
 pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
-    RunConditions,
+    RunActivity, RunConditions,
 };
 pub(crate) use unfencing::Unfencing;
 
@@ -135,7 +135,7 @@ impl Fencing {
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks
             .values_mut()
-            .flat_map(|check| check.off.values_mut())
+            .flat_map(|check| check.off_reports.values_mut())
             .for_each(|received_at| *received_at = now);
     }
 }

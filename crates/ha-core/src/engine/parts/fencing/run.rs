@@ -129,9 +129,10 @@ pub(crate) enum AttemptProcedure {
     },
 }
 
+/// What a run is doing between two of its steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Activity {
-    Ready,
+pub(crate) enum RunActivity {
+    ReadyForNextStep,
     AwaitingDevice,
     PausedUntil(Mono),
 }
@@ -159,7 +160,7 @@ pub(crate) struct PowerRun {
     number: RunNumber,
     request: PowerRequest,
     attempt: PowerAttempt,
-    activity: Activity,
+    activity: RunActivity,
     /// When this attempt first switched a device off.
     switched_at: Option<Mono>,
     retries: usize,
@@ -203,7 +204,7 @@ impl PowerRun {
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
     pub(crate) fn awaits_retry(&self) -> bool {
         self.kind() == (PowerKind::Fence { automatic: true })
-            && matches!(self.activity, Activity::PausedUntil(_))
+            && matches!(self.activity, RunActivity::PausedUntil(_))
     }
 
     pub(crate) fn is_verifying(&self) -> bool {
@@ -228,24 +229,24 @@ pub(crate) struct RunConditions {
     /// The host's trusted fence levels.
     pub levels: Vec<FenceLevel>,
     /// Whether the manager may still switch anything.
-    pub acts: bool,
+    pub may_act: bool,
 }
 
 impl Fencing {
-    /// Starts a run. Its first step is taken at `not_before`, if given.
+    /// Starts a run. With [`RunActivity::PausedUntil`], its first step waits.
     pub(crate) fn begin_run(
         &mut self,
         host: HostId,
         request: PowerRequest,
         attempt: PowerAttempt,
-        not_before: Option<Mono>,
+        activity: RunActivity,
     ) {
         self.last_run.0 += 1;
         let run = PowerRun {
             number: self.last_run,
             request,
             attempt,
-            activity: not_before.map_or(Activity::Ready, Activity::PausedUntil),
+            activity,
             switched_at: None,
             retries: 0,
             last_failure: String::new(),
@@ -264,15 +265,15 @@ impl Fencing {
     ) -> Option<PowerStep> {
         let run = self.runs.get_mut(host)?;
         match run.activity {
-            Activity::AwaitingDevice if answer.is_none() => return None,
-            Activity::PausedUntil(until) if now < until => return Some(PowerStep::WaitUntil(until)),
-            _ => run.activity = Activity::Ready,
+            RunActivity::AwaitingDevice if answer.is_none() => return None,
+            RunActivity::PausedUntil(until) if now < until => return Some(PowerStep::WaitUntil(until)),
+            _ => run.activity = RunActivity::ReadyForNextStep,
         }
 
         // A manager that may no longer act can still query the power, but must not switch it. Only an attempt
         // that switches something has an intent.
-        let switches = run.attempt.intent.is_some();
-        if switches && !conditions.acts {
+        let switches_power = run.attempt.intent.is_some();
+        if switches_power && !conditions.may_act {
             return Some(PowerStep::failure("the manager stopped managing the cluster during the attempt"));
         }
 
@@ -290,7 +291,7 @@ impl Fencing {
         // After a reload, answers of the old devices are no evidence about the new plugs. A query starts
         // again.
         if change.levels() != conditions.levels {
-            if switches {
+            if switches_power {
                 return Some(PowerStep::failure(
                     "the host's fence devices were reconfigured during the attempt",
                 ));
@@ -303,6 +304,7 @@ impl Fencing {
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
             }
+            // A timer that is already due would fire again in the same tick.
             Step::Wait(until) => PowerStep::WaitUntil(until.max(now + Duration::from_millis(1))),
             Step::Over(verdict) => PowerStep::Over(verdict),
         })
@@ -321,7 +323,7 @@ impl Fencing {
             intent.is_some() || action == DeviceAction::Status,
             "a power change requires a recorded intent"
         );
-        run.activity = Activity::AwaitingDevice;
+        run.activity = RunActivity::AwaitingDevice;
         if action == DeviceAction::Off {
             run.switched_at.get_or_insert(now);
         }
@@ -345,7 +347,7 @@ impl Fencing {
     ) {
         let run = PowerRun {
             attempt,
-            activity: Activity::PausedUntil(at),
+            activity: RunActivity::PausedUntil(at),
             switched_at: None,
             retries: failed.retries + 1,
             last_failure: why,

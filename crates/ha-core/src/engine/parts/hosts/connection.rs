@@ -66,11 +66,10 @@ impl Hosts {
         settings: &Settings,
     ) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        // `unanswered` means that not even the host's kernel has responded.
-        host.unanswered = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
+        host.is_kernel_silent = matches!(error, ConnectError::TimedOut | ConnectError::Unreachable(_));
 
         match error {
-            // The kernel is running, but no agent is listening.
+            // The kernel is running, but no agent is listening. So no agent rejects this manager any more.
             ConnectError::Refused(_) => {
                 host.rejection = None;
                 host.refused_since.get_or_insert(now);
@@ -83,11 +82,11 @@ impl Hosts {
                 let why = format!("the agent failed authentication or sent an invalid message: {why}");
                 host.rejection = Some(Rejection::Unusable(why));
             }
-            // A problem of the manager's own machine is no evidence about the host, so keep its silence below
-            // `detection_time`.
+            // A problem of the manager's own machine is no evidence about the host. Treat the host as
+            // recently heard, so that it does not count as lost.
             ConnectError::Local(why) => {
-                host.last_message_at =
-                    host.last_message_at.map(|sign| sign.max(now - settings.detection_time / 2));
+                let recently = now - settings.detection_time / 2;
+                host.last_message_at = host.last_message_at.map(|at| at.max(recently));
                 self.explain(
                     id,
                     format!("cannot connect because of a problem on the manager's machine: {why}"),
@@ -130,7 +129,7 @@ impl Hosts {
         }
         // The kernel may have answered before the agent. Only now is it known which boot that was.
         let revoked = host.counted_as_off.take();
-        let evidence = host.off.take().map(|off| off.evidence).or(revoked)?;
+        let evidence = host.off_proof.take().map(|off| off.evidence).or(revoked)?;
         Some(RefutedOffProof { evidence, same_boot })
     }
 
@@ -164,10 +163,10 @@ impl Hosts {
         host.link = Some((link, LinkStage::Up));
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.connect_failures = 0;
-        host.seen = true;
+        host.was_registered = true;
         host.lost_at = None;
-        host.booting = None;
-        host.resumed = false;
+        host.boot_deadline = None;
+        host.has_interrupted_fencing = false;
         host.refused_since = None;
         host.last_message_at = Some(now);
     }

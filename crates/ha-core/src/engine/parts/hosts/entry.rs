@@ -36,13 +36,13 @@ pub(crate) struct HostEntry {
     /// in this boot.
     pub lease: Option<Duration>,
     /// This manager process has registered its epoch with the host at least once.
-    pub seen: bool,
+    pub was_registered: bool,
     /// Since when the host has been refusing connections: its kernel is running, but its agent is not.
     pub refused_since: Option<Mono>,
     /// Set if the host is shutting down or has shut down.
     pub departure: Option<Departure>,
     /// The last connection attempt got no response, not even from the host's kernel.
-    pub unanswered: bool,
+    pub is_kernel_silent: bool,
     /// Since when the host has been connected, ignoring brief interruptions.
     pub connected_since: Option<Mono>,
     /// Why the agent cannot be used although it responds.
@@ -50,12 +50,12 @@ pub(crate) struct HostEntry {
     /// When the host was declared lost.
     pub lost_at: Option<Mono>,
     /// The proof that the host is off, if there is one.
-    pub off: Option<OffProof>,
+    pub off_proof: Option<OffProof>,
     /// The evidence of a revoked off-proof. It is kept until the agent reports whether the host has rebooted.
     pub counted_as_off: Option<OffEvidence>,
     /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
     /// once the host goes silent.
-    pub silence: Option<Silence>,
+    pub awaited_silence: Option<Silence>,
     /// The latest power state that the fence devices reported, and its time.
     pub power: Option<(PowerOutcome, Wall)>,
     /// When the last power run ended.
@@ -63,9 +63,9 @@ pub(crate) struct HostEntry {
     /// After a failed power query, the earliest time for the next one.
     pub power_query_retry_at: Option<Mono>,
     /// After the host was powered on by any means, the deadline for its agent to respond.
-    pub booting: Option<Mono>,
+    pub boot_deadline: Option<Mono>,
     /// A previous manager process began to fence the host and did not finish.
-    pub resumed: bool,
+    pub has_interrupted_fencing: bool,
     /// The boot for which the host was unfenced.
     pub unfenced: Option<BootId>,
     /// The error of a failed unfencing, and the time of the next attempt.
@@ -73,7 +73,7 @@ pub(crate) struct HostEntry {
     /// When the latest connection attempt began, or when it was established.
     pub connect_began: Mono,
     /// Why the host's fence devices are not trusted.
-    pub distrust: Option<String>,
+    pub distrust_reason: Option<String>,
     /// Why the host must be fenced although it is connected.
     pub must_fence: Option<MustFence>,
     pub state: HostState,
@@ -190,13 +190,13 @@ impl From<Welcome> for AgentFacts {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OffProof {
     /// When the evidence was obtained.
-    pub read: Mono,
+    pub obtained_at: Mono,
     pub evidence: OffEvidence,
 }
 
 impl OffProof {
     /// Returns true if the proof stays valid without being renewed.
-    pub(crate) fn stands(&self) -> bool {
+    pub(crate) fn never_expires(&self) -> bool {
         match self.evidence {
             OffEvidence::FenceDevice => false,
             OffEvidence::Operator | OffEvidence::Watchdog => true,

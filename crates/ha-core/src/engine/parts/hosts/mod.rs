@@ -130,7 +130,8 @@ impl Hosts {
     /// silence of any host.
     pub(crate) fn manager_paused(&mut self, now: Mono, length: Duration, settings: &Settings) {
         for host in self.entries.values_mut() {
-            for time in [&mut host.refused_since, &mut host.lost_at, &mut host.booting].into_iter().flatten()
+            for time in
+                [&mut host.refused_since, &mut host.lost_at, &mut host.boot_deadline].into_iter().flatten()
             {
                 *time += length;
             }
@@ -138,7 +139,7 @@ impl Hosts {
             if let Some(sign) = &mut host.last_message_at {
                 *sign = (*sign).max(now - settings.detection_time / 2);
             }
-            if let Some(silence) = &mut host.silence {
+            if let Some(silence) = &mut host.awaited_silence {
                 silence.tolerate_until = now + settings.heartbeat_interval;
                 silence.until = now + settings.heartbeat_interval * 3;
             }

@@ -12,9 +12,9 @@ use crate::engine::parts::resources::DefinitionId;
 /// Off-proofs. [`Hosts::boot_reported`] also ends one.
 impl Hosts {
     /// Creates an off-proof. No other transition does.
-    pub(crate) fn prove_off(&mut self, id: &HostId, evidence: OffEvidence, read: Mono) {
+    pub(crate) fn record_off_proof(&mut self, id: &HostId, evidence: OffEvidence, obtained_at: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.off = Some(OffProof { read, evidence });
+        host.off_proof = Some(OffProof { obtained_at, evidence });
     }
 
     /// Forgets the conditions that end when a host loses power.
@@ -24,25 +24,25 @@ impl Hosts {
         host.lost_at.get_or_insert(now);
         host.refused_since = None;
         host.rejection = None;
-        host.booting = None;
+        host.boot_deadline = None;
     }
 
     /// Revokes the off-proof of a host that is on or is being powered on. The host gets time to boot before
     /// it counts as lost.
     pub(crate) fn revoke_off_proof(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.counted_as_off = host.off.take().map(|off| off.evidence).or(host.counted_as_off);
-        host.silence = None;
+        host.counted_as_off = host.off_proof.take().map(|off| off.evidence).or(host.counted_as_off);
+        host.awaited_silence = None;
         if !host.is_up() {
             host.lost_at = None;
-            host.booting = Some(now + BOOT_TIMEOUT);
+            host.boot_deadline = Some(now + BOOT_TIMEOUT);
         }
     }
 
     /// Removes an off-proof that never expires (from an operator or a watchdog). Returns true if there was
     /// one.
     pub(crate) fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
-        self.entries.get_mut(id).and_then(|host| host.off.take_if(|off| off.stands())).is_some()
+        self.entries.get_mut(id).and_then(|host| host.off_proof.take_if(|off| off.never_expires())).is_some()
     }
 
     /// Starts the wait for a connected host to go silent after its fence devices reported it as off. Returns
@@ -56,15 +56,15 @@ impl Hosts {
     ) -> Mono {
         let until = now + heartbeat * 3;
         if let Some(host) = self.entries.get_mut(id) {
-            let command = command.or(host.silence.and_then(|silence| silence.command));
-            host.silence =
+            let command = command.or(host.awaited_silence.and_then(|silence| silence.command));
+            host.awaited_silence =
                 Some(Silence { received_at: now, tolerate_until: now + heartbeat, until, command });
         }
         until
     }
 
     pub(crate) fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {
-        self.entries.get_mut(id)?.silence.take()
+        self.entries.get_mut(id)?.awaited_silence.take()
     }
 }
 
@@ -77,7 +77,7 @@ impl Hosts {
     }
 
     /// A regular device check reported the host as on.
-    pub(crate) fn checked_as_on(&mut self, id: &HostId, now: Wall) {
+    pub(crate) fn note_on_report(&mut self, id: &HostId, now: Wall) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.power = Some((PowerOutcome::On, now));
     }
@@ -89,7 +89,7 @@ impl Hosts {
 
     pub(crate) fn power_on_failed(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.booting = None;
+        host.boot_deadline = None;
         if !host.is_up() {
             host.lost_at.get_or_insert(now);
         }
@@ -97,16 +97,16 @@ impl Hosts {
 
     /// Stops trusting the host's fence devices. Returns false if they were already distrusted for this
     /// reason.
-    pub(crate) fn distrust(&mut self, id: &HostId, why: &str) -> bool {
+    pub(crate) fn distrust_fence_devices(&mut self, id: &HostId, why: &str) -> bool {
         let Some(host) = self.entries.get_mut(id) else { return false };
-        host.distrust.replace(why.to_owned()).as_deref() != Some(why)
+        host.distrust_reason.replace(why.to_owned()).as_deref() != Some(why)
     }
 
     /// The configuration has other devices for the host, so reports of the old ones prove nothing.
     pub(crate) fn fence_devices_replaced(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        if let Some(off) = host.off.as_mut().filter(|off| !off.stands()) {
-            off.read = Mono(0);
+        if let Some(off) = host.off_proof.as_mut().filter(|off| !off.never_expires()) {
+            off.obtained_at = Mono(0);
         }
         host.unfenced = None;
         host.unfencing_failed = None;
@@ -118,7 +118,7 @@ impl Hosts {
     /// unfencing failure.
     pub(crate) fn reset(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.distrust = None;
+        host.distrust_reason = None;
         host.must_fence = None;
         host.unfencing_failed = None;
     }
@@ -146,14 +146,14 @@ impl Hosts {
 
     /// Records that a previous manager process began to fence this host and did not finish. Unless the host
     /// is connected, this process may repeat the attempt.
-    pub(crate) fn resume_fencing(&mut self, id: &HostId) {
+    pub(crate) fn allow_repeated_fencing(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id).filter(|host| !host.is_up()) else { return };
-        host.resumed = true;
+        host.has_interrupted_fencing = true;
     }
 
     pub(crate) fn fencing_begun(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.resumed = false;
+        host.has_interrupted_fencing = false;
     }
 
     /// The host was fenced, so it must be unfenced before it runs resources again.

@@ -64,7 +64,7 @@ impl Hosts {
         let Some(host) = self.entries.get_mut(id) else { return false };
         let boots = host.departure.is_some_and(|departure| departure.stage == DepartureStage::Silent);
         if boots {
-            host.booting = Some(now + BOOT_TIMEOUT);
+            host.boot_deadline = Some(now + BOOT_TIMEOUT);
         }
         boots
     }

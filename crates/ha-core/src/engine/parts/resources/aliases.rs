@@ -65,6 +65,8 @@ impl Resources {
 /// mark parameters that are unique only per host, such as a port or a pid file. Two configured resources
 /// without a common host are therefore not aliases.
 fn are_aliases(one: &Definition, other: &Definition) -> bool {
-    let apart = one.current && other.current && !one.on.keys().any(|host| other.on.contains_key(host));
+    let apart = one.is_configured
+        && other.is_configured
+        && !one.candidates.keys().any(|host| other.candidates.contains_key(host));
     one.identity != other.identity && one.spec.id != other.spec.id && !apart
 }

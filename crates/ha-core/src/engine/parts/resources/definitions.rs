@@ -16,7 +16,7 @@ impl Resources {
         self.reused_names = reused_names;
         self.current.clear();
         for definition in self.definitions.values_mut() {
-            definition.current = false;
+            definition.is_configured = false;
         }
     }
 
@@ -25,18 +25,18 @@ impl Resources {
         let id = self.define(spec, identity);
         self.current.insert(spec.id.clone(), id);
         let Some(definition) = self.definitions.get_mut(&id) else { return };
-        definition.current = true;
+        definition.is_configured = true;
         for host in hosts {
-            definition.on.entry(host.clone()).or_insert_with(|| StateOnHost::new(false));
+            definition.candidates.entry(host.clone()).or_insert_with(StateOnHost::on_configured_host);
         }
-        for (host, known) in &mut definition.on {
-            known.former = !hosts.contains(host);
+        for (host, observed) in &mut definition.candidates {
+            observed.is_former_candidate = !hosts.contains(host);
         }
     }
 
     pub(crate) fn end_reconfiguration(&mut self) {
-        for definition in self.definitions.values_mut().filter(|definition| !definition.current) {
-            definition.on.values_mut().for_each(|known| known.former = true);
+        for definition in self.definitions.values_mut().filter(|definition| !definition.is_configured) {
+            definition.candidates.values_mut().for_each(|observed| observed.is_former_candidate = true);
         }
     }
 
@@ -44,21 +44,24 @@ impl Resources {
     pub(crate) fn add_former(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: HostId) {
         let id = self.define(spec, identity);
         if let Some(definition) = self.definitions.get_mut(&id) {
-            definition.on.entry(host).or_insert_with(|| StateOnHost::new(true));
+            definition.candidates.entry(host).or_insert_with(StateOnHost::on_former_host);
         }
     }
 
     /// Makes `chosen` the only current candidate of a floating resource. Returns the definition if the host
     /// is a new candidate.
-    pub(crate) fn float_to(
+    pub(crate) fn choose_floating_candidate(
         &mut self,
         definition: DefinitionId,
         chosen: Option<&HostId>,
     ) -> Option<&Definition> {
         let definition = self.definitions.get_mut(&definition)?;
-        definition.on.iter_mut().for_each(|(host, known)| known.former = Some(host) != chosen);
-        let host = chosen.filter(|host| !definition.on.contains_key(*host))?;
-        definition.on.insert(host.clone(), StateOnHost::new(false));
+        definition
+            .candidates
+            .iter_mut()
+            .for_each(|(host, observed)| observed.is_former_candidate = Some(host) != chosen);
+        let host = chosen.filter(|host| !definition.candidates.contains_key(*host))?;
+        definition.candidates.insert(host.clone(), StateOnHost::on_configured_host());
         Some(definition)
     }
 
@@ -66,15 +69,15 @@ impl Resources {
     /// definition is forgotten with its last candidate.
     pub(crate) fn remove_candidate(&mut self, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.definitions.get_mut(&definition) else { return };
-        entry.on.remove(host);
-        if entry.on.is_empty() && !entry.current {
+        entry.candidates.remove(host);
+        if entry.candidates.is_empty() && !entry.is_configured {
             self.by_name.entry(entry.spec.id.clone()).or_default().remove(&definition);
             self.by_identity.entry(entry.identity.clone()).or_default().remove(&definition);
             self.definitions.remove(&definition);
         }
     }
 
-    /// Replaces [`Definition::scoped`] and [`Definition::same_storage`] of all definitions. Each link works
+    /// Replaces [`Definition::has_scoped_storage`] and [`Definition::same_storage`] of all definitions. Each link works
     /// in both directions.
     pub(crate) fn link_storage(
         &mut self,
@@ -82,7 +85,7 @@ impl Resources {
         links: Vec<(DefinitionId, DefinitionId)>,
     ) {
         for (id, definition) in &mut self.definitions {
-            definition.scoped = scoped.contains(id);
+            definition.has_scoped_storage = scoped.contains(id);
             definition.same_storage.clear();
         }
         for (id, other) in links.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
@@ -99,7 +102,7 @@ impl Resources {
     }
 
     fn is_retired_process(&self, definition: &Definition) -> bool {
-        if definition.current || group_of(&definition.spec).is_none() {
+        if definition.is_configured || group_of(&definition.spec).is_none() {
             return false;
         }
         // A group's root is not retired just because its commands for the level `stop` have changed.
@@ -110,7 +113,7 @@ impl Resources {
     /// candidate hosts, and is not marked as configured.
     fn define(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity) -> DefinitionId {
         let existing =
-            self.named(&spec.id).find(|id| self.definitions.get(id).is_some_and(|known| known.spec == *spec));
+            self.named(&spec.id).find(|id| self.definitions.get(id).is_some_and(|other| other.spec == *spec));
         if let Some(id) = existing {
             return id;
         }
@@ -123,10 +126,10 @@ impl Resources {
             aliases: BTreeSet::new(),
             storage: StorageName::of(spec),
             same_storage: BTreeSet::new(),
-            scoped: false,
-            current: false,
-            on: BTreeMap::new(),
-            wanted_since: None,
+            has_scoped_storage: false,
+            is_configured: false,
+            candidates: BTreeMap::new(),
+            proofs_since: None,
         };
 
         self.definitions.insert(id, definition);

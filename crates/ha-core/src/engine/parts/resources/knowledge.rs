@@ -30,20 +30,20 @@ pub(crate) struct Definition {
     pub same_storage: BTreeSet<DefinitionId>,
     /// The storage name means different devices on different hosts, so an equal identity alone does not link
     /// this definition to another.
-    pub scoped: bool,
+    pub has_scoped_storage: bool,
     /// The active configuration contains this definition.
-    pub current: bool,
+    pub is_configured: bool,
     /// The candidate hosts, from the active configuration or an earlier one. The values are boxed because a
     /// `BTreeMap` node has space for eleven entries, and most resources have two.
-    pub on: BTreeMap<HostId, Box<StateOnHost>>,
+    pub candidates: BTreeMap<HostId, Box<StateOnHost>>,
     /// When a start first needed proofs. Only probes sent at this time or later count.
-    pub wanted_since: Option<Mono>,
+    pub proofs_since: Option<Mono>,
 }
 
 /// The last known state of a definition on one host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StateOnHost {
-    pub state: KnownState,
+    pub state: ObservedState,
     /// When the operation that reported `state` was sent.
     pub requested_at: Mono,
     /// When the result of that operation arrived.
@@ -60,16 +60,17 @@ pub(crate) struct StateOnHost {
     pub unfinished: BTreeMap<OperationId, Mono>,
     /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
     /// responds again.
-    pub left_stopped: bool,
+    pub stopped_in_shutdown: bool,
     /// An earlier manager process saw the resource stopped during the host's shutdown. This sets
-    /// `left_stopped` once the resource is seen running on another host ([`crate::engine::absent_hosts`]).
-    pub left_stopped_earlier: bool,
+    /// `stopped_in_shutdown` once the resource is seen running on another host
+    /// ([`crate::engine::absent_hosts`]).
+    pub stopped_in_stored_shutdown: bool,
     /// The resource was active according to the latest information. This is kept when the host is lost.
-    pub last_active: bool,
+    pub was_last_active: bool,
     /// The resource was started or seen running, and no stop has succeeded since. A "not running" result is
     /// then no proof: `lustre/Lustre` and `heartbeat/ZFS` also return it for some active resources (a device
     /// under another name, a faulted pool).
-    pub unstopped: bool,
+    pub needs_stop: bool,
     /// How many probes have reported "not running" since the resource last ran. A single report may be wrong.
     pub not_running_reports: u32,
     /// How many consecutive monitors have failed while the resource still counts as running.
@@ -77,13 +78,13 @@ pub(crate) struct StateOnHost {
     /// Set while the agent refuses to stop the resource.
     pub stop_refused: Option<RefusedStop>,
     /// A stop reported success, and no probe has checked it yet.
-    pub stop_claimed: bool,
+    pub has_unverified_stop: bool,
     /// How many stops have failed so far.
     pub failed_stops: u32,
     /// The monitor interval that the resource agent's metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
     /// The host is a candidate of an earlier configuration only.
-    pub former: bool,
+    pub is_former_candidate: bool,
 }
 
 /// The progress of the probe that shows whether an operator has started or stopped a resource manually.
@@ -100,12 +101,12 @@ pub(crate) enum Reprobe {
 pub(crate) struct RefusedStop {
     pub why: Arc<str>,
     pub since: Mono,
-    pub again: Mono,
+    pub retry_at: Mono,
 }
 
 /// The state of a resource on a host, as last observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum KnownState {
+pub(crate) enum ObservedState {
     #[default]
     Unknown,
     Running {
@@ -116,7 +117,7 @@ pub(crate) enum KnownState {
     Failed(Recovery),
 }
 
-impl From<Monitored> for KnownState {
+impl From<Monitored> for ObservedState {
     fn from(monitored: Monitored) -> Self {
         match monitored {
             Monitored::Running { degraded, .. } => Self::Running { degraded },
@@ -128,61 +129,65 @@ impl From<Monitored> for KnownState {
 }
 
 impl StateOnHost {
-    pub(super) fn new(former: bool) -> Box<Self> {
-        Box::new(Self { former, ..Self::default() })
+    pub(super) fn on_configured_host() -> Box<Self> {
+        Box::default()
+    }
+
+    pub(super) fn on_former_host() -> Box<Self> {
+        Box::new(Self { is_former_candidate: true, ..Self::default() })
     }
 
     /// Resets the state to unknown, because the host is disconnected or powered off.
     pub(super) fn forget(&mut self, now: Wall) {
-        if self.state != KnownState::Unknown {
+        if self.state != ObservedState::Unknown {
             self.since = now;
         }
-        self.state = KnownState::Unknown;
+        self.state = ObservedState::Unknown;
         self.comment = None;
         self.pending = None;
         self.unfinished.clear();
         self.failed_stops = 0;
-        self.stop_claimed = false;
+        self.has_unverified_stop = false;
         // The agent tracks which resources it started, and reports that with the next probe.
-        self.unstopped = false;
+        self.needs_stop = false;
         self.not_running_reports = 0;
         self.failed_monitors = 0;
         self.stop_refused = None;
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(self.state, KnownState::Running { .. })
+        matches!(self.state, ObservedState::Running { .. })
     }
 
     /// Returns true if the resource is not running and needs no further stop to be certain of that.
     pub(crate) fn is_stopped(&self) -> bool {
-        self.does_not_run() && !self.unstopped
+        self.is_reported_not_running() && !self.needs_stop
     }
 
     /// Returns true if the last probe reported "not running" or "not installed".
-    pub(crate) fn does_not_run(&self) -> bool {
-        matches!(self.state, KnownState::Stopped | KnownState::NotInstalled)
+    pub(crate) fn is_reported_not_running(&self) -> bool {
+        matches!(self.state, ObservedState::Stopped | ObservedState::NotInstalled)
     }
 
     /// Returns true if a probe sent at `since` or later found the resource stopped, and no operation on it
     /// has begun since.
     pub(crate) fn was_seen_stopped(&self, since: Mono) -> bool {
-        self.is_quiet() && self.is_stopped() && self.requested_at >= since
+        !self.has_operation() && self.is_stopped() && self.requested_at >= since
     }
 
     /// Returns true if there is any indication that the resource is active on this host.
     pub(crate) fn may_be_active(&self) -> bool {
-        self.is_here() || self.last_active || self.is_failed() || self.unstopped
+        self.is_running_or_changing() || self.was_last_active || self.is_failed() || self.needs_stop
     }
 
     /// Returns true if a started resource was repeatedly reported as not running. It must still be stopped to
     /// be certain.
     pub(crate) fn has_died(&self) -> bool {
-        self.does_not_run() && self.unstopped && self.not_running_reports > 1
+        self.is_reported_not_running() && self.needs_stop && self.not_running_reports > 1
     }
 
     pub(crate) fn is_failed(&self) -> bool {
-        matches!(self.state, KnownState::Failed(_))
+        matches!(self.state, ObservedState::Failed(_))
     }
 
     /// Returns true if a start or stop is awaiting its result.
@@ -191,13 +196,13 @@ impl StateOnHost {
     }
 
     /// Returns true if the resource is running, starting or stopping on this host.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_running_or_changing(&self) -> bool {
         self.is_running() || self.is_changing()
     }
 
-    /// Returns true if no operation is awaiting its result or has remaining processes.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.pending.is_none() && self.unfinished.is_empty()
+    /// Returns true if an operation is awaiting its result or has remaining processes.
+    pub(crate) fn has_operation(&self) -> bool {
+        self.pending.is_some() || !self.unfinished.is_empty()
     }
 }
 
@@ -209,20 +214,26 @@ impl Definition {
 
     /// Returns true if the resource was active on a host and has failed. It must be stopped there before it
     /// starts anywhere.
-    pub(crate) fn is_broken_on(&self, host: &HostId) -> bool {
-        let Some(known) = self.on.get(host) else { return false };
+    pub(crate) fn has_failed_on(&self, host: &HostId) -> bool {
+        let Some(observed) = self.candidates.get(host) else { return false };
 
         // Wait for the probes on other hosts, because the resource may have been moved manually.
-        (known.is_failed() && known.last_active) || (known.has_died() && !self.is_being_probed())
+        (observed.is_failed() && observed.was_last_active) || (observed.has_died() && !self.is_being_probed())
     }
 
     /// Returns true if the state on some host is unknown, and an operation that will show it is pending.
     pub(crate) fn is_being_probed(&self) -> bool {
-        self.on.values().any(|known| known.state == KnownState::Unknown && known.pending.is_some())
+        self.candidates
+            .values()
+            .any(|observed| observed.state == ObservedState::Unknown && observed.pending.is_some())
     }
 
     /// Returns the hosts on which the resource is running, starting or stopping.
-    pub(crate) fn here(&self) -> BTreeSet<&HostId> {
-        self.on.iter().filter(|(_, known)| known.is_here()).map(|(host, _)| host).collect()
+    pub(crate) fn running_or_changing_on(&self) -> BTreeSet<&HostId> {
+        self.candidates
+            .iter()
+            .filter(|(_, observed)| observed.is_running_or_changing())
+            .map(|(host, _)| host)
+            .collect()
     }
 }

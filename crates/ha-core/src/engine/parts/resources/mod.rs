@@ -15,7 +15,7 @@ use std::ops::Deref;
 use coordinatool_ha_model::ids::{HostId, Identity, OperationId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
-pub(crate) use knowledge::{Definition, DefinitionId, KnownState, MAX_FAILED_STOPS, Reprobe, StateOnHost};
+pub(crate) use knowledge::{Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, Reprobe, StateOnHost};
 pub(crate) use observations::Observation;
 
 /// Every definition that is configured or may still be active. Dereferences to their map for reading.
@@ -52,18 +52,22 @@ impl Resources {
     }
 
     /// The state of a configured resource on a host.
-    pub(crate) fn known(&self, resource: &ResourceId, host: &HostId) -> Option<&StateOnHost> {
-        self.known_on(*self.current.get(resource)?, host)
+    pub(crate) fn state_of(&self, resource: &ResourceId, host: &HostId) -> Option<&StateOnHost> {
+        self.state_of_definition(*self.current.get(resource)?, host)
     }
 
     /// Returns true if a configured resource was last reported as running on a host.
     pub(crate) fn is_running(&self, resource: &ResourceId, host: &HostId) -> bool {
-        self.known(resource, host).is_some_and(StateOnHost::is_running)
+        self.state_of(resource, host).is_some_and(StateOnHost::is_running)
     }
 
     /// The state of a definition on a host.
-    pub(crate) fn known_on(&self, definition: DefinitionId, host: &HostId) -> Option<&StateOnHost> {
-        self.definitions.get(&definition)?.on.get(host).map(Box::as_ref)
+    pub(crate) fn state_of_definition(
+        &self,
+        definition: DefinitionId,
+        host: &HostId,
+    ) -> Option<&StateOnHost> {
+        self.definitions.get(&definition)?.candidates.get(host).map(Box::as_ref)
     }
 
     /// All definitions with this name, configured or not.
@@ -72,11 +76,11 @@ impl Resources {
     }
 
     /// The candidate hosts of a definition.
-    pub(crate) fn candidates(&self, definition: DefinitionId) -> Vec<HostId> {
+    pub(crate) fn candidate_hosts(&self, definition: DefinitionId) -> Vec<HostId> {
         self.definitions
             .get(&definition)
             .into_iter()
-            .flat_map(|definition| definition.on.keys().cloned())
+            .flat_map(|definition| definition.candidates.keys().cloned())
             .collect()
     }
 
@@ -97,45 +101,47 @@ impl Resources {
         definition: DefinitionId,
     ) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
         let wanted = self.definitions.get(&definition);
-        let named = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));
+        let same_name = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));
 
-        // First the definitions with the same identity, which include this one. With a scoped storage name,
-        // an equal identity may be another device, so only the definition itself counts.
-        let unscoped = wanted.filter(|wanted| !wanted.scoped);
-        let same = unscoped.and_then(|wanted| self.by_identity.get(&wanted.identity));
-        let itself = if same.is_none() { self.definitions.get_key_value(&definition) } else { None };
+        // First the definitions with the same identity, which include this one. A storage name such as `tank`
+        // can mean another device on each server pair. In that case, only the definition itself counts.
+        let with_global_identity = wanted.filter(|wanted| !wanted.has_scoped_storage);
+        let same_identity = with_global_identity.and_then(|wanted| self.by_identity.get(&wanted.identity));
+        let itself = if same_identity.is_none() { self.definitions.get_key_value(&definition) } else { None };
 
         // Then the removed definitions with the same name, unless they are listed already.
-        let older = named.into_iter().flatten().filter(move |id| {
-            let is_listed = same.map_or(**id == definition, |same| same.contains(id));
-            !is_listed && self.is_removed_among(named, **id)
+        let removed_with_same_name = same_name.into_iter().flatten().filter(move |id| {
+            let is_listed =
+                same_identity.map_or(**id == definition, |same_identity| same_identity.contains(id));
+            !is_listed && self.is_removed_among(same_name, **id)
         });
 
-        // Last, the definitions that are linked by their unique parameters or their storage.
+        // Last, the definitions that are linked by their unique parameters or their storage. Skip those that
+        // the previous step has listed.
         let linked = wanted.into_iter().flat_map(|wanted| wanted.aliases.union(&wanted.same_storage));
-        let linked = linked.filter(move |id| !self.is_removed_among(named, **id));
+        let linked = linked.filter(move |id| !self.is_removed_among(same_name, **id));
 
-        let others = same.into_iter().flatten().chain(older).chain(linked);
+        let others = same_identity.into_iter().flatten().chain(removed_with_same_name).chain(linked);
         itself.into_iter().chain(others.filter_map(|id| self.definitions.get_key_value(id)))
     }
 
     /// Returns true if a definition is in `set`, and is no longer configured.
     fn is_removed_among(&self, set: Option<&BTreeSet<DefinitionId>>, id: DefinitionId) -> bool {
         set.is_some_and(|set| set.contains(&id))
-            && self.definitions.get(&id).is_some_and(|other| !other.current)
+            && self.definitions.get(&id).is_some_and(|other| !other.is_configured)
     }
 
     /// The host on which a configured resource runs, with no start or stop pending.
     pub(crate) fn running_on(&self, resource: &ResourceId) -> Option<&HostId> {
         let (_, definition) = self.definition_of(resource)?;
         definition
-            .on
+            .candidates
             .iter()
-            .find(|(_, known)| known.is_running() && !known.is_changing())
+            .find(|(_, observed)| observed.is_running() && !observed.is_changing())
             .map(|(host, _)| host)
     }
 
-    fn known_mut(&mut self, definition: DefinitionId, host: &HostId) -> Option<&mut StateOnHost> {
-        self.definitions.get_mut(&definition)?.on.get_mut(host).map(Box::as_mut)
+    fn state_mut(&mut self, definition: DefinitionId, host: &HostId) -> Option<&mut StateOnHost> {
+        self.definitions.get_mut(&definition)?.candidates.get_mut(host).map(Box::as_mut)
     }
 }

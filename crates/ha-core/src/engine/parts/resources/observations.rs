@@ -9,13 +9,13 @@ use coordinatool_ha_model::ids::{HostId, Identity, OperationId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
-use super::{Definition, DefinitionId, KnownState, Reprobe, Resources, StateOnHost};
+use super::{Definition, DefinitionId, ObservedState, Reprobe, Resources, StateOnHost};
 use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Observation<'a> {
-    pub state: KnownState,
+    pub state: ObservedState,
     /// When the operation was sent.
     pub requested_at: Mono,
     pub comment: Option<&'a str>,
@@ -23,19 +23,19 @@ pub(crate) struct Observation<'a> {
 
 /// Operations and their results.
 impl Resources {
-    pub(crate) fn operation_sent(&mut self, order: OperationId, sent: &PendingOperation, now: Wall) {
+    pub(crate) fn operation_sent(&mut self, operation_id: OperationId, sent: &PendingOperation, now: Wall) {
         let Some(definition) = self.definitions.get_mut(&sent.definition) else { return };
-        let Some(known) = definition.on.get_mut(&sent.host) else { return };
-        known.pending = Some((order, sent.action));
+        let Some(observed) = definition.candidates.get_mut(&sent.host) else { return };
+        observed.pending = Some((operation_id, sent.action));
         if matches!(sent.action, Action::Start | Action::Stop) {
-            known.since = now;
-        } else if known.reprobe.is_some() {
-            known.reprobe = Some(Reprobe::Sent);
+            observed.since = now;
+        } else if observed.reprobe.is_some() {
+            observed.reprobe = Some(Reprobe::Sent);
         }
         if sent.action == Action::Start {
             // The resource may be active on this host from now on, whatever the result of the start.
-            known.last_active = true;
-            definition.wanted_since = None;
+            observed.was_last_active = true;
+            definition.proofs_since = None;
         }
     }
 
@@ -46,21 +46,21 @@ impl Resources {
         finished: &Finished,
         deadline: Mono,
     ) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.pending = None;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.pending = None;
         if sent.action == Action::Stop {
-            known.stop_refused = None;
+            observed.stop_refused = None;
         }
-        known.advised_interval_ms = finished.advised_interval_ms.or(known.advised_interval_ms);
+        observed.advised_interval_ms = finished.advised_interval_ms.or(observed.advised_interval_ms);
         if finished.unfinished {
-            known.unfinished.insert(finished.order, deadline);
+            observed.unfinished.insert(finished.order, deadline);
             self.unfinished.entry(sent.host.clone()).or_default().insert(finished.order);
         }
     }
 
     pub(crate) fn operation_refused(&mut self, sent: &PendingOperation) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.pending = None;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.pending = None;
     }
 
     /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change,
@@ -71,14 +71,14 @@ impl Resources {
         finished: &Finished,
         now: Mono,
     ) -> bool {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
-        let is_unchanged = known.state == KnownState::Running { degraded: false }
-            && known.unfinished.is_empty()
-            && known.advised_interval_ms == finished.advised_interval_ms;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return false };
+        let is_unchanged = observed.state == ObservedState::Running { degraded: false }
+            && observed.unfinished.is_empty()
+            && observed.advised_interval_ms == finished.advised_interval_ms;
         if is_unchanged {
-            known.pending = None;
-            known.requested_at = sent.at;
-            known.received_at = now;
+            observed.pending = None;
+            observed.requested_at = sent.at;
+            observed.received_at = now;
         }
         is_unchanged
     }
@@ -92,65 +92,70 @@ impl Resources {
         now: Now,
     ) {
         let Observation { state, requested_at, comment } = observation;
-        let Some(known) = self.known_mut(definition, host) else { return };
+        let Some(observed) = self.state_mut(definition, host) else { return };
 
-        if known.state != state {
-            known.state = state;
-            known.since = now.wall;
+        if observed.state != state {
+            observed.state = state;
+            observed.since = now.wall;
         }
-        if known.comment.as_deref() != comment {
-            known.comment = comment.map(Arc::from);
+        if observed.comment.as_deref() != comment {
+            observed.comment = comment.map(Arc::from);
         }
-        known.requested_at = requested_at;
-        known.received_at = now.mono;
-        known.reprobe = None;
+        observed.requested_at = requested_at;
+        observed.received_at = now.mono;
+        observed.reprobe = None;
 
         match state {
             // From now on, only a successful stop can show that the resource is inactive on this host.
-            KnownState::Running { .. } => {
-                known.last_active = true;
-                known.unstopped = true;
-                known.not_running_reports = 0;
-                known.failed_monitors = 0;
+            ObservedState::Running { .. } => {
+                observed.was_last_active = true;
+                observed.needs_stop = true;
+                observed.not_running_reports = 0;
+                observed.failed_monitors = 0;
                 // The resource runs here, so the shutdowns that an earlier manager process stored for its
                 // other hosts now count as proofs.
                 self.confirm_earlier_shutdowns(definition);
             }
-            KnownState::Stopped | KnownState::NotInstalled => {
-                known.not_running_reports += 1;
-                known.last_active = false;
+            ObservedState::Stopped | ObservedState::NotInstalled => {
+                observed.not_running_reports += 1;
+                observed.was_last_active = false;
                 // Failed stops keep counting toward fencing until the resource is proven stopped.
-                if !known.unstopped {
-                    known.failed_stops = 0;
+                if !observed.needs_stop {
+                    observed.failed_stops = 0;
                 }
             }
-            KnownState::Failed(_) | KnownState::Unknown => {}
+            ObservedState::Failed(_) | ObservedState::Unknown => {}
         }
     }
 
     /// The state is unknown until the next probe, because a stop has ended or a start has failed.
-    pub(crate) fn await_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.state = KnownState::Unknown;
-        known.comment = if reason.is_empty() { None } else { Some(Arc::from(reason)) };
-        known.since = now;
+    pub(crate) fn forget_state_until_probe(&mut self, sent: &PendingOperation, reason: &str, now: Wall) {
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.state = ObservedState::Unknown;
+        observed.comment = if reason.is_empty() { None } else { Some(Arc::from(reason)) };
+        observed.since = now;
     }
 
-    /// A probe or monitor has ended. Returns true if it is the first one after a stop that reported success.
-    pub(crate) fn probe_finished(&mut self, sent: &PendingOperation, finished: &Finished) -> bool {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
-        known.unstopped |= finished.unstopped;
-        std::mem::take(&mut known.stop_claimed)
+    /// The agent has reported that the resource was started on its host, and not stopped since.
+    pub(crate) fn require_stop(&mut self, sent: &PendingOperation) {
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.needs_stop = true;
+    }
+
+    /// Returns true for the first probe after a stop that reported success.
+    pub(crate) fn take_unverified_stop(&mut self, probe: &PendingOperation) -> bool {
+        let Some(observed) = self.state_mut(probe.definition, &probe.host) else { return false };
+        std::mem::take(&mut observed.has_unverified_stop)
     }
 
     /// Counts a failed monitor of a running resource. Returns true while fewer than `limit` have failed in a
     /// row.
     pub(crate) fn count_failed_monitor(&mut self, sent: &PendingOperation, limit: u32) -> bool {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return false };
-        known.failed_monitors += 1;
-        let is_tolerated = known.failed_monitors < limit;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return false };
+        observed.failed_monitors += 1;
+        let is_tolerated = observed.failed_monitors < limit;
         if !is_tolerated {
-            known.failed_monitors = 0;
+            observed.failed_monitors = 0;
         }
         is_tolerated
     }
@@ -159,20 +164,20 @@ impl Resources {
     pub(crate) fn tolerate_failed_monitor(
         &mut self,
         sent: &PendingOperation,
-        reported: KnownState,
+        reported: ObservedState,
         comment: &str,
         now: Wall,
     ) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        if matches!(reported, KnownState::Stopped | KnownState::NotInstalled) {
-            known.not_running_reports += 1;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        if matches!(reported, ObservedState::Stopped | ObservedState::NotInstalled) {
+            observed.not_running_reports += 1;
         }
-        let degraded = KnownState::Running { degraded: true };
-        if known.state != degraded {
-            known.since = now;
+        let degraded = ObservedState::Running { degraded: true };
+        if observed.state != degraded {
+            observed.since = now;
         }
-        known.state = degraded;
-        known.comment = Some(comment.into());
+        observed.state = degraded;
+        observed.comment = Some(comment.into());
     }
 }
 
@@ -180,26 +185,26 @@ impl Resources {
 impl Resources {
     /// The stop reported success. That is no proof until a probe confirms it.
     pub(crate) fn stop_succeeded(&mut self, sent: &PendingOperation) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.stop_claimed = true;
-        known.unstopped = false;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.has_unverified_stop = true;
+        observed.needs_stop = false;
     }
 
     pub(crate) fn stop_failed(&mut self, sent: &PendingOperation) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.failed_stops += 1;
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.failed_stops += 1;
     }
 
-    /// Records that the agent refused to execute a stop, and when to try `again`.
-    pub(crate) fn stop_refused(&mut self, sent: &PendingOperation, why: &str, now: Mono, again: Mono) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        let since = known.stop_refused.as_ref().map_or(now, |before| before.since);
-        known.stop_refused = Some(RefusedStop { why: why.into(), since, again });
+    /// Records that the agent refused to execute a stop, and when to try again.
+    pub(crate) fn stop_refused(&mut self, sent: &PendingOperation, why: &str, now: Mono, retry_at: Mono) {
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        let since = observed.stop_refused.as_ref().map_or(now, |before| before.since);
+        observed.stop_refused = Some(RefusedStop { why: why.into(), since, retry_at });
     }
 
     pub(crate) fn clear_failed_stops(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.on.values_mut().for_each(|known| known.failed_stops = 0);
+        definition.candidates.values_mut().for_each(|observed| observed.failed_stops = 0);
     }
 }
 
@@ -211,38 +216,39 @@ impl Resources {
         &mut self,
         definition: DefinitionId,
         host: &HostId,
-        order: OperationId,
+        operation_id: OperationId,
         deadline: Mono,
     ) {
-        let Some(known) = self.known_mut(definition, host) else { return };
-        known.unfinished.insert(order, deadline);
-        known.last_active = true;
-        self.unfinished.entry(host.clone()).or_default().insert(order);
+        let Some(observed) = self.state_mut(definition, host) else { return };
+        observed.unfinished.insert(operation_id, deadline);
+        observed.was_last_active = true;
+        self.unfinished.entry(host.clone()).or_default().insert(operation_id);
     }
 
     /// Records that the agent refused an operation because the operation `other` is still running.
     pub(crate) fn blocked_by(&mut self, sent: &PendingOperation, other: OperationId, deadline: Mono) {
-        let Some(known) = self.known_mut(sent.definition, &sent.host) else { return };
-        known.unfinished.entry(other).or_insert(deadline);
+        let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+        observed.unfinished.entry(other).or_insert(deadline);
         self.unfinished.entry(sent.host.clone()).or_default().insert(other);
     }
 
     /// The main process of an operation has ended, so its other processes may run until `deadline` at most.
-    pub(crate) fn limit_unfinished(&mut self, host: &HostId, order: OperationId, deadline: Mono) {
-        if !self.unfinished.get(host).is_some_and(|orders| orders.contains(&order)) {
+    pub(crate) fn limit_unfinished(&mut self, host: &HostId, operation_id: OperationId, deadline: Mono) {
+        if !self.unfinished.get(host).is_some_and(|ids| ids.contains(&operation_id)) {
             return;
         }
-        for until in self.all_on(host).filter_map(|known| known.unfinished.get_mut(&order)) {
+        for until in self.all_on(host).filter_map(|observed| observed.unfinished.get_mut(&operation_id)) {
             *until = deadline.min(*until);
         }
     }
 
     /// The last process of an operation is gone. Returns the definitions that it had blocked.
-    pub(crate) fn end_unfinished(&mut self, host: &HostId, order: OperationId) -> Vec<DefinitionId> {
+    pub(crate) fn end_unfinished(&mut self, host: &HostId, operation_id: OperationId) -> Vec<DefinitionId> {
         let mut unblocked = Vec::new();
-        if self.unfinished.get_mut(host).is_some_and(|orders| orders.remove(&order)) {
+        if self.unfinished.get_mut(host).is_some_and(|ids| ids.remove(&operation_id)) {
             for (id, definition) in &mut self.definitions {
-                if definition.on.get_mut(host).and_then(|known| known.unfinished.remove(&order)).is_some() {
+                let Some(observed) = definition.candidates.get_mut(host) else { continue };
+                if observed.unfinished.remove(&operation_id).is_some() {
                     unblocked.push(*id);
                 }
             }
@@ -255,28 +261,28 @@ impl Resources {
 impl Resources {
     /// Opens the proof window for a start. Only probes that are sent after the first such call count as
     /// proofs.
-    pub(crate) fn request_proofs(&mut self, definition: DefinitionId, now: Mono) {
+    pub(crate) fn open_proof_window(&mut self, definition: DefinitionId, now: Mono) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.wanted_since.get_or_insert(now);
+        definition.proofs_since.get_or_insert(now);
     }
 
     /// Discards the proofs gathered so far. The next request starts again.
-    pub(crate) fn discard_proofs(&mut self, definition: DefinitionId) {
+    pub(crate) fn close_proof_window(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.wanted_since = None;
+        definition.proofs_since = None;
     }
 
     /// Resets the state to unknown and requires a new probe on every host, because the resource may have been
     /// changed manually.
-    pub(crate) fn invalidate(&mut self, definition: DefinitionId, now: Now) {
+    pub(crate) fn require_reprobe(&mut self, definition: DefinitionId, now: Now) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.wanted_since = Some(now.mono);
-        for known in definition.on.values_mut() {
-            known.reprobe = Some(Reprobe::NotSent);
+        definition.proofs_since = Some(now.mono);
+        for observed in definition.candidates.values_mut() {
+            observed.reprobe = Some(Reprobe::NotSent);
             // The result of a pending start or stop will replace the state.
-            if !known.is_changing() {
-                known.state = KnownState::Unknown;
-                known.since = now.wall;
+            if !observed.is_changing() {
+                observed.state = ObservedState::Unknown;
+                observed.since = now.wall;
             }
         }
     }
@@ -285,10 +291,12 @@ impl Resources {
     /// that arrived during the stall are older than they appear.
     pub(crate) fn manager_paused(&mut self, now: Mono, length: Duration) {
         for definition in self.definitions.values_mut() {
-            if definition.wanted_since.is_some() {
-                definition.wanted_since = Some(now);
+            if definition.proofs_since.is_some() {
+                definition.proofs_since = Some(now);
             }
-            for deadline in definition.on.values_mut().flat_map(|known| known.unfinished.values_mut()) {
+            for deadline in
+                definition.candidates.values_mut().flat_map(|observed| observed.unfinished.values_mut())
+            {
                 *deadline += length;
             }
         }
@@ -300,7 +308,7 @@ impl Resources {
     /// The connection has ended or was replaced, so no earlier report of the host counts.
     pub(crate) fn forget_host(&mut self, host: &HostId, now: Wall) {
         self.unfinished.remove(host);
-        self.all_on(host).for_each(|known| known.forget(now));
+        self.all_on(host).for_each(|observed| observed.forget(now));
     }
 
     /// Cleans up after the removal of a host that is no longer a candidate of any definition.
@@ -309,28 +317,28 @@ impl Resources {
     }
 
     pub(crate) fn host_powered_off(&mut self, host: &HostId) {
-        self.all_on(host).for_each(|known| known.last_active = false);
+        self.all_on(host).for_each(|observed| observed.was_last_active = false);
     }
 
     /// The host has completed a shutdown that began at `since`. Resources seen stopped since then need no
     /// further proof.
-    pub(crate) fn host_left(&mut self, host: &HostId, since: Mono) {
-        for known in self.all_on(host) {
-            known.left_stopped = known.was_seen_stopped(since);
+    pub(crate) fn shutdown_completed(&mut self, host: &HostId, since: Mono) {
+        for observed in self.all_on(host) {
+            observed.stopped_in_shutdown = observed.was_seen_stopped(since);
         }
     }
 
     pub(crate) fn host_returned(&mut self, host: &HostId) {
-        for known in self.all_on(host) {
-            known.left_stopped = false;
-            known.left_stopped_earlier = false;
+        for observed in self.all_on(host) {
+            observed.stopped_in_shutdown = false;
+            observed.stopped_in_stored_shutdown = false;
         }
     }
 
     fn all_on(&mut self, host: &HostId) -> impl Iterator<Item = &mut StateOnHost> {
         self.definitions
             .values_mut()
-            .filter_map(move |definition| definition.on.get_mut(host).map(Box::as_mut))
+            .filter_map(move |definition| definition.candidates.get_mut(host).map(Box::as_mut))
     }
 }
 
@@ -339,8 +347,8 @@ impl Resources {
     /// The resources in `stopped` were seen stopped during the host's shutdown. That is not a proof yet.
     pub(crate) fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
         for definition in self.definitions.values_mut() {
-            if let Some(known) = definition.on.get_mut(host) {
-                known.left_stopped_earlier = stopped.contains(&definition.identity);
+            if let Some(observed) = definition.candidates.get_mut(host) {
+                observed.stopped_in_stored_shutdown = stopped.contains(&definition.identity);
             }
         }
     }
@@ -348,8 +356,8 @@ impl Resources {
     /// The definition is running on a connected host, so it is not active on the hosts that have shut down.
     fn confirm_earlier_shutdowns(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        for known in definition.on.values_mut() {
-            known.left_stopped |= known.left_stopped_earlier;
+        for observed in definition.candidates.values_mut() {
+            observed.stopped_in_shutdown |= observed.stopped_in_stored_shutdown;
         }
     }
 
@@ -357,8 +365,10 @@ impl Resources {
     /// `affects` selects must be seen running again.
     pub(crate) fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
         for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
-            for known in definition.on.values_mut().filter(|known| known.left_stopped_earlier) {
-                known.left_stopped = false;
+            for observed in
+                definition.candidates.values_mut().filter(|observed| observed.stopped_in_stored_shutdown)
+            {
+                observed.stopped_in_shutdown = false;
             }
         }
     }

@@ -21,7 +21,7 @@ use crate::engine::parts::hosts::{Hosts, OffEvidence};
 use crate::engine::parts::jobs::Jobs;
 use crate::engine::parts::leadership::Leadership;
 use crate::engine::parts::operations::PendingOperation;
-use crate::engine::parts::resources::{DefinitionId, KnownState, Observation, Resources};
+use crate::engine::parts::resources::{DefinitionId, Observation, ObservedState, Resources};
 use crate::engine::parts::service_nodes::Nids;
 use crate::engine::view::View;
 
@@ -33,7 +33,7 @@ const FRESH: u64 = 108;
 /// A time after the start was wanted, but more than `proof_age` before the decision.
 const AGED: u64 = 104;
 
-const RUNNING: KnownState = KnownState::Running { degraded: false };
+const RUNNING: ObservedState = ObservedState::Running { degraded: false };
 /// The first definition that a [`Fixture`] creates.
 const OST: DefinitionId = DefinitionId(1);
 const SECOND: DefinitionId = DefinitionId(2);
@@ -95,12 +95,12 @@ impl Fixture {
         }
         let ost = spec("ost", "/dev/sdb");
         fixture.resources.configure(&ost, &Resource::identify(&ost), &[target(), peer()]);
-        fixture.resources.request_proofs(OST, at(WANTED).mono);
-        fixture.observe(&target(), KnownState::Stopped, FRESH, FRESH);
+        fixture.resources.open_proof_window(OST, at(WANTED).mono);
+        fixture.observe(&target(), ObservedState::Stopped, FRESH, FRESH);
         fixture
     }
 
-    fn observe(&mut self, host: &HostId, state: KnownState, requested_at: u64, received_at: u64) {
+    fn observe(&mut self, host: &HostId, state: ObservedState, requested_at: u64, received_at: u64) {
         self.resources.observe(
             OST,
             host,
@@ -109,7 +109,7 @@ impl Fixture {
         );
     }
 
-    fn probe_peer(&mut self, states: &[KnownState]) {
+    fn probe_peer(&mut self, states: &[ObservedState]) {
         states.iter().for_each(|state| self.observe(&peer(), *state, FRESH, FRESH));
     }
 
@@ -120,16 +120,16 @@ impl Fixture {
 
     fn power_off(&mut self, host: &HostId, evidence: OffEvidence, read: u64) {
         self.disconnect(host);
-        self.hosts.prove_off(host, evidence, at(read).mono);
+        self.hosts.record_off_proof(host, evidence, at(read).mono);
     }
 
     /// Performs an orderly shutdown of the peer, in which the last probe reports `state`.
-    fn shut_down_peer(&mut self, state: KnownState) {
+    fn shut_down_peer(&mut self, state: ObservedState) {
         self.hosts.begin_departure(&peer(), at(10).mono);
         self.observe(&peer(), state, 11, 11);
         self.hosts.release(&peer());
         let since = self.hosts.complete_departure(&peer()).unwrap();
-        self.resources.host_left(&peer(), since);
+        self.resources.shutdown_completed(&peer(), since);
         self.disconnect(&peer());
     }
 
@@ -181,9 +181,9 @@ fn check(setup: fn(&mut Fixture), cases: &[Case]) {
 
 #[test]
 fn a_connected_peer_needs_a_stopped_proof() {
-    use KnownState::{Failed, NotInstalled, Stopped};
-    let probe = || Some(MissingProof::Probe(peer(), OST));
-    let active = || Some(MissingProof::Active(peer(), OST));
+    use ObservedState::{Failed, NotInstalled, Stopped};
+    let probe = || Some(MissingProof::NeedsProbe(peer(), OST));
+    let active = || Some(MissingProof::MayBeActive(peer(), OST));
     let cases: &[Case] = &[
         ("never probed", |_| {}, probe()),
         ("stopped", |f| f.probe_peer(&[Stopped]), None),
@@ -202,7 +202,7 @@ fn a_connected_peer_needs_a_stopped_proof() {
         (
             "was running, then two probes report stopped",
             |f| f.probe_peer(&[RUNNING, Stopped, Stopped]),
-            Some(MissingProof::Stop(peer())),
+            Some(MissingProof::NeedsStop(peer())),
         ),
     ];
     check(|_| {}, cases);
@@ -214,12 +214,12 @@ fn a_stop_counts_only_after_a_probe() {
         let (_, sent) = order_on_peer(Action::Stop);
         f.probe_peer(&[RUNNING]);
         f.resources.stop_succeeded(&sent);
-        f.resources.await_probe(&sent, "", Wall(0));
+        f.resources.forget_state_until_probe(&sent, "", Wall(0));
     };
     let cases: &[Case] = &[
-        ("exit code alone", |_| {}, Some(MissingProof::Probe(peer(), OST))),
-        ("confirmed", |f| f.probe_peer(&[KnownState::Stopped]), None),
-        ("refuted", |f| f.probe_peer(&[RUNNING]), Some(MissingProof::Active(peer(), OST))),
+        ("exit code alone", |_| {}, Some(MissingProof::NeedsProbe(peer(), OST))),
+        ("confirmed", |f| f.probe_peer(&[ObservedState::Stopped]), None),
+        ("refuted", |f| f.probe_peer(&[RUNNING]), Some(MissingProof::MayBeActive(peer(), OST))),
     ];
     check(stop, cases);
 }
@@ -227,18 +227,18 @@ fn a_stop_counts_only_after_a_probe() {
 #[test]
 fn a_disconnected_peer_needs_an_off_proof() {
     use OffEvidence::{FenceDevice, Operator, Watchdog};
-    let unknown = || Some(MissingProof::Host(peer()));
+    let unknown = || Some(MissingProof::Unreachable(peer()));
     let cases: &[Case] = &[
         ("silent", |f| f.disconnect(&peer()), unknown()),
         ("fresh device report", |f| f.power_off(&peer(), FenceDevice, FRESH), None),
         (
             "aged device report",
             |f| f.power_off(&peer(), FenceDevice, AGED),
-            Some(MissingProof::PowerStatus(peer())),
+            Some(MissingProof::OffProofOutdated(peer())),
         ),
         ("old confirmation", |f| f.power_off(&peer(), Operator, 1), None),
         ("old watchdog reset", |f| f.power_off(&peer(), Watchdog, 1), None),
-        ("shut down with the resource stopped", |f| f.shut_down_peer(KnownState::Stopped), None),
+        ("shut down with the resource stopped", |f| f.shut_down_peer(ObservedState::Stopped), None),
         ("shut down with the resource running", |f| f.shut_down_peer(RUNNING), unknown()),
     ];
     check(|_| {}, cases);
@@ -246,8 +246,8 @@ fn a_disconnected_peer_needs_an_off_proof() {
 
 #[test]
 fn an_off_proof_can_be_lost() {
-    let unknown = || Some(MissingProof::Host(peer()));
-    let stale = || Some(MissingProof::PowerStatus(peer()));
+    let unknown = || Some(MissingProof::Unreachable(peer()));
+    let stale = || Some(MissingProof::OffProofOutdated(peer()));
     let cases: &[Case] = &[
         ("powered on", |f| f.hosts.revoke_off_proof(&peer(), at(FRESH).mono), unknown()),
         (
@@ -260,7 +260,7 @@ fn an_off_proof_can_be_lost() {
             "manager paused",
             |f| {
                 f.resources.manager_paused(at(DECIDED).mono, Duration::from_secs(2));
-                f.observe(&target(), KnownState::Stopped, DECIDED, DECIDED);
+                f.observe(&target(), ObservedState::Stopped, DECIDED, DECIDED);
             },
             stale(),
         ),
@@ -270,8 +270,8 @@ fn an_off_proof_can_be_lost() {
 
 #[test]
 fn a_stopped_peer_is_not_always_enough() {
-    let busy = || Some(MissingProof::Busy(peer(), OST));
-    let second = || Some(MissingProof::Probe(peer(), SECOND));
+    let busy = || Some(MissingProof::OperationInProgress(peer(), OST));
+    let second = || Some(MissingProof::NeedsProbe(peer(), SECOND));
     let cases: &[Case] = &[
         (
             "pending operation",
@@ -289,37 +289,37 @@ fn a_stopped_peer_is_not_always_enough() {
         (
             "reconnected",
             |f| f.resources.forget_host(&peer(), Wall(0)),
-            Some(MissingProof::Probe(peer(), OST)),
+            Some(MissingProof::NeedsProbe(peer(), OST)),
         ),
         (
             "the target is off",
             |f| f.power_off(&target(), OffEvidence::Operator, FRESH),
-            Some(MissingProof::Host(target())),
+            Some(MissingProof::Unreachable(target())),
         ),
         (
             "the target is not a candidate",
             |f| f.resources.remove_candidate(OST, &target()),
-            Some(MissingProof::Host(target())),
+            Some(MissingProof::Unreachable(target())),
         ),
         ("same device, old name", |f| f.add_former_on_peer(&spec("old", "/dev/sdb")), second()),
         ("same name, old device", |f| f.add_former_on_peer(&spec("ost", "/dev/sdc")), second()),
         ("unrelated resource", |f| f.add_former_on_peer(&spec("other", "/dev/sdc")), None),
     ];
-    check(|f| f.probe_peer(&[KnownState::Stopped]), cases);
+    check(|f| f.probe_peer(&[ObservedState::Stopped]), cases);
 }
 
 #[test]
 fn a_takeover_blocks_starts_until_all_hosts_are_sealed_or_it_times_out() {
     let take_over = |f: &mut Fixture| {
-        f.probe_peer(&[KnownState::Stopped]);
+        f.probe_peer(&[ObservedState::Stopped]);
         f.leadership.begin_takeover(["a".into(), "b".into()].into());
     };
     let cases: &[Case] = &[
-        ("no host registered", |_| {}, Some(MissingProof::Registration("a".into()))),
+        ("no host registered", |_| {}, Some(MissingProof::NotRegistered("a".into()))),
         (
             "one host registered",
             |f| assert!(!f.leadership.take_over_host(&"a".into())),
-            Some(MissingProof::Registration("b".into())),
+            Some(MissingProof::NotRegistered("b".into())),
         ),
         (
             "both hosts registered",
@@ -344,12 +344,12 @@ fn a_takeover_blocks_starts_until_all_hosts_are_sealed_or_it_times_out() {
 #[test]
 fn with_etcd_a_new_leader_waits_for_all_hosts() {
     let succeed = |f: &mut Fixture| {
-        f.probe_peer(&[KnownState::Stopped]);
+        f.probe_peer(&[ObservedState::Stopped]);
         f.use_etcd();
         f.leadership.begin_succession(["a".into()].into(), BTreeMap::new());
     };
     let cases: &[Case] = &[
-        ("unheard", |_| {}, Some(MissingProof::Registration("a".into()))),
+        ("unheard", |_| {}, Some(MissingProof::NotRegistered("a".into()))),
         ("heard", |f| assert!(f.leadership.hear_from(&"a".into())), None),
         ("timed out", |f| f.leadership.time_out_succession(), None),
         ("without etcd", |f| f.config.settings.etcd = None, None),
