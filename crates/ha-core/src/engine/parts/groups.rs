@@ -232,7 +232,8 @@ impl Groups {
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
     }
 
-    /// Replaces the set behind [`Self::is_not_in_service`]. Returns the resources that have entered or left it.
+    /// Replaces the set behind [`Self::is_not_in_service`]. Returns the resources that have entered or left
+    /// it.
     pub(crate) fn set_not_in_service(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
         let before = std::mem::replace(&mut self.not_in_service, new);
         before.symmetric_difference(&self.not_in_service).cloned().collect()

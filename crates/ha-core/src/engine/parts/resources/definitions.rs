@@ -77,8 +77,8 @@ impl Resources {
         }
     }
 
-    /// Replaces [`Definition::has_scoped_storage`] and [`Definition::same_storage`] of all definitions. Each link works
-    /// in both directions.
+    /// Replaces [`Definition::has_scoped_storage`] and [`Definition::same_storage`] of all definitions. Each
+    /// link works in both directions.
     pub(crate) fn link_storage(
         &mut self,
         scoped: &BTreeSet<DefinitionId>,
