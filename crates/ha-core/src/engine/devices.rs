@@ -3,7 +3,7 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::ids::{CallId, HostId};
 use coordinatool_ha_model::state::Record;
 
 use super::event::Effect;
@@ -13,6 +13,12 @@ use super::parts::fencing::{CallOrigin, DeviceSlot};
 use super::timers::Timer;
 
 impl Engine {
+    /// Returns true if an [`Effect::CallDevice`] only checks its device, so that the caller may delay it. The
+    /// action does not show that: a fencing also calls `status`, and must never wait.
+    pub fn is_device_check(&self, call: CallId) -> bool {
+        matches!(self.fencing.origin_of(call), Some(CallOrigin::Check(..) | CallOrigin::Identify(..)))
+    }
+
     pub(super) fn schedule_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let timer = Timer::Devices(host.clone());
@@ -79,19 +85,19 @@ impl Engine {
         });
         self.record_host_event(now, EventKind::FenceDevice, host, &why);
 
-        if self.view().levels(host).is_empty() {
-            self.distrust(now, host, why);
+        if self.view().trusted_fence_levels(host).is_empty() {
+            self.distrust_fence_devices(now, host, why);
         }
     }
 
     /// Queries each fence device of a newly connected host for the UUID of the machine that it controls.
-    pub(super) fn identify_machine(&mut self, host: &HostId) {
-        let known = self
+    pub(super) fn query_machine_uuids(&mut self, host: &HostId) {
+        let has_uuid = self
             .hosts
             .get(host)
             .and_then(|host| host.agent.as_ref())
             .is_some_and(|agent| agent.system_uuid.is_some());
-        if known {
+        if has_uuid {
             self.call_each(host, DeviceAction::Identify, CallOrigin::Identify);
         }
     }
@@ -137,20 +143,22 @@ impl Engine {
             _ => None,
         };
 
-        let has_changed = self.fencing.device_checked(host, slot, problem.clone());
-        if has_changed {
+        let has_begun_or_ceased_to_fail = self.fencing.device_checked(host, slot, problem.clone());
+        if has_begun_or_ceased_to_fail {
             let text = problem.unwrap_or_else(|| format!("fence device {name} is working again"));
             self.record_host_event(now, EventKind::FenceDevice, host, text);
         }
 
+        // Only a connected host is known to be on, so only its power state tests the device.
         if !self.hosts.is_up(host) {
             return;
         }
         match answer {
-            DeviceAnswer::On => self.hosts.checked_as_on(host, now.wall),
+            DeviceAnswer::On => self.hosts.note_on_report(host, now.wall),
             // The host may have just lost power. Only a later message from it shows that the device is wrong.
+            // `OffWithoutWord` is the exit code for "off" without the usual output.
             DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {
-                self.fencing.suspect_device(host, slot, now.mono)
+                self.fencing.note_off_report(host, slot, now.mono)
             }
             _ => {}
         }
@@ -172,7 +180,7 @@ impl Engine {
                 "fence device {name} controls a different machine: it reports UUID {uuid}, but \
                      {host} has UUID {own}"
             );
-            self.distrust(now, host, text);
+            self.distrust_fence_devices(now, host, text);
         }
     }
 }

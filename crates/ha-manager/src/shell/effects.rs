@@ -57,8 +57,8 @@ impl Shell {
     }
 
     /// Runs a fence agent in a task of its own. Its result arrives as `Event::Fenced`, whatever the action
-    /// is. `Monitor` and `Identify` only check the device. They first wait until fewer than
-    /// `MAX_CONCURRENT_CHECKS` of them are running, and `timeout` does not include that wait.
+    /// is. A periodic check of a device first waits until fewer than
+    /// `MAX_CONCURRENT_CHECKS` checks are running, and `timeout` does not include that wait.
     fn call_fence_device(
         &mut self,
         call: CallId,
@@ -73,12 +73,12 @@ impl Shell {
             Store::File(_) => None,
         };
 
+        let is_check = self.engine.is_device_check(call);
         let fence_agent_path = Rc::clone(&self.fence_agent_path);
         let device_check_slots = Rc::clone(&self.device_check_slots);
         let events = self.events.clone();
         let task = tokio::task::spawn_local(async move {
             // Only checks wait for their turn. Fencing never does.
-            let is_check = matches!(action, DeviceAction::Monitor | DeviceAction::Identify);
             let _permit = if is_check { device_check_slots.acquire().await.ok() } else { None };
             let answer =
                 fence_agent::call_within_lease(lease_end, &fence_agent_path, &device, &host, action, timeout)

@@ -366,7 +366,7 @@ fn a_confirmation_cancels_the_running_fence_call() {
     harness.until("the fence agent runs", |harness| !harness.held.is_empty());
     harness.crash("h1");
     let accepted = harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
-    assert!(accepted.consequences.iter().any(|line| line.contains("will be cancelled")), "{accepted:?}");
+    assert!(accepted.consequences[1].contains("will be cancelled"), "{accepted:?}");
     assert!(harness.held.is_empty(), "{:?}", harness.held);
     harness.runs_on("h0", "h0");
 }
@@ -391,10 +391,8 @@ fn the_alert_of_a_fenced_host_shows_whether_automatic_fencing_is_disabled() {
         harness.host("h1").silent = true;
         harness.runs_on("h0", "h0");
         let alerts = harness.status().alerts;
-        assert!(
-            alerts.iter().any(|alert| alert.object == "h1" && alert.text.contains(expected)),
-            "{alerts:#?}"
-        );
+        let fenced = alerts.iter().find(|alert| alert.kind == AlertKind::HostFenced && alert.object == "h1");
+        assert!(fenced.unwrap().text.contains(expected), "{alerts:#?}");
     }
 }
 
@@ -416,4 +414,17 @@ fn the_events_of_a_failover_have_the_silence_and_the_reason_for_the_fencing() {
     // The next manager process has only the stored event.
     let stored = DetailedEvent::from(lost.stored).silence().unwrap();
     assert!(stored.abs_diff(silence) < Duration::from_millis(100), "{stored:?} {silence:?}");
+}
+
+#[test]
+fn a_periodic_status_call_is_a_check_but_that_of_a_fencing_is_not() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("a device is checked", |harness| !harness.held.is_empty());
+    let (check, ..) = harness.held.remove(0);
+    assert!(harness.engine.is_device_check(check));
+
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+    let (fencing, ..) = harness.held.pop().unwrap();
+    assert!(!harness.engine.is_device_check(fencing));
 }

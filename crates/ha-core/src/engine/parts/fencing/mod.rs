@@ -15,7 +15,7 @@ use self::unfencing::UnfencingNeed;
 pub(crate) use checks::{DeviceCheck, DeviceSlot};
 pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
-    RunConditions,
+    RunActivity, RunConditions,
 };
 pub(crate) use unfencing::Unfencing;
 
@@ -66,6 +66,11 @@ impl Fencing {
 
     pub(crate) fn check(&self, host: &HostId) -> Option<&DeviceCheck> {
         self.checks.get(host)
+    }
+
+    /// The receiver of the answer to a call that has not ended yet.
+    pub(crate) fn origin_of(&self, call: CallId) -> Option<&CallOrigin> {
+        self.calls.get(&call)
     }
 
     /// Fenced hosts that are powered on again once no group needs them to be off.
@@ -130,7 +135,7 @@ impl Fencing {
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks
             .values_mut()
-            .flat_map(|check| check.off.values_mut())
+            .flat_map(|check| check.off_reports.values_mut())
             .for_each(|received_at| *received_at = now);
     }
 }
