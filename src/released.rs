@@ -214,10 +214,10 @@ pub mod commit {
 pub mod config {
     pub use coordinatool_base::config::{
         CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, Key, Line, LineKind, Owner, Permission,
-        Problem, THIS_HOST, Verbosity, decode, instead_of, lines, parse_int, parse_limit, parse_port,
+        Problem, THIS_HOST, Verbosity, decode, fallback_host as instead_of, lines, parse_int, parse_limit, parse_port,
         parse_size, parse_switch, unknown_key,
     };
-    pub mod host { pub use coordinatool_base::config::host::{THIS_HOST, instead_of, listener}; }
+    pub mod host { pub use coordinatool_base::config::host::{THIS_HOST, fallback_host as instead_of, listener}; }
     pub mod keys { pub use coordinatool_base::config::keys::{KEYS, Key, Owner, find, nearest, nearest_of}; }
     pub mod nodeset { pub use coordinatool_base::config::nodeset::NodeSet; }
     pub mod reader { pub use coordinatool_base::config::reader::{Line, LineKind, decode, lines}; }
@@ -272,7 +272,7 @@ pub mod ha {
         pub use coordinatool_ha_core::election::{Leader, LocalCopy, Member, Output, Standby, resign};
         pub mod etcd {
             pub use coordinatool_ha_core::election::etcd::{
-                Answer, Change, Condition, Error, Request, Transaction, patience,
+                Response as Answer, Change, Condition, Error, Request, Transaction, request_timeout as patience,
             };
         }
         pub mod gateway { pub use coordinatool_ha_core::election::gateway::{decode, encode, quota_used}; }
@@ -305,7 +305,7 @@ pub mod ha {
             };
         }
         pub mod draft {
-            pub use coordinatool_ha_model::file_system::draft::{Draft, Registered, scalar, why_not};
+            pub use coordinatool_ha_model::file_system::draft::{Draft, Registered, scalar, why_not_free as why_not};
             pub mod append {
             }
             pub mod from_devices {
@@ -378,7 +378,7 @@ pub mod ha {
             };
         }
     }
-    pub mod notices { pub use coordinatool_ha_model::notices::{Happening, Message, Notices}; }
+    pub mod notices { pub use coordinatool_ha_model::notices::{NotifiedEvent as Happening, Message, Notices}; }
     pub mod ocf {
         pub use coordinatool_ha_model::ocf::{Monitored, Outcome, Recovery};
         pub mod environment {
@@ -509,10 +509,13 @@ pub mod lustre {
     pub mod calls { pub use coordinatool_lustre::calls::Calls; }
     pub mod feed { pub use coordinatool_lustre::feed::Feed; }
     pub mod file {
-        pub use coordinatool_lustre::file::{HsmFile, LookError, Mounts, look, most_files, text, under_way};
+        pub use coordinatool_lustre::file::{
+            HsmFile, HsmFileError as LookError, Mounts, max_files_per_request as most_files,
+            read_hsm_file as look, request_progress as under_way, text,
+        };
     }
     pub mod kuc { pub use coordinatool_lustre::kuc::Copytool; }
-    pub mod link { pub use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell}; }
+    pub mod link { pub use coordinatool_lustre::link::{CurrentMount, FromLustre, LustreCallback as Tell}; }
     pub mod list { pub use coordinatool_lustre::list::read; }
     pub mod listing { pub use coordinatool_lustre::listing::{MAX_LINE, Reader, Summary}; }
     pub mod mount {
@@ -712,8 +715,8 @@ pub mod server {
 }
 
 pub mod shim {
-    pub use coordinatool_hsm_protocol::shim::{Effect, End, Event, Level, Shim, ShimConfig};
-    pub mod event { pub use coordinatool_hsm_protocol::shim::event::{Effect, End, Event, Level}; }
+    pub use coordinatool_hsm_protocol::shim::{Effect, MoverCompletion as End, Event, Level, Shim, ShimConfig};
+    pub mod event { pub use coordinatool_hsm_protocol::shim::event::{Effect, MoverCompletion as End, Event, Level}; }
 }
 
 #[cfg(feature = "sim")]

@@ -32,7 +32,7 @@ pub fn records(data: &[u8]) {
         identity: records::Identity::default(),
         timeout: DEFAULT_TIMEOUT,
         mover_lease: Duration::from_secs(60),
-        has_witness: false,
+        has_epoch_locks: false,
     };
     let mut election = Election::new(config, Mono(0));
     let mut redis = Observation { process: "redis".to_owned(), lease, members, ..Observation::default() };
@@ -51,7 +51,7 @@ pub fn records(data: &[u8]) {
                 Effect::Lead(term) => {
                     let old_epoch = old.as_ref().and_then(|old| Epoch::checked(old.epoch.0));
                     assert!(Some(term.epoch) > old_epoch, "{term:?}");
-                    election.handle(now, Event::Serving { suspect: false }, &mut effects);
+                    election.handle(now, Event::Serving { may_lack_assignments: false }, &mut effects);
                     assert!(election.status(now.mono).serving);
                     return;
                 }

@@ -2,7 +2,7 @@
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
-use coordinatool_hsm_protocol::shim::event::{Effect, End, Event};
+use coordinatool_hsm_protocol::shim::event::{Effect, Event, MoverCompletion};
 use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 use lustreapi_sys::hal::ActionList;
@@ -110,7 +110,7 @@ pub fn replies(data: &[u8]) {
                 mover.event(if line[1] == b'a' {
                     Event::Abandoned { key }
                 } else {
-                    Event::Ended(End {
+                    Event::Ended(MoverCompletion {
                         key,
                         dfid,
                         status,

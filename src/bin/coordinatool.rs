@@ -6,7 +6,7 @@ use coordinatool::server;
 
 fn main() -> ExitCode {
     #[cfg(feature = "daemon")]
-    if let Some(code) = server::ha::fence_agent::stand_in_for_ipmitool() {
+    if let Some(code) = coordinatool_ha_manager::fence_agent::exec_ipmitool_if_called_as_wrapper() {
         return code;
     }
     server::main()

@@ -12,7 +12,7 @@ use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::{FileState, LustreAnswer, LustreCall};
 use coordinatool_lustre::calls::Calls;
 use coordinatool_lustre::kuc::Copytool;
-use coordinatool_lustre::link::{CurrentMount, FromLustre, Tell};
+use coordinatool_lustre::link::{CurrentMount, FromLustre, LustreCallback};
 use coordinatool_lustre::list;
 use coordinatool_lustre::mount::Mount;
 use harness::ledger::Status;
@@ -52,7 +52,7 @@ struct LustreSide {
 impl LustreSide {
     fn start(bed: &Testbed) -> Self {
         let (send, messages) = channel();
-        let tell: Tell = Arc::new(move |message| drop(send.send(message)));
+        let tell: LustreCallback = Arc::new(move |message| drop(send.send(message)));
         let mount = CurrentMount::new(Mount::open(bed.mount(0), None).unwrap());
         let calls = Calls::start(mount.clone(), Arc::clone(&tell)).unwrap();
         let copytool = Copytool::start(mount, Vec::new(), tell).unwrap();

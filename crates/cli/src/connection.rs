@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
-use coordinatool_base::config::instead_of;
+use coordinatool_base::config::fallback_host;
 use coordinatool_hsm_protocol::message::Ehlo;
 use coordinatool_hsm_protocol::wire::client::{ServerMessage, parse_reply, write_ehlo};
 use coordinatool_hsm_protocol::wire::decoder::{DecodeError, Decoder, Limits};
@@ -309,7 +309,7 @@ impl Target {
         // If the default host name `coordinatool` does not exist, the fallback is this host.
         let mut result = dns_lookup::getaddrinfo(Some(&self.host), Some(&self.port), Some(hints));
         if let Err(error) = &result
-            && let Some(fallback) = instead_of(&self.host, error.error_num())
+            && let Some(fallback) = fallback_host(&self.host, error.error_num())
         {
             result = dns_lookup::getaddrinfo(Some(fallback), Some(&self.port), Some(hints));
         }

@@ -114,8 +114,6 @@ impl Write for Stream {
     }
 }
 
-pub use self::explain_tls_error as distrust;
-
 /// Returns an explanation if `error` is a TLS error, such as a certificate that either side rejected.
 pub fn explain_tls_error(error: &io::Error) -> Option<String> {
     let inner = error.get_ref()?.downcast_ref::<rustls::Error>()?;

@@ -52,7 +52,7 @@ pub(crate) enum Report {
     /// Records cannot be stored, for this reason. The write is retried until it succeeds.
     CannotStore(String),
     /// The result of a request to etcd.
-    EtcdResponse(Result<etcd::Answer, etcd::Error>),
+    EtcdResponse(Result<etcd::Response, etcd::Error>),
     /// The current warnings about etcd members.
     EtcdWarnings(Vec<EtcdWarning>),
     /// The results of the standbys' checks.

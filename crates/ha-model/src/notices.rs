@@ -32,7 +32,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// A one-time event, as opposed to an alert, which lasts until it clears.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct NotifiedEvent {
     /// [`Topic::Failovers`] or [`Topic::Fencing`].
     pub topic: Topic,
     /// The group or host.
@@ -53,7 +53,7 @@ pub struct Message {
     /// Alerts that were sent earlier and have now cleared.
     pub over: Vec<Alert>,
     /// Failovers and fencing events, oldest first.
-    pub happened: Vec<Happening>,
+    pub happened: Vec<NotifiedEvent>,
     /// The number of further happenings that did not fit into `happened`.
     pub more: usize,
 }
@@ -64,7 +64,7 @@ struct Changes {
     /// Alerts that the receiver lacks, or has with another severity or command. The most urgent is first.
     raised: Vec<DetailedAlert>,
     cleared: Vec<DetailedAlert>,
-    happened: Vec<Happening>,
+    happened: Vec<NotifiedEvent>,
     omitted_events: usize,
 }
 
@@ -90,7 +90,7 @@ pub struct Notices {
     receiver: Arc<Notify>,
     /// The alerts that the receiver has, as they were delivered.
     delivered_alerts: BTreeMap<AlertId, DetailedAlert>,
-    happened: VecDeque<Happening>,
+    happened: VecDeque<NotifiedEvent>,
     /// The number of events that did not fit into `happened`.
     omitted_events: usize,
     /// The host on which each group was last seen running.
@@ -209,7 +209,12 @@ impl Notices {
                 _ => continue,
             };
             let text = format!("{result}: {}", event.comment.as_deref().unwrap_or_default());
-            self.queue(Happening { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
+            self.queue(NotifiedEvent {
+                topic: Topic::Fencing,
+                object: event.object.clone(),
+                text,
+                at: event.at,
+            });
         }
     }
 
@@ -221,18 +226,18 @@ impl Notices {
             if previous != *host {
                 let text = format!("moved from {previous} to {host}");
                 let object = group.id.to_string();
-                self.queue(Happening { topic: Topic::Failovers, object, text, at: now.wall.0 });
+                self.queue(NotifiedEvent { topic: Topic::Failovers, object, text, at: now.wall.0 });
             }
         }
     }
 
-    fn queue(&mut self, happening: Happening) {
-        if !self.wants_topic(happening.topic) {
+    fn queue(&mut self, event: NotifiedEvent) {
+        if !self.wants_topic(event.topic) {
             return;
         }
 
         if self.happened.len() < MAX_HAPPENINGS {
-            self.happened.push_back(happening);
+            self.happened.push_back(event);
         } else {
             self.omitted_events += 1;
         }
@@ -341,7 +346,7 @@ mod tests {
         let texts = |alerts: &[Alert]| alerts.len();
         assert!(texts(&message.alerts) + texts(&message.over) + message.happened.len() > 0);
         let alerts = message.alerts.iter().map(|alert| alert.text.as_str()).collect();
-        (alerts, message.happened.iter().map(|happening| happening.text.as_str()).collect())
+        (alerts, message.happened.iter().map(|event| event.text.as_str()).collect())
     }
 
     #[test]

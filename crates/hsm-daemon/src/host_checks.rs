@@ -3,7 +3,7 @@
 
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
-use coordinatool_base::config::{THIS_HOST, instead_of};
+use coordinatool_base::config::{THIS_HOST, fallback_host};
 use coordinatool_hsm_store::redis::Address;
 use coordinatool_hsm_store::redis::TlsFiles;
 use coordinatool_http::local_socket;
@@ -141,7 +141,7 @@ fn check_host(name: &str, findings: &mut Vec<Finding>) -> String {
     };
 
     // Only the default name has a fallback, which is the loopback address.
-    if let Some(fallback) = instead_of(name, error.error_num()) {
+    if let Some(fallback) = fallback_host(name, error.error_num()) {
         let text = format!(
             "`{name}`, the default of `host`, does not resolve; the daemon will only be reachable from this \
              host"

@@ -45,7 +45,7 @@ pub fn hosts(configured: &str) -> io::Result<String> {
         if name.eq_ignore_ascii_case(config::DEFAULT_HOST)
             && let Err(error) = look_up(name, None, Retry::WhileNoNameServer)
         {
-            let fallback = config::instead_of(name, error.error_num());
+            let fallback = config::fallback_host(name, error.error_num());
             hosts.push(fallback.ok_or_else(|| unresolved(name, name, error))?);
         } else {
             hosts.push(name);

@@ -179,7 +179,7 @@ impl Kind {
     }
 
     /// Returns the index of this kind in [`KINDS`] and in arrays that have one element per kind.
-    pub fn at(self) -> usize {
+    pub fn array_index(self) -> usize {
         self as usize
     }
 }

@@ -26,7 +26,7 @@ struct Envelope<T> {
 }
 
 /// Returns a success response with this status code.
-pub fn good<T: Serialize>(code: StatusCode, response: T) -> Response {
+pub fn success<T: Serialize>(code: StatusCode, response: T) -> Response {
     (code, Json(Envelope { errors: Vec::new(), kind: None, response: Some(response), success: true }))
         .into_response()
 }

@@ -35,21 +35,21 @@ pub fn of(shown: &impl Serialize) -> u32 {
 
 /// `?revision=N&wait=SECONDS`
 #[derive(Debug, Deserialize)]
-pub struct Known {
+pub struct KnownRevision {
     revision: Option<u32>,
     wait: Option<u64>,
 }
 
 /// The extractor for the long-polling query parameters.
-pub type Asked = Result<Query<Known>, QueryRejection>;
+pub type PollQuery = Result<Query<KnownRevision>, QueryRejection>;
 
 /// Polls the status until its revision differs from the one that the client sent, or until the wait expires.
 /// Returns the latest status.
-pub async fn next<T, Fetch>(asked: Asked, fetch: impl Fn() -> Fetch) -> Result<Revised<T>, Problem>
+pub async fn next<T, Fetch>(query: PollQuery, fetch: impl Fn() -> Fetch) -> Result<Revised<T>, Problem>
 where
     Fetch: Future<Output = Result<Revised<T>, Problem>>,
 {
-    let Query(known) = asked.map_err(|wrong| Problem::new(ErrorKind::InvalidRequest, wrong.body_text()))?;
+    let Query(known) = query.map_err(|wrong| Problem::new(ErrorKind::InvalidRequest, wrong.body_text()))?;
     let deadline =
         Instant::now() + Duration::from_secs(known.wait.unwrap_or(MAX_WAIT_SECONDS).min(MAX_WAIT_SECONDS));
     loop {

@@ -35,14 +35,14 @@ pub struct Follower(mpsc::Sender<Result<Event, Infallible>>);
 impl Follower {
     /// Sends an event, waiting while the client's queue is full. Returns false if the client has
     /// disconnected.
-    pub async fn tell(&self, data: &impl Serialize) -> bool {
+    pub async fn send_event(&self, data: &impl Serialize) -> bool {
         // Skip an event that cannot be serialized. This does not happen with this project's event types.
         let Ok(event) = Event::default().json_data(data) else { return true };
         self.0.send(Ok(event)).await.is_ok()
     }
 
     /// Waits until the client disconnects.
-    pub async fn gone(&self) {
+    pub async fn disconnected(&self) {
         self.0.closed().await;
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn stream_slots_are_limited_and_released() {
         let followers = Followers::default();
-        let follow = || followers.answer(|follower| async move { follower.gone().await });
+        let follow = || followers.answer(|follower| async move { follower.disconnected().await });
         let mut answers: Vec<Response> = (0..MAX_FOLLOWERS).map(|_| follow()).collect();
         assert!(answers.iter().all(|answer| answer.status() == StatusCode::OK));
         assert_eq!(follow().status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -14,9 +14,6 @@ use rustix::io::Errno;
 
 use super::sys;
 
-// The released names.
-pub use self::{HsmFileError as LookError, read_hsm_file as look, request_progress as under_way};
-
 /// The HSM state of a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HsmFile {
@@ -156,7 +153,7 @@ pub fn mark_dirty(path: &Path) -> io::Result<()> {
 
 /// Returns how many files fit in one request with `data` bytes of user data, given the limit [`MAX_LEN`].
 /// Returns `None` if not even one fits.
-pub fn most_files(data: usize) -> Option<usize> {
+pub fn max_files_per_request(data: usize) -> Option<usize> {
     let available_bytes = (MAX_LEN - 1).checked_sub(size_of::<lustreapi_sys::abi::hsm_request>() + data)?;
     Some(available_bytes / size_of::<hsm_user_item>()).filter(|max_files| *max_files > 0)
 }
@@ -270,7 +267,7 @@ mod tests {
     fn the_file_count_matches_the_request_size_limit() {
         let files = [(Fid::new(0x400, 1, 0), 0, u64::MAX); 64];
         for data in [0, 5, 1000, 1649] {
-            let max_files = most_files(data).unwrap();
+            let max_files = max_files_per_request(data).unwrap();
             let fits = |count: usize| {
                 let data = vec![0; data];
                 let request =
@@ -279,6 +276,9 @@ mod tests {
             };
             assert!(fits(max_files) && !fits(max_files + 1), "{data}");
         }
-        assert_eq!((most_files(0), most_files(1650), most_files(9999)), (Some(52), None, None));
+        assert_eq!(
+            (max_files_per_request(0), max_files_per_request(1650), max_files_per_request(9999)),
+            (Some(52), None, None)
+        );
     }
 }

@@ -29,8 +29,6 @@ pub enum FromLustre {
 
 /// Callback that delivers a message to the event loop. It must not block.
 pub type LustreCallback = Arc<dyn Fn(FromLustre) + Send + Sync>;
-/// The released name of [`LustreCallback`].
-pub use LustreCallback as Tell;
 
 /// Shared handle to the current mount, which is replaced when the file system is remounted.
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use coordinatool_base::config::{
 use coordinatool_base::duration::age_warning;
 use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
-use coordinatool_tls::mover::{Asking, ClientSettings, Credentials, server_name};
+use coordinatool_tls::mover::{ClientSettings, Credentials, PskChoice, server_name};
 use lustreapi_sys::hal::ItemLength;
 
 use crate::Log;
@@ -122,7 +122,7 @@ impl Config {
 
     /// Returns the TLS credentials, or `None` if TLS is off.
     pub(crate) fn credentials(&self) -> Result<Option<Credentials>> {
-        Ok(self.security.credentials(Asking::Mover)?)
+        Ok(self.security.credentials(PskChoice::Mover)?)
     }
 
     /// Returns the name expected in the server's certificate, if it differs from the host name.

@@ -86,7 +86,7 @@ impl ResolveError {
 
         Self {
             transient: !matches!(code, libc::EAI_NONAME | libc::EAI_SERVICE | libc::EAI_FAIL),
-            fallback_host: config::instead_of(&server.host, code),
+            fallback_host: config::fallback_host(&server.host, code),
             ..Self::permanent(server, reason)
         }
     }

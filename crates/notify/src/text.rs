@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use coordinatool_ha_model::config::Topic;
-use coordinatool_ha_model::notices::{Happening, Message};
+use coordinatool_ha_model::notices::{Message, NotifiedEvent};
 use coordinatool_ha_model::status::{Alert, AlertKind, Severity};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -178,7 +178,7 @@ impl<'a> WebhookAlert<'a> {
         }
     }
 
-    fn of_event(event: &'a Happening) -> Self {
+    fn of_event(event: &'a NotifiedEvent) -> Self {
         Self {
             name: if event.topic == Topic::Fencing { "Fencing" } else { "Failover" },
             kind: AlertKind::Unknown,
@@ -262,7 +262,7 @@ mod tests {
             since: 1_000_000_000,
             kind: AlertKind::FenceDeviceDistrusted,
         };
-        let event = Happening {
+        let event = NotifiedEvent {
             topic: Topic::Fencing,
             object: "oss1".into(),
             text: "powered off: it is".into(),

@@ -43,12 +43,12 @@ enum Advice {
 impl UnknownWord {
     pub(crate) fn new(noun: &'static str, word: &str, known: &[&'static str]) -> Self {
         match nearest(word, known.iter().copied()) {
-            Some(similar) => Self::instead_of(noun, word, similar),
+            Some(similar) => Self::fallback_host(noun, word, similar),
             None => Self { noun, word: word.to_owned(), advice: Advice::OneOf(known.to_vec()) },
         }
     }
 
-    pub(crate) fn instead_of(noun: &'static str, word: &str, similar: &'static str) -> Self {
+    pub(crate) fn fallback_host(noun: &'static str, word: &str, similar: &'static str) -> Self {
         Self { noun, word: word.to_owned(), advice: Advice::Similar(similar) }
     }
 }

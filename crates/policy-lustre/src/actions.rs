@@ -23,7 +23,7 @@ impl Actions for Claim {
             .chunk_by(|one, next| {
                 one.kind == next.kind && one.archive == next.archive && one.data == next.data
             })
-            .flat_map(|alike| alike.chunks(file::most_files(alike[0].data.len()).unwrap_or(1)))
+            .flat_map(|alike| alike.chunks(file::max_files_per_request(alike[0].data.len()).unwrap_or(1)))
             .collect();
         parallel::map(self.lustre.threads, &groups, |group| self.lustre.submit_group(group)).concat()
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_cli::stream::{Stream, distrust};
+use coordinatool_cli::stream::{Stream, explain_tls_error};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits};
 use coordinatool_tls::mover::{Credentials, psk, server_name};
 use coordinatool_tls::pki::authority::Request;
@@ -99,8 +99,9 @@ impl Peer {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
         let name = server_name("127.0.0.1").unwrap();
-        let stream = Stream::tls(stream, config, name, WAIT_LIMIT)
-            .map_err(|error| distrust(&error).unwrap_or_else(|| format!("not a TLS error: {error}")))?;
+        let stream = Stream::tls(stream, config, name, WAIT_LIMIT).map_err(|error| {
+            explain_tls_error(&error).unwrap_or_else(|| format!("not a TLS error: {error}"))
+        })?;
         Ok(Self { stream, decoder: Decoder::new(Limits::default()) })
     }
 
@@ -118,7 +119,7 @@ impl Peer {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return Err("closed".to_owned()),
                 Ok(length) => self.decoder.push(&buffer[..length]),
-                Err(error) => return Err(distrust(&error).unwrap_or_else(|| error.to_string())),
+                Err(error) => return Err(explain_tls_error(&error).unwrap_or_else(|| error.to_string())),
             }
         }
     }

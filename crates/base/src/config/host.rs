@@ -17,7 +17,7 @@ const EAI_NODATA: i32 = -5;
 
 /// Returns the fallback address for a `name` that `getaddrinfo(3)` failed to resolve with `error`, or `None`
 /// if there is no fallback.
-pub fn instead_of(name: &str, error: i32) -> Option<&'static str> {
+pub fn fallback_host(name: &str, error: i32) -> Option<&'static str> {
     (name.eq_ignore_ascii_case(DEFAULT_HOST) && NAME_NOT_FOUND_ERRORS.contains(&error)).then_some(THIS_HOST)
 }
 
@@ -52,7 +52,7 @@ mod tests {
             ("coordinatool", -8, None),
             ("hsm1", -2, None),
         ] {
-            assert_eq!(instead_of(name, error), want, "{name} {error}");
+            assert_eq!(fallback_host(name, error), want, "{name} {error}");
         }
     }
 

@@ -13,7 +13,7 @@ pub mod reader;
 pub mod suggest;
 pub mod value;
 
-pub use host::{DEFAULT_HOST, THIS_HOST, instead_of};
+pub use host::{DEFAULT_HOST, THIS_HOST, fallback_host};
 pub use keys::{KEYS, Key, Owner};
 pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};

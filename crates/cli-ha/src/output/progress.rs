@@ -68,7 +68,7 @@ impl Reporter for TextReporter {
 
     fn completed(&mut self, about: &str, command: CommandId, completion: &Completion) {
         match completion {
-            Completion::Done(result) if result.is_empty() || result == "done" => self.line(about, "done"),
+            Completion::Done(result) if !Progress::has_details(result) => self.line(about, "done"),
             Completion::Done(result) => {
                 self.line(about, &format!("done: {}", result.trim_start_matches("done; ")))
             }

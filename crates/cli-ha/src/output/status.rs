@@ -401,7 +401,7 @@ pub(crate) fn commands(status: &Status, now: i64, options: &StatusOptions) -> Ta
         }
         let progress = match &command.progress {
             Progress::Running { doing } => format!("... {}", one_line(doing)),
-            Progress::Done { result } if result.is_empty() || result == "done" => "done".to_owned(),
+            Progress::Done { result } if !Progress::has_details(result) => "done".to_owned(),
             Progress::Done { result } => format!("done: {}", one_line(result)),
             Progress::Failed { reason } => format!("failed: {}", one_line(reason)),
         };

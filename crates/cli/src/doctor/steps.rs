@@ -124,7 +124,7 @@ impl<'a> ScratchFile<'a> {
 
     fn state(&self) -> Result<HsmFile, StepError> {
         self.check_identity().map_err(StepError::other)?;
-        let state = file::look(self.path);
+        let state = file::read_hsm_file(self.path);
         // If the file was replaced during the call, the result describes another file, or hides the real
         // cause.
         self.check_identity().map_err(StepError::other)?;
@@ -132,7 +132,7 @@ impl<'a> ScratchFile<'a> {
     }
 
     fn has_request(&self) -> Result<bool, StepError> {
-        let progress = file::under_way(self.path);
+        let progress = file::request_progress(self.path);
         if progress.is_err() {
             self.check_identity().map_err(StepError::other)?;
         }

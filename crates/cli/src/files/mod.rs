@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::text::{count, size, span};
 use coordinatool_hsm_api::EXPLICIT_HINT;
-use coordinatool_lustre::file::{Mounts, most_files};
+use coordinatool_lustre::file::{Mounts, max_files_per_request};
 
 use self::job::{FileJob, Report};
 use crate::hsm::queries;
@@ -79,7 +79,7 @@ impl FileJob<'_> {
     fn run(&self, selection: &FileSelection, json: bool) -> CommandResult {
         // The files and `--data` share one request of limited size, so longer data leaves room for fewer
         // files.
-        let Some(batch_size) = most_files(self.data.len()) else {
+        let Some(batch_size) = max_files_per_request(self.data.len()) else {
             return Err(CommandError::Usage(
                 "--data is too long: Lustre accepts at most 1649 bytes".to_owned(),
             ));

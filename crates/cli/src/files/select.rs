@@ -8,7 +8,7 @@ use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_cli_common::text::shown;
 use coordinatool_lustre::file;
-use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
+use coordinatool_lustre::file::{HsmFile, HsmFileError, Mounts};
 use coordinatool_lustre::path::by_fid_directory;
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
@@ -119,13 +119,13 @@ fn is_stdin(path: &Path) -> bool {
 impl Selection<'_> {
     /// Queries the state of each file. Returns the directories among them.
     fn add(&mut self, named: Vec<NamedPath>) -> Vec<NamedPath> {
-        let states = parallel_map(&named, |named| file::look(&named.path));
+        let states = parallel_map(&named, |named| file::read_hsm_file(&named.path));
         let mut directories = Vec::new();
         for (named, state) in named.into_iter().zip(states) {
             match state {
                 Ok(state) => self.add_file(named.path, &state),
-                Err(LookError::Directory) => directories.push(named),
-                Err(LookError::Special) if named.listed => self.report.skipped += 1,
+                Err(HsmFileError::Directory) => directories.push(named),
+                Err(HsmFileError::Special) if named.listed => self.report.skipped += 1,
                 Err(error) => self.add_unusable(&named, &error),
             }
         }
@@ -179,7 +179,7 @@ impl Selection<'_> {
 
     /// Reports a name whose state cannot be queried. A dangling link in a list is no failure, because `find`
     /// prints those too.
-    fn add_unusable(&mut self, NamedPath { path, listed }: &NamedPath, error: &LookError) {
+    fn add_unusable(&mut self, NamedPath { path, listed }: &NamedPath, error: &HsmFileError) {
         let is_missing = matches!(error.errno(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP));
         let target = if is_missing { path.read_link().ok() } else { None };
         let Some(target) = target else { return self.report.fail(path, error.to_string()) };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_lustre::file;
-use coordinatool_lustre::file::{HsmFile, LookError, Mounts};
+use coordinatool_lustre::file::{HsmFile, HsmFileError, Mounts};
 use lustreapi_sys::abi::HS_DIRTY;
 
 use super::daemon;
@@ -33,7 +33,7 @@ enum WaitError {
     #[error("was deleted or renamed while its request was in progress")]
     Deleted,
     #[error("cannot be checked any more: {0}")]
-    Inaccessible(LookError),
+    Inaccessible(HsmFileError),
     #[error(
         "was restored with {restored} bytes, but had {released} bytes while released: its copy in the \
          archive is damaged, unless a program is writing to the file"
@@ -110,7 +110,7 @@ impl FileJob<'_> {
     ) {
         let states = parallel_map(pending, |file| {
             let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            if is_late { None } else { Some(file::look(&file.path)) }
+            if is_late { None } else { Some(file::read_hsm_file(&file.path)) }
         });
 
         let mut states = states.into_iter();
@@ -128,7 +128,7 @@ impl FileJob<'_> {
     fn outcome(
         &self,
         file: &PendingFile,
-        state: Result<HsmFile, LookError>,
+        state: Result<HsmFile, HsmFileError>,
     ) -> Option<Result<(), WaitError>> {
         let found = match state {
             Ok(found) => found,
@@ -167,12 +167,12 @@ impl FileJob<'_> {
             let file = &mut pending[index];
             file.last_checked = Some(Instant::now());
             // This asks the MDT for the file's request, and returns its progress if there is one.
-            match file::under_way(&file.path) {
+            match file::request_progress(&file.path) {
                 Ok(Some(copied_bytes)) => file.copied_bytes = copied_bytes.min(file.size),
                 // Read the state again, because the request may have succeeded since
                 // `collect_finished_files`.
                 Ok(None) => {
-                    let state = file::look(&file.path);
+                    let state = file::read_hsm_file(&file.path);
                     has_failed[index] = state.is_ok_and(|found| !self.action.is_reached(found.flags));
                 }
                 // `collect_finished_files` reports an error that lasts.
@@ -208,14 +208,16 @@ impl FileJob<'_> {
 
 /// Returns `None` for a transient error, such as during a server's recovery. Any other error ends the wait
 /// for the file.
-fn permanent_error(error: LookError) -> Option<WaitError> {
+fn permanent_error(error: HsmFileError) -> Option<WaitError> {
     match (&error, error.errno()) {
-        (LookError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => Some(WaitError::Deleted),
-        (LookError::Open(_) | LookError::Ask(_), Some(libc::EACCES | libc::EPERM | libc::ELOOP))
-        | (LookError::Directory | LookError::Special | LookError::NotLustre, _) => {
+        (HsmFileError::Open(_), Some(libc::ENOENT | libc::ESTALE | libc::ENOTDIR)) => {
+            Some(WaitError::Deleted)
+        }
+        (HsmFileError::Open(_) | HsmFileError::Ask(_), Some(libc::EACCES | libc::EPERM | libc::ELOOP))
+        | (HsmFileError::Directory | HsmFileError::Special | HsmFileError::NotLustre, _) => {
             Some(WaitError::Inaccessible(error))
         }
-        (LookError::Open(_) | LookError::Ask(_), _) => None,
+        (HsmFileError::Open(_) | HsmFileError::Ask(_), _) => None,
     }
 }
 
@@ -242,9 +244,9 @@ mod tests {
     #[test]
     fn only_transient_errors_are_retried() {
         let ends =
-            |errno| permanent_error(LookError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
+            |errno| permanent_error(HsmFileError::Open(std::io::Error::from_raw_os_error(errno))).is_some();
         assert!(ends(libc::ENOENT) && ends(libc::EACCES));
         assert!(!ends(libc::EIO) && !ends(libc::ESHUTDOWN));
-        assert!(permanent_error(LookError::NotLustre).is_some());
+        assert!(permanent_error(HsmFileError::NotLustre).is_some());
     }
 }

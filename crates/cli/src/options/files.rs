@@ -167,7 +167,10 @@ impl ReleaseOptions {
         if mover.parse::<Fid>().is_ok() {
             return None;
         }
-        if !from_file.is_empty() || *recursive || coordinatool_lustre::file::look(Path::new(mover)).is_ok() {
+        if !from_file.is_empty()
+            || *recursive
+            || coordinatool_lustre::file::read_hsm_file(Path::new(mover)).is_ok()
+        {
             return None;
         }
         Some(MoverOptions { mover: mover.to_owned(), plain: self.plain })

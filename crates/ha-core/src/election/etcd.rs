@@ -72,6 +72,3 @@ pub enum Error {
 pub fn request_timeout(lease: Duration) -> Duration {
     (lease / 4).max(Duration::from_secs(1))
 }
-
-// The released names.
-pub use {Response as Answer, request_timeout as patience};

@@ -47,11 +47,13 @@ impl Engine {
     /// `None` for a power command, because its power run reports the result.
     fn follow_goal(&mut self, now: Now, goal: &Goal) -> Option<Progress> {
         Some(match goal {
-            Goal::Instant => done("done"),
+            Goal::Instant => Progress::plain_success(),
             Goal::Power(_) => return None,
             Goal::All(goals) => {
                 let mut parts = goals.iter().filter_map(|goal| self.follow_goal(now, goal));
-                parts.find(|part| !matches!(part, Progress::Done { .. })).unwrap_or_else(|| done("done"))
+                parts
+                    .find(|part| !matches!(part, Progress::Done { .. }))
+                    .unwrap_or_else(Progress::plain_success)
             }
             Goal::On { groups, host } => self.follow_moves(now, groups, host),
             Goal::Empty(host) => self.view().progress_of_emptying(host),
@@ -153,7 +155,7 @@ impl View<'_> {
         let phase = self.phase(id);
         let is_there = self.current_host(group).as_ref() == Some(destination);
         if is_there && matches!(phase, Some(Phase::Running | Phase::Partial)) {
-            return done("done");
+            return Progress::plain_success();
         }
 
         if self.group_flags(id).wanted_on.as_ref() != Some(destination) {
@@ -289,5 +291,9 @@ fn not_configured(name: impl std::fmt::Display) -> Progress {
 }
 
 fn running_unless_empty(activities: &[String]) -> Progress {
-    if activities.is_empty() { done("done") } else { Progress::Running { doing: activities.join("; ") } }
+    if activities.is_empty() {
+        Progress::plain_success()
+    } else {
+        Progress::Running { doing: activities.join("; ") }
+    }
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Accepted, Command, PowerCommand, Progress};
 use coordinatool_ha_model::ids::CommandId;
-use coordinatool_http::envelope::{Problem, envelope, good, no_such_verb, written};
+use coordinatool_http::envelope::{Problem, envelope, no_such_verb, success, written};
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
 use schemars::JsonSchema;
@@ -125,11 +125,11 @@ pub(super) fn respond(
 ) -> ApiResult {
     let mut accepted = answer.map_err(|refusal| refusals::problem(refusal.denied))?;
     accepted.consequences = [before, accepted.consequences, after].concat();
-    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
+    Ok(success(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, accepted))
 }
 
 /// `GET /api/v1/ha/status`
-pub(super) async fn status(State(context): State<Context>, asked: revision::Asked) -> ApiResult {
+pub(super) async fn status(State(context): State<Context>, asked: revision::PollQuery) -> ApiResult {
     let fetch = || async {
         let snapshot = context.manager.detailed_status().await?;
         Ok(Revised { revision: snapshot.revision(revision::of), status: snapshot })
@@ -167,7 +167,7 @@ pub(super) async fn command(
         }
         status = manager.command(id).await?.ok_or_else(|| no_such_command(id))?;
     }
-    Ok(good(StatusCode::OK, status))
+    Ok(success(StatusCode::OK, status))
 }
 
 pub(super) fn no_such_command(id: impl std::fmt::Display) -> Problem {
@@ -255,5 +255,5 @@ async fn reload_config(
     let Body { reason, dry_run, force, .. } = body;
     let change = ChangeRequest { by: caller.to_string(), reason, dry_run, force };
     let reloaded = reload::reload_files(&context.manager, sent, change).await?;
-    Ok(good(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded))
+    Ok(success(if dry_run { StatusCode::OK } else { StatusCode::ACCEPTED }, reloaded))
 }

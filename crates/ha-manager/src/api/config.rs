@@ -12,7 +12,7 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_ha_model::config::replication::{Stored, VersionNumber};
 use coordinatool_http::caller::Operator;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -29,12 +29,12 @@ const COPY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `GET /api/v1/ha/config`
 pub(super) async fn show(State(context): State<Context>) -> ApiResult {
-    Ok(good(StatusCode::OK, context.manager.versions()?.in_force().await?))
+    Ok(success(StatusCode::OK, context.manager.versions()?.in_force().await?))
 }
 
 /// `GET /api/v1/ha/config/history`
 pub(super) async fn history(State(context): State<Context>) -> ApiResult {
-    Ok(good(StatusCode::OK, context.manager.versions()?.history()))
+    Ok(success(StatusCode::OK, context.manager.versions()?.history()))
 }
 
 /// `GET /api/v1/ha/config/diff`
@@ -44,7 +44,7 @@ pub(super) async fn diff(
 ) -> ApiResult {
     let versions = manager.versions()?;
     let proposal = versions.read_proposal(sent, manager.config().await?).await?;
-    Ok(good(StatusCode::OK, versions.compare(proposal).await?.1))
+    Ok(success(StatusCode::OK, versions.compare(proposal).await?.1))
 }
 
 /// Returns the route that changes the files of the manager that receives it, whether it leads or not.
@@ -74,7 +74,7 @@ async fn pull((State(files), ConnectInfo(caller)): Operator<Arc<WorkingCopy>>, b
             consequences.push(format!("the files already match configuration version {version}"));
         }
     }
-    Ok(good(StatusCode::OK, Accepted { command: None, consequences }))
+    Ok(success(StatusCode::OK, Accepted { command: None, consequences }))
 }
 
 async fn wait_for_version(files: &Arc<WorkingCopy>, version: VersionNumber) -> Result<Stored, Problem> {

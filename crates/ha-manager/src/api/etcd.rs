@@ -9,7 +9,7 @@ use axum::routing::post;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Accepted;
 use coordinatool_http::caller::Operator;
-use coordinatool_http::envelope::{Problem, good, no_such_verb};
+use coordinatool_http::envelope::{Problem, no_such_verb, success};
 
 use super::ApiResult;
 use super::commands::Body;
@@ -64,7 +64,7 @@ async fn detach_or_attach(
     // The engine is not involved, so there is no command to wait for.
     let consequences = if should_detach { DETACH_CONSEQUENCES } else { ATTACH_CONSEQUENCES };
     let consequences = consequences.iter().map(ToString::to_string).collect();
-    Ok(good(status, Accepted { command: None, consequences }))
+    Ok(success(status, Accepted { command: None, consequences }))
 }
 
 fn conflict(why: impl ToString) -> Problem {

@@ -4,7 +4,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use coordinatool_ha_model::state::record::EVENTS;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use serde::Deserialize;
 
 use super::Context;
@@ -35,7 +35,7 @@ pub(super) async fn list(
     State(context): State<Context>,
     Query(query): Query<EventsQuery>,
 ) -> Result<Response, Problem> {
-    Ok(good(StatusCode::OK, context.manager.detailed_events(query.filter()).await?.0))
+    Ok(success(StatusCode::OK, context.manager.detailed_events(query.filter()).await?.0))
 }
 
 /// `GET /api/v1/ha/events/stream`: sends the matching events as server-sent events, followed by new events as
@@ -55,7 +55,7 @@ pub(super) async fn stream(State(context): State<Context>, Query(query): Query<E
             filter.limit = usize::MAX;
 
             for event in &events {
-                let is_client_connected = follower.tell(event).await;
+                let is_client_connected = follower.send_event(event).await;
                 if !is_client_connected {
                     return;
                 }
@@ -64,7 +64,7 @@ pub(super) async fn stream(State(context): State<Context>, Query(query): Query<E
             // Wait for the next change of the state, unless the manager stops or the client disconnects.
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = follower.gone() => return,
+                () = follower.disconnected() => return,
             }
         }
     })

@@ -23,7 +23,7 @@ use coordinatool_ha_model::file_system::{draft, llog, nids};
 use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::{ListingQuery, Printed, QUERY_TIME, Query};
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,7 @@ pub(super) async fn list(
     } else {
         FileSystemList::Plain(listing.file_systems)
     };
-    Ok(good(StatusCode::OK, list))
+    Ok(success(StatusCode::OK, list))
 }
 
 /// `GET /api/v1/ha/file-systems/{name}`
@@ -87,12 +87,12 @@ pub(super) async fn one(
         kind: ErrorKind::NotFound,
         errors: [vec![error], listing.warnings.clone()].concat(),
     });
-    Ok(good(StatusCode::OK, found?))
+    Ok(success(StatusCode::OK, found?))
 }
 
 /// `GET /api/v1/ha/service-nodes`
 pub(super) async fn service_nodes(State(Context { manager, .. }): State<Context>) -> ApiResult {
-    Ok(good(StatusCode::OK, manager.read(Engine::service_nodes).await?))
+    Ok(success(StatusCode::OK, manager.read(Engine::service_nodes).await?))
 }
 
 /// The query parameters of `GET devices`.
@@ -111,7 +111,7 @@ pub(super) async fn devices(
     let signatures = parameters(query)?.signatures.unwrap_or(true);
     let timeout = if signatures { QUERY_TIME } else { LISTING_TIMEOUT };
     let hosts = surveys(&manager, &manager.config().await?, signatures, timeout).await;
-    Ok(good(StatusCode::OK, Surveys { hosts }))
+    Ok(success(StatusCode::OK, Surveys { hosts }))
 }
 
 /// The data from which a draft is generated: free devices or mounted targets.
@@ -203,7 +203,7 @@ pub(super) async fn draft(
     {
         draft.warnings.push(format!("cannot read the registered targets of {name} from the MGS: {error}"));
     }
-    Ok(good(StatusCode::OK, draft))
+    Ok(success(StatusCode::OK, draft))
 }
 
 /// Returns the targets that are listed in the file system's client log on the MGS.

@@ -9,7 +9,7 @@ use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::order::Steering;
 use coordinatool_ha_model::jobs::status::JobsStatus;
 use coordinatool_ha_model::jobs::task::Query;
-use coordinatool_http::envelope::{Problem, good, no_such_verb};
+use coordinatool_http::envelope::{Problem, no_such_verb, success};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -24,7 +24,7 @@ async fn find(context: &Context, id: u64) -> Result<JobsStatus, Problem> {
 
 /// `GET /api/v1/ha/commands/{id}/jobs`
 pub(super) async fn list(State(context): State<Context>, Path(id): Path<u64>) -> ApiResult {
-    Ok(good(StatusCode::OK, find(&context, id).await?))
+    Ok(success(StatusCode::OK, find(&context, id).await?))
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -45,7 +45,7 @@ pub(super) async fn output(
         step.ok_or_else(|| Problem::new(ErrorKind::NotFound, format!("command {id} has no step {number}")))?;
     let output: String =
         context.manager.query(&step.host, Query::Output(step.order)).await.map_err(refusals::problem)?;
-    Ok(good(StatusCode::OK, StepOutput { output }))
+    Ok(success(StatusCode::OK, StepOutput { output }))
 }
 
 /// `POST /api/v1/ha/commands/{id}/{verb}`

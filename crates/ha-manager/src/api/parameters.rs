@@ -19,7 +19,7 @@ use coordinatool_ha_model::jobs::order::{JobOrder, ParameterChange};
 use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::jobs::task::Printed;
 use coordinatool_http::body;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -73,7 +73,7 @@ pub(super) async fn list(
     if let Some(name) = &only {
         parameters.check_exists(name).map_err(|errors| Problem { kind: ErrorKind::NotFound, errors })?;
     }
-    Ok(good(StatusCode::OK, parameters.status(&names)))
+    Ok(success(StatusCode::OK, parameters.status(&names)))
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]

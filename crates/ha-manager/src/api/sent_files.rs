@@ -221,7 +221,7 @@ mod tests {
     fn mock_leader() -> Router {
         let reload = async |body: Bytes| {
             let body: serde_json::Value = coordinatool_http::body::parse(&body)?;
-            Ok::<_, Problem>(coordinatool_http::envelope::good(StatusCode::ACCEPTED, body))
+            Ok::<_, Problem>(coordinatool_http::envelope::success(StatusCode::ACCEPTED, body))
         };
         Router::new().route("/api/v1/ha/reload", post(reload))
     }

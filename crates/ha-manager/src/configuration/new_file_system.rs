@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use coordinatool_ha_model::file_system::device::Device;
-use coordinatool_ha_model::file_system::draft::{Draft, scalar, why_not};
+use coordinatool_ha_model::file_system::draft::{Draft, scalar, why_not_free};
 use coordinatool_ha_model::file_system::names::{check_fsname, short_name};
 use coordinatool_ha_model::file_system::site::Site;
 use coordinatool_ha_model::file_system::{FileSystem, Role};
@@ -133,7 +133,7 @@ fn new_target<'a>(site: Site<'a>, choice: &'a DiskChoice, name: String) -> Resul
     let devices =
         site.responding_hosts().flat_map(|(host, survey)| survey.devices.iter().map(move |one| (host, one)));
     let views: Vec<_> = devices.filter(|(_, device)| device.serial.as_ref() == serial).collect();
-    if let Some(reason) = why_not(&views) {
+    if let Some(reason) = why_not_free(&views) {
         return Err(DiskError::NotFree { reason });
     }
 

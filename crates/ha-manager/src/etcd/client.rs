@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::error;
-use coordinatool_ha_core::election::etcd::{Answer, Error, Request, patience};
+use coordinatool_ha_core::election::etcd::{Error, Request, Response, request_timeout};
 use coordinatool_ha_core::election::{authentication, gateway};
 use coordinatool_ha_model::config::{Etcd, EtcdUser};
 use coordinatool_http_client::{Connection, Error as HttpError, connect_tcp, connect_tls};
@@ -75,7 +75,7 @@ impl Client {
         Ok(Self {
             members: etcd.members.clone(),
             prefix: format!("/coordinatool/{}/", cluster.replace('%', "%25").replace('/', "%2F")),
-            request_timeout: patience(etcd.lease),
+            request_timeout: request_timeout(etcd.lease),
             tls,
             login: None,
             connection: None,
@@ -100,7 +100,7 @@ impl Client {
         }
     }
 
-    pub(crate) async fn send(&mut self, request: &Request) -> Result<Answer, Error> {
+    pub(crate) async fn send(&mut self, request: &Request) -> Result<Response, Error> {
         match self.send_authenticated(request).await {
             Err(Error::Unavailable(why)) => {
                 let why = authentication::with_advice(&why, &self.prefix);
@@ -112,7 +112,7 @@ impl Client {
 
     /// Sends a request, and repeats it once with a new token if etcd requires one. Authenticating only on
     /// demand lets an operator enable and disable authentication while the managers are running.
-    async fn send_authenticated(&mut self, request: &Request) -> Result<Answer, Error> {
+    async fn send_authenticated(&mut self, request: &Request) -> Result<Response, Error> {
         let response = self.post(request).await;
         let was_closed = response.as_ref().is_err_and(|error| error.kind() == CLOSED_WITHOUT_RESPONSE);
         let answer = self.decode(response);
@@ -153,7 +153,7 @@ impl Client {
         self.exchange(post, body.into(), self.request_timeout).await
     }
 
-    fn decode(&self, response: io::Result<Bytes>) -> Result<Answer, Error> {
+    fn decode(&self, response: io::Result<Bytes>) -> Result<Response, Error> {
         gateway::decode(&self.prefix, &response.map_err(|error| Error::Unavailable(error.to_string()))?)
     }
 

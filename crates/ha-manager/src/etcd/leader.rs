@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_core::election::etcd::{Answer, Error, Request};
+use coordinatool_ha_core::election::etcd::{Error, Request, Response};
 use coordinatool_ha_core::election::{Leader, Output};
 use coordinatool_ha_core::engine::{Effect, Engine};
 use coordinatool_ha_model::alert::DetailedAlert;
@@ -67,7 +67,7 @@ impl EtcdStore {
 
     /// Handles [`Report::EtcdResponse`]. Returns the effects that were waiting for this confirmation from
     /// etcd.
-    pub(crate) fn handle_response(&mut self, now: Mono, answer: Result<Answer, Error>) -> Vec<Effect> {
+    pub(crate) fn handle_response(&mut self, now: Mono, answer: Result<Response, Error>) -> Vec<Effect> {
         let mut confirmed = Vec::new();
         for output in self.leader.answered(now, answer) {
             match output {

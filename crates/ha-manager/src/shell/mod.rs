@@ -305,7 +305,7 @@ impl Shell {
     fn handle_etcd_response(
         &mut self,
         now: Now,
-        response: Result<etcd::Answer, etcd::Error>,
+        response: Result<etcd::Response, etcd::Error>,
     ) -> Result<(), StopReason> {
         let Store::Etcd(store) = &mut self.store else { return Ok(()) };
 

@@ -222,7 +222,7 @@ impl Coordinator {
 
         self.views.admitted(&mut self.cx, handle);
         self.cx.counts.admitted += 1;
-        self.cx.counts.pending[kind.at()] += 1;
+        self.cx.counts.pending[kind.array_index()] += 1;
         handle
     }
 }

@@ -25,7 +25,7 @@ fn untried<'a>(
     let has_only_one_mover =
         [Kind::Restore, Kind::Remove, Kind::Archive].map(|kind| is_strict && config.locates(kind));
     move |target, tried| {
-        if has_only_one_mover[target.1.at()] {
+        if has_only_one_mover[target.1.array_index()] {
             UntriedMover::NoneLeft
         } else {
             movers.untried_for_copy(target, tried)

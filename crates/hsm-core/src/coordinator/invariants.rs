@@ -23,11 +23,11 @@ impl Coordinator {
             let request = self.cx.table.at(handle);
             total += 1;
             match request.state {
-                State::Running => running[request.kind.at()] += 1,
+                State::Running => running[request.kind.array_index()] += 1,
                 State::Detached | State::Free => {
                     unreachable!("request {} is neither waiting nor running", request.key())
                 }
-                _ => pending[request.kind.at()] += 1,
+                _ => pending[request.kind.array_index()] += 1,
             }
         }
         assert_eq!(total, self.cx.table.len());

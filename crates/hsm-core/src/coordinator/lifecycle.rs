@@ -15,7 +15,7 @@ use crate::views::feed::RequestChange;
 impl Coordinator {
     /// Starts a detached request on a mover.
     pub(super) fn start_on_mover(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
-        let kind = self.cx.table.at(handle).kind.at();
+        let kind = self.cx.table.at(handle).kind.array_index();
         self.dispatch.start(&mut self.cx, handle, mover);
         self.mdt.started(&self.cx, handle, effects);
         self.views.started(&self.cx, handle);
@@ -34,8 +34,8 @@ impl Coordinator {
         self.views.stopped(&self.cx, &self.dispatch.movers, handle);
         self.dispatch.stop(&mut self.cx, handle);
         self.mdt.stopped(&self.cx, handle);
-        self.cx.counts.running[kind.at()] -= 1;
-        self.cx.counts.pending[kind.at()] += 1;
+        self.cx.counts.running[kind.array_index()] -= 1;
+        self.cx.counts.pending[kind.array_index()] += 1;
     }
 
     /// Takes a request from its mover and queues it again. The requests that were waiting for its file may
@@ -91,7 +91,7 @@ impl Coordinator {
         self.cx.table.remove(handle);
         self.dispatch.removed(&mut self.cx, handle, class);
         self.mdt.removed(&mut self.cx, handle, key);
-        self.cx.counts.pending[kind.at()] -= 1;
+        self.cx.counts.pending[kind.array_index()] -= 1;
         self.cx.counts.ended += 1;
 
         if kind == Kind::Remove {

@@ -197,7 +197,7 @@ impl Coordinator {
         self.views.request_changed(&self.cx, handle, Some(&entry.id), RequestChange::Sent);
 
         if items.is_empty() {
-            let room = entry.room(self.cx.table.at(handle).kind.at());
+            let room = entry.room(self.cx.table.at(handle).kind.array_index());
             items.reserve_exact(TYPICAL_LIST_LENGTH.min(room.saturating_add(1)) as usize);
         }
         items.push(self.cx.table.item_for_mover(handle));

@@ -282,7 +282,7 @@ impl Dispatch {
         let classes = entry.classes.clone();
 
         // Oversized requests are in no class's queue, so no class wakes the mover for them.
-        if !entry.run_queue.oversized[Kind::Archive.at()].by_size.is_empty() {
+        if !entry.run_queue.oversized[Kind::Archive.array_index()].by_size.is_empty() {
             self.changed_movers.insert(mover);
         }
 

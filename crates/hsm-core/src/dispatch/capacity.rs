@@ -283,8 +283,8 @@ impl Dispatch {
         let mut availability = Availability { connected: true, ..Availability::default() };
         if let Some(since) = entry.waiting {
             for kind in KINDS {
-                if entry.room(kind.at()) > 0 {
-                    availability.waiting[kind.at()] = Some((entry.load(), since));
+                if entry.room(kind.array_index()) > 0 {
+                    availability.waiting[kind.array_index()] = Some((entry.load(), since));
                 }
             }
         }

@@ -115,7 +115,7 @@ impl Dispatch {
 
         let mut candidates = Candidates::new();
         for kind in KINDS {
-            if entry.room(kind.at()) == 0 {
+            if entry.room(kind.array_index()) == 0 {
                 continue;
             }
             // The mover gets no ARCHIVEs for an archive that it cannot write to. They are the last kind, so
@@ -131,7 +131,7 @@ impl Dispatch {
 
             // Requests that were too large for another mover may fit into this one's buffer.
             for run_queue in &run_queues {
-                if let Some(handle) = run_queue.oversized[kind.at()].first_within(max_bytes)
+                if let Some(handle) = run_queue.oversized[kind.array_index()].first_within(max_bytes)
                     && !blocked(cx, handle)
                 {
                     self.add_oversized(cx, handle, &mut candidates);

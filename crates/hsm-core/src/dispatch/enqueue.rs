@@ -101,7 +101,7 @@ impl Dispatch {
         let key = *self.key_of(cx, handle);
         let Request { state_sequence, class, .. } = *cx.table.at(handle);
         self.update_run_queues(&key, |run_queue| {
-            let oversized = &mut run_queue.oversized[key.kind.at()];
+            let oversized = &mut run_queue.oversized[key.kind.array_index()];
             set_member(&mut oversized.by_size, (bytes, state_sequence, handle), listed);
             set_member(&mut oversized.by_time, (waiting_since, state_sequence, handle), listed);
         });

@@ -280,7 +280,7 @@ impl Dispatch {
         }
 
         for kind in KINDS {
-            let oversized = &run_queue.oversized[kind.at()];
+            let oversized = &run_queue.oversized[kind.array_index()];
             assert_eq!(oversized.by_size.len(), oversized.by_time.len());
             for &(_, _, handle) in &oversized.by_size {
                 assert_eq!(cx.table.at(handle).state, State::Oversized);

@@ -145,7 +145,7 @@ impl Dispatch {
     pub(crate) fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
         let key = *self.key_of(cx, handle);
         draft.bytes += cx.table.buffer_bytes(handle);
-        draft.dispatched[key.kind.at()] += 1;
+        draft.dispatched[key.kind.array_index()] += 1;
         if let Some(offer) = draft.last_taken {
             draft.sources[offer.source].quota -= 1;
         }
@@ -158,7 +158,8 @@ impl Dispatch {
     pub(crate) fn end_kind(&mut self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> Vec<Handle> {
         draft.first_class = None;
         let will_take_more_removes = kind == Kind::Remove
-            && (draft.dispatched[kind.at()] > 0 || self.movers.at(draft.mover).room(kind.at()) > 0);
+            && (draft.dispatched[kind.array_index()] > 0
+                || self.movers.at(draft.mover).room(kind.array_index()) > 0);
         let mut heads = Vec::new();
         for source in &draft.sources {
             if let SourceKind::PlainClass(class) = source.queues {
@@ -231,8 +232,8 @@ impl Dispatch {
     /// Returns whether the mover has capacity for another request of `kind` in this reply. This is asked for
     /// each request, because a paused archive may allow just one trial request.
     fn may_take_another(&self, draft: &WorkListDraft, kind: Kind) -> bool {
-        draft.dispatched[kind.at()] < MAX_ITEMS_PER_KIND
-            && self.movers.at(draft.mover).room(kind.at()) > 0
+        draft.dispatched[kind.array_index()] < MAX_ITEMS_PER_KIND
+            && self.movers.at(draft.mover).room(kind.array_index()) > 0
             && !self.movers.is_paused_for(draft.mover, kind, draft.archive_id)
     }
 

@@ -150,7 +150,7 @@ impl Dispatch {
             let entry = self.movers.at(mover);
             entry.is_connected()
                 && entry.waiting.is_some()
-                && entry.room(offer.key.kind.at()) > 0
+                && entry.room(offer.key.kind.array_index()) > 0
                 && self.serves_archive(mover, offer.key.archive_id)
                 && self.accepts(cx, mover, offer)
         });
@@ -164,8 +164,9 @@ impl Dispatch {
     /// Returns the least loaded suitable mover among those that wait for requests of this kind and archive.
     fn first_waiting(&self, key: &ClassKey, is_suitable: impl Fn(MoverId) -> bool) -> Option<MoverId> {
         let sets = self.available.for_archive(key.archive_id).into_iter().flatten();
-        let firsts = sets
-            .filter_map(|set| set.waiting[key.kind.at()].iter().find(|&&(_, _, mover)| is_suitable(mover)));
+        let firsts = sets.filter_map(|set| {
+            set.waiting[key.kind.array_index()].iter().find(|&&(_, _, mover)| is_suitable(mover))
+        });
         firsts.min().map(|&(_, _, mover)| mover)
     }
 

@@ -156,9 +156,7 @@ impl Election {
             // latter ends.
             Event::MoverReported(epoch) => self.epoch_reported(now.mono, epoch, effects),
             // The term has recovered the queue from redis.
-            Event::Serving { suspect: may_lack_assignments } => {
-                self.term_is_serving(now.mono, may_lack_assignments)
-            }
+            Event::Serving { may_lack_assignments } => self.term_is_serving(now.mono, may_lack_assignments),
             Event::Finished(finish) => self.term_finished(now.mono, finish),
             // The value never decreases, because movers may still have leases of the earlier length.
             Event::MoverLease(lease) => self.config.mover_lease = self.config.mover_lease.max(lease),
@@ -201,7 +199,7 @@ impl Election {
     }
 
     fn witness_is_failing(&self, now: Mono) -> bool {
-        self.config.has_witness && now.since(self.witness.last_success) >= self.config.timeout
+        self.config.has_epoch_locks && now.since(self.witness.last_success) >= self.config.timeout
     }
 
     fn timing(&self) -> Timing {
@@ -293,7 +291,8 @@ impl Election {
     fn review_removes_and_handover(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let timeout = self.config.timeout;
         let hand_over_delay = timeout * HAND_OVER_TIMEOUTS;
-        let is_cut_off = self.config.has_witness && now.since(self.witness.last_success) >= hand_over_delay;
+        let is_cut_off =
+            self.config.has_epoch_locks && now.since(self.witness.last_success) >= hand_over_delay;
         let Role::Active(term) = &mut self.role else { return };
         let allowed = term.lease.serving && term.permit.allows(now);
         if std::mem::replace(&mut term.lease.removes_allowed, allowed) != allowed {
@@ -309,7 +308,7 @@ impl Election {
     }
 
     fn may_check_witness(&self) -> bool {
-        self.config.has_witness && self.witness.pending.is_none()
+        self.config.has_epoch_locks && self.witness.pending.is_none()
     }
 
     fn check_witness_if_due(&mut self, now: Mono, effects: &mut Vec<Effect>) {
@@ -658,7 +657,7 @@ impl Election {
         if term.valid_until <= now || term.epoch < self.highest_epoch || self.leaving != Leaving::No {
             return;
         }
-        if !self.config.has_witness {
+        if !self.config.has_epoch_locks {
             active.permit.record_witness_check(now, sent, None, self.timing());
         }
         self.last_own_epoch = Some(term.epoch);
@@ -682,7 +681,7 @@ impl Election {
         } else if swapped {
             // Count from when the renewal was sent. Standbys count from when they see it, which is later.
             term.valid_until = sent + timing.validity;
-            if !self.config.has_witness {
+            if !self.config.has_epoch_locks {
                 term.permit.record_witness_check(now, sent, None, timing);
             }
             effects.push(Effect::Extend(term.valid_until));

@@ -47,7 +47,7 @@ pub struct Config {
     /// How long a mover may keep working without a reply from its daemon (`lease_ms`).
     pub mover_lease: Duration,
     /// Whether the mount supports the witness. It needs the mount option `flock`.
-    pub has_witness: bool,
+    pub has_epoch_locks: bool,
 }
 
 impl Config {
@@ -82,7 +82,7 @@ pub enum Event {
     /// The term has recovered the queue and is serving.
     Serving {
         /// Whether the store reported that it may lack assignments.
-        suspect: bool,
+        may_lack_assignments: bool,
     },
     /// The shell has finished the term. This follows [`Effect::Interrupt`], or the shell's own decision.
     Finished(Finish),

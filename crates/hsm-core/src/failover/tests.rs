@@ -71,7 +71,7 @@ impl Site {
                 identity,
                 timeout: DEFAULT_TIMEOUT,
                 mover_lease: MOVER_LEASE,
-                has_witness: true,
+                has_epoch_locks: true,
             };
             site.nodes.push(Node {
                 election: Election::new(config, site.now),
@@ -113,7 +113,7 @@ impl Site {
                         events.push(Event::Witnessed(Ok(highest_other)));
                     }
                     Effect::Lead(term) => {
-                        events.push(Event::Serving { suspect: !term.intact });
+                        events.push(Event::Serving { may_lack_assignments: !term.intact });
                         node.term = Some(term);
                     }
                     Effect::Extend(until) => node.term.iter_mut().for_each(|term| term.valid_until = until),
@@ -345,7 +345,7 @@ fn only_the_latest_term_vouches_for_redis_and_only_once_it_has_served() {
 #[test]
 fn removes_are_held_whenever_another_term_may_have_dispatched_them() {
     let suspect_store = |site: &mut Site| {
-        site.handle(A, Event::Serving { suspect: true });
+        site.handle(A, Event::Serving { may_lack_assignments: true });
         A
     };
     let gap_in_the_checks = |site: &mut Site| {

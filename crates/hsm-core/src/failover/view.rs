@@ -97,7 +97,7 @@ impl Election {
             serving,
             daemons,
             removes_held: own_lease.is_some_and(|lease| !lease.removes_allowed),
-            witness: self.config.has_witness,
+            witness: self.config.has_epoch_locks,
             redis_error: self.redis_error.clone(),
             starting: now.since(self.started) < self.config.timeout * 2 && !has_taken_over,
         }

@@ -381,7 +381,7 @@ impl Inspector<'_> {
         let Some(recv) = entry.recv else { return Some(Reason::MoverNotAsking { mover: self.name(mover) }) };
 
         // It has no capacity for this kind of request, because of its own limit or one of the coordinator's.
-        if entry.room(key.kind.at()) == 0 {
+        if entry.room(key.kind.array_index()) == 0 {
             return Some(self.why_no_room(mover, key.kind, recv));
         }
 
@@ -406,8 +406,8 @@ impl Inspector<'_> {
     /// that the mover has set itself.
     fn why_no_room(&self, mover: MoverId, kind: Kind, recv: Recv) -> Reason {
         let entry = self.movers.at(mover);
-        let running = entry.running[kind.at()];
-        let own_limit = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
+        let running = entry.running[kind.array_index()];
+        let own_limit = [recv.max_restore, recv.max_remove, recv.max_archive][kind.array_index()];
         if let Some(most) = own_limit
             && running >= most
         {

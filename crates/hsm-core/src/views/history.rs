@@ -320,8 +320,8 @@ impl Inspector<'_> {
     pub(crate) fn flow_totals(&self) -> ([u64; 3], [u64; 3]) {
         let mut totals = ([0; 3], [0; 3]);
         for ((kind, _), flow) in &self.views.history.flows {
-            totals.0[kind.at()] += flow.waiting;
-            totals.1[kind.at()] += flow.running;
+            totals.0[kind.array_index()] += flow.waiting;
+            totals.1[kind.array_index()] += flow.running;
         }
         totals
     }

@@ -219,15 +219,16 @@ impl Inspector<'_> {
         kind: Kind,
         from: Bound<OversizedKey>,
     ) {
-        let keys =
-            self.queues.run_queue_at(host_filter).oversized[kind.at()].by_time.range((from, Unbounded));
+        let keys = self.queues.run_queue_at(host_filter).oversized[kind.array_index()]
+            .by_time
+            .range((from, Unbounded));
         let set = keys
             .map(|&key @ (_, _, handle)| (handle, StatusStep::OversizedAt(host_filter, kind, Excluded(key))));
         self.status_set(chunk, kind, set);
     }
 
     fn status_oversized_of_batch(&self, chunk: &mut Chunk<'_>, tag: TagId, from: Bound<OversizedKey>) {
-        let oversized = &self.queues.tags.at(tag).run_queue.oversized[Kind::Archive.at()];
+        let oversized = &self.queues.tags.at(tag).run_queue.oversized[Kind::Archive.array_index()];
         let keys = oversized.by_time.range((from, Unbounded));
         let set = keys.map(|&key @ (_, _, handle)| (handle, StatusStep::OversizedOf(tag, Excluded(key))));
         self.status_set(chunk, Kind::Archive, set);
@@ -478,6 +479,6 @@ fn until_nul(data: &[u8]) -> &[u8] {
 /// Writes counts by kind like the C coordinatool 0.4: in its order, and omitting zeros.
 fn write_counts(object: &mut ObjectWriter<'_>, what: &str, counts: [u64; 3]) {
     for (kind, name) in [(Kind::Restore, "restore"), (Kind::Archive, "archive"), (Kind::Remove, "remove")] {
-        object.int_or_nothing(&format!("{what}_{name}"), counts[kind.at()] as i64);
+        object.int_or_nothing(&format!("{what}_{name}"), counts[kind.array_index()] as i64);
     }
 }

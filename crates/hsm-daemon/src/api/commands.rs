@@ -8,7 +8,7 @@ use coordinatool_base::time::Wall;
 use coordinatool_hsm_core::ops::{CancelReport, Lock, Select};
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
-use coordinatool_http::envelope::{Problem, good, no_such_verb};
+use coordinatool_http::envelope::{Problem, no_such_verb, success};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -37,11 +37,11 @@ pub(super) struct SelectedCount {
 /// Converts the coordinator's reply to an HTTP response.
 pub(super) fn respond(reply: OperatorReply, now: Wall) -> ApiResult {
     match reply {
-        OperatorReply::Done => Ok(good(StatusCode::OK, ())),
+        OperatorReply::Done => Ok(success(StatusCode::OK, ())),
         OperatorReply::Refused(why) => Err(Problem::new(ErrorKind::Conflict, why)),
-        OperatorReply::Cancel(report) => Ok(good(StatusCode::OK, CancelReport::new(&report, now))),
-        OperatorReply::Letters(count) => Ok(good(StatusCode::OK, SelectedCount { selected: count })),
-        OperatorReply::Reconciled(report) => Ok(good(StatusCode::OK, report)),
+        OperatorReply::Cancel(report) => Ok(success(StatusCode::OK, CancelReport::new(&report, now))),
+        OperatorReply::Letters(count) => Ok(success(StatusCode::OK, SelectedCount { selected: count })),
+        OperatorReply::Reconciled(report) => Ok(success(StatusCode::OK, report)),
     }
 }
 

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_http::body;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -84,7 +84,7 @@ async fn wait_for_running_requests(context: &Context, name: &str, deadline: Inst
             return Err(Problem::new(ErrorKind::Conflict, why));
         }
         if drain.running == 0 || Instant::now() >= deadline {
-            return Ok(good(StatusCode::OK, drain));
+            return Ok(success(StatusCode::OK, drain));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -99,7 +99,7 @@ pub(super) async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Byt
     {
         return Err(Problem::new(ErrorKind::Conflict, why));
     }
-    Ok(good(StatusCode::OK, context.core.query(|core, _| core.drain()).await?))
+    Ok(success(StatusCode::OK, context.core.query(|core, _| core.drain()).await?))
 }
 
 /// Checks the name of a hold, and that the caller has reached the daemon of the file system that it expects.

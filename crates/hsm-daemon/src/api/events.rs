@@ -189,14 +189,14 @@ impl Subscription {
                     let check = alerts.borrow_and_update().clone();
                     self.send_alert_changes(check.checked_at, &check.active).await?;
                 }
-                () = self.follower.gone() => return Err(StreamEnded),
+                () = self.follower.disconnected() => return Err(StreamEnded),
             }
         }
     }
 
     /// Sends an event if it matches the filter.
     async fn send(&self, event: &ApiEvent) -> Result<(), StreamEnded> {
-        if self.filter.wants(event) && !self.follower.tell(event).await {
+        if self.filter.wants(event) && !self.follower.send_event(event).await {
             return Err(StreamEnded);
         }
         Ok(())
@@ -217,7 +217,7 @@ impl Subscription {
             }
             RecvError::Closed => ("stopping", "the daemon is stopping".to_owned()),
         };
-        self.follower.tell(&ApiEvent::of_end(Clock::new().now().wall.0, cause, text)).await;
+        self.follower.send_event(&ApiEvent::of_end(Clock::new().now().wall.0, cause, text)).await;
         StreamEnded
     }
 }

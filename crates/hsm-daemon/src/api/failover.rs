@@ -11,7 +11,7 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::prometheus::{Kind, Page};
 use coordinatool_hsm_core::ops::{DaemonRole, Failover, SwitchedOver, Switchover};
 use coordinatool_http::body;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use tokio::sync::oneshot;
 
 use super::{ApiResult, Context, Operator};
@@ -63,7 +63,7 @@ fn failover_handle(context: &Context) -> Result<&Handle, Problem> {
 
 /// `GET /api/v1/hsm/failover`
 pub(super) async fn status(State(context): State<Context>) -> ApiResult {
-    Ok(good(StatusCode::OK, &failover_handle(&context)?.view.borrow().status))
+    Ok(success(StatusCode::OK, &failover_handle(&context)?.view.borrow().status))
 }
 
 /// `POST /api/v1/hsm/switchover`: `{"to": NAME}`. Responds when the next daemon is serving.
@@ -100,7 +100,7 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
         return Err(Problem::new(ErrorKind::Internal, text));
     }
     let took_ms = u64::try_from(started_at.elapsed().as_millis()).unwrap_or(u64::MAX);
-    Ok(good(
+    Ok(success(
         StatusCode::OK,
         SwitchedOver { from: before.name, to, epoch: epoch.unwrap_or_default(), took_ms },
     ))

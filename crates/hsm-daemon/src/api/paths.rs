@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use coordinatool_hsm_api::FidText;
 use coordinatool_http::body;
-use coordinatool_http::envelope::good;
+use coordinatool_http::envelope::success;
 use coordinatool_lustre::mount::{Mount, by_fid};
 use rustix::fs::{AtFlags, StatxFlags, statx};
 use schemars::JsonSchema;
@@ -75,7 +75,7 @@ pub(super) async fn paths(State(context): State<Context>, bytes: Bytes) -> ApiRe
         }
         None => fids.iter().map(|fid| FilePath::unknown(*fid, "the daemon runs without Lustre")).collect(),
     };
-    Ok(good(StatusCode::OK, files))
+    Ok(success(StatusCode::OK, files))
 }
 
 /// Looks up the files in order, on a thread that may block. Those without a result at the deadline are

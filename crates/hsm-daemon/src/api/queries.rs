@@ -11,7 +11,7 @@ use coordinatool_hsm_core::ops::{
 };
 use coordinatool_hsm_core::views::{Find, HistoryQuery};
 use coordinatool_hsm_protocol::action::RequestKey;
-use coordinatool_http::envelope::good;
+use coordinatool_http::envelope::success;
 use coordinatool_lustre::tunables::MdtWarning;
 use lustreapi_sys::Fid;
 use serde::Deserialize;
@@ -61,7 +61,7 @@ pub(super) async fn explain(State(context): State<Context>, Query(query): Query<
         history: history.iter().map(Ended::from).collect(),
         at_mdt,
     };
-    Ok(good(StatusCode::OK, report))
+    Ok(success(StatusCode::OK, report))
 }
 
 /// Queries the MDT for the file's current HSM action. Returns `None` if there is none or the MDT does not
@@ -110,7 +110,7 @@ pub(super) async fn history(
     };
     let ended = context.core.query(move |core, _| core.history(&query)).await?;
     let ended: Vec<Ended> = ended.iter().map(Ended::from).collect();
-    Ok(good(StatusCode::OK, ended))
+    Ok(success(StatusCode::OK, ended))
 }
 
 /// Query parameters of `top`.
@@ -130,14 +130,14 @@ pub(super) async fn top(
     let walk = context.walk(tags).await?;
     let paused = context.core.query(|core, _| core.paused_archives()).await?;
     let mdts = super::mdts::gather(&context).await?;
-    Ok(good(StatusCode::OK, mdts.add_to(Top::from(&walk.top).with_paused(&paused))))
+    Ok(success(StatusCode::OK, mdts.add_to(Top::from(&walk.top).with_paused(&paused))))
 }
 
 /// `GET /api/v1/hsm/movers`
 pub(super) async fn movers(State(context): State<Context>) -> ApiResult {
     let walk = context.walk(0).await?;
     let movers: Vec<Mover> = walk.movers.iter().map(Mover::from).collect();
-    Ok(good(StatusCode::OK, movers))
+    Ok(success(StatusCode::OK, movers))
 }
 
 /// Query parameters that filter failed requests, as in [`Select`]. `trying` includes requests that are being
@@ -181,5 +181,5 @@ pub(super) async fn dead_letters(
         failed_requests.extend(part.iter().map(DeadLetter::from));
         next_position = position_after_part;
     }
-    Ok(good(StatusCode::OK, failed_requests))
+    Ok(success(StatusCode::OK, failed_requests))
 }

@@ -12,7 +12,7 @@ use coordinatool_hsm_core::{Event, OperatorCommandId, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile};
 use coordinatool_http::body;
 use coordinatool_http::caller::Caller;
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_stream::StreamExt;
@@ -104,10 +104,10 @@ pub(super) async fn run((State(context), ConnectInfo(caller)): Operator, bytes: 
     let result = context.intake.request_run().map_err(|error| Problem::new(ErrorKind::Conflict, error))?;
     tracing::info!("{caller} requested a reconciliation");
     if !wait {
-        return Ok(good(StatusCode::ACCEPTED, ()));
+        return Ok(success(StatusCode::ACCEPTED, ()));
     }
     match result.await.map_err(|_| Stopping)? {
-        Ok(report) => Ok(good(StatusCode::OK, report)),
+        Ok(report) => Ok(success(StatusCode::OK, report)),
         Err(cause) => Err(Problem::new(ErrorKind::Internal, format!("cannot reconcile: {cause}"))),
     }
 }

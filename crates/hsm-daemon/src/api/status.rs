@@ -11,7 +11,7 @@ use coordinatool_hsm_core::UnresponsiveMover;
 use coordinatool_hsm_core::alerts::{self, Facts};
 use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
-use coordinatool_http::envelope::good;
+use coordinatool_http::envelope::success;
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
 use coordinatool_lustre::tunables::MdtWarning;
@@ -111,14 +111,14 @@ fn store_status(shell: &Shell) -> Store {
 }
 
 /// `GET /api/v1/hsm/status`
-pub(super) async fn status(State(context): State<Context>, asked: revision::Asked) -> ApiResult {
+pub(super) async fn status(State(context): State<Context>, asked: revision::PollQuery) -> ApiResult {
     let query = || async {
         let status = gather(&context).await?;
         let mut shown = serde_json::to_value(&status).unwrap_or_default();
         drop_clocks(&mut shown);
         Ok(Revised { revision: revision::of(&shown), status })
     };
-    Ok(good(StatusCode::OK, revision::next(asked, query).await?))
+    Ok(success(StatusCode::OK, revision::next(asked, query).await?))
 }
 
 /// Removes the fields that change merely because time passes, so that they do not affect the revision.

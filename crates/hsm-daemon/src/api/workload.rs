@@ -4,7 +4,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_hsm_core::ops::{FileActivities, MAX_QUERIED_FILES, Select, Workload};
-use coordinatool_http::envelope::{Problem, good};
+use coordinatool_http::envelope::{Problem, success};
 use serde::Deserialize;
 
 use super::{ApiResult, Context, invalid};
@@ -13,7 +13,7 @@ use super::{ApiResult, Context, invalid};
 pub(super) async fn workload(State(context): State<Context>) -> ApiResult {
     let workload = context.core.query(|core, _| core.workload()).await?.ok_or_else(recovering)?;
     let fsname = context.fsname.to_string();
-    Ok(good(StatusCode::OK, Workload { fsname, max_requests: context.intake.max_requests(), ..workload }))
+    Ok(success(StatusCode::OK, Workload { fsname, max_requests: context.intake.max_requests(), ..workload }))
 }
 
 #[derive(Debug, Deserialize)]
@@ -30,7 +30,7 @@ pub(super) async fn files(State(context): State<Context>, Query(query): Query<Fi
     }
     let files =
         context.core.query(move |core, _| core.file_activities(&fids)).await?.ok_or_else(recovering)?;
-    Ok(good(
+    Ok(success(
         StatusCode::OK,
         FileActivities { fsname: context.fsname.to_string(), started: context.started, files },
     ))

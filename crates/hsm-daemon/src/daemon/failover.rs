@@ -145,7 +145,7 @@ impl Daemon<'_> {
             identity,
             timeout: self.settings.failover.timeout,
             mover_lease: self.settings.hsm.lease,
-            has_witness: epoch_locks.is_some(),
+            has_epoch_locks: epoch_locks.is_some(),
         };
         Ok((config, epoch_locks))
     }
@@ -283,7 +283,7 @@ impl Daemon<'_> {
             }
         };
 
-        elector.handle(failover::Event::Serving { suspect: term.may_have_lost_assignments });
+        elector.handle(failover::Event::Serving { may_lack_assignments: term.may_have_lost_assignments });
         supervisor::status(&format!(
             "serving {} as the active daemon, with epoch {}",
             self.fsname, elected.epoch

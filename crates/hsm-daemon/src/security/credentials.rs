@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use coordinatool_http::access::Access;
-use coordinatool_tls::mover::files::Stamp;
+use coordinatool_tls::mover::files::FileVersion;
 use coordinatool_tls::mover::handshake::OnlyThisKey;
 use coordinatool_tls::mover::{ALPN_CERTIFICATE, FileError, Psk, files};
 use coordinatool_tls::pki::peer::Facts;
@@ -29,9 +29,9 @@ pub struct Sources {
 
 impl Sources {
     /// Returns the metadata by which a change of each file is detected.
-    fn file_versions(&self) -> Vec<Stamp> {
+    fn file_versions(&self) -> Vec<FileVersion> {
         let paths = self.certificate.iter().flat_map(|p| [&p.authority, &p.certificate, &p.key]);
-        paths.chain(self.keys.iter().map(|(path, _)| path)).map(|path| files::stamp(path)).collect()
+        paths.chain(self.keys.iter().map(|(path, _)| path)).map(|path| files::file_version(path)).collect()
     }
 }
 
@@ -77,7 +77,7 @@ pub struct Credentials(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     sources: Sources,
-    file_versions: Vec<Stamp>,
+    file_versions: Vec<FileVersion>,
     loaded: Loaded,
     policy: Arc<Policy>,
     /// The TLS configuration for each ALPN protocol name. Rebuilt after every change.

@@ -46,9 +46,6 @@ pub enum Event<'a> {
     Tick,
 }
 
-/// The released name of [`MoverCompletion`].
-pub use MoverCompletion as End;
-
 /// The completion of a request by the copytool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoverCompletion {

@@ -16,5 +16,5 @@ mod machine;
 mod tests;
 
 pub use config::ShimConfig;
-pub use event::{Effect, End, Event, Level, MoverCompletion};
+pub use event::{Effect, Event, Level, MoverCompletion};
 pub use machine::Shim;

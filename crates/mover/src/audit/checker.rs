@@ -14,7 +14,7 @@ use coordinatool_cli_common::copy::CommonOptions;
 use coordinatool_destinations::Locations;
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::attributes;
-use coordinatool_lustre::file::{HsmFile, look};
+use coordinatool_lustre::file::{HsmFile, read_hsm_file};
 use coordinatool_lustre::mount::Mount;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_RELEASED};
 use parking_lot::Mutex;
@@ -80,7 +80,7 @@ impl Checker {
     /// Also reports the earlier copies of a dirty file.
     pub(super) fn list(&self, path: &Path) -> FileReport {
         let result = self.check(path).and_then(|mut report| {
-            let file = look(path)?;
+            let file = read_hsm_file(path)?;
             if report.state == FileState::NotArchived && file.flags & HS_EXISTS != 0 {
                 report.copies =
                     self.archive(path, &file)?.stat(file.fid).into_iter().map(Into::into).collect();
@@ -103,7 +103,7 @@ impl Checker {
     }
 
     fn snapshot(&self, path: &Path) -> Result<Snapshot> {
-        let file = look(path)?;
+        let file = read_hsm_file(path)?;
         let needs_copy =
             file.flags & HS_RELEASED != 0 || file.flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED;
         let is_selected = self.selected_ids.is_empty() || self.selected_ids.contains(&file.archive_id);

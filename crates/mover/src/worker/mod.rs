@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use coordinatool_archive::{Archive, Error, Metadata, Result};
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
-use coordinatool_hsm_protocol::shim::{End, Event};
+use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer::{self, errno_of};
@@ -67,7 +67,7 @@ impl<'a> Worker<'a> {
             }
             Ok(Err(error)) => {
                 tracing::warn!("the MDT rejected the completed {action} of {fid}: {error}");
-                Event::Ended(End { unheard: true, ..self.complete(errno_of(Err(error))) })
+                Event::Ended(MoverCompletion { unheard: true, ..self.complete(errno_of(Err(error))) })
             }
             Err(error) => self.fail(&error),
         }
@@ -242,7 +242,7 @@ impl<'a> Worker<'a> {
             }
             FailureReport::Forgotten => {
                 tracing::warn!("{action} of {fid} stopped, and the MDT no longer has the request: {error}");
-                Event::Ended(End { unheard: true, ..self.complete(libc::ENOENT) })
+                Event::Ended(MoverCompletion { unheard: true, ..self.complete(libc::ENOENT) })
             }
             FailureReport::ToMdt { mdt_errno, status } => self.fail_on_mdt(error, mdt_errno, status),
         }
@@ -261,7 +261,10 @@ impl<'a> Worker<'a> {
         // The coordinator must also learn if the MDT rejects this report.
         let mdt_result = -errno_of(transfer::end(self.mount, self.item, mdt_errno));
         let unheard = is_unheard(action.hsma(), status, mdt_result);
-        Event::Ended(End { unheard, ..self.complete(status_of(action.hsma(), status, mdt_result)) })
+        Event::Ended(MoverCompletion {
+            unheard,
+            ..self.complete(status_of(action.hsma(), status, mdt_result))
+        })
     }
 
     /// Queries the MDT and the lease for [`failure::decide`].
@@ -280,8 +283,8 @@ impl<'a> Worker<'a> {
     }
 
     /// Writes the last event to the FIFO, and returns the completion for the coordinator.
-    fn complete(&self, status: i32) -> End {
+    fn complete(&self, status: i32) -> MoverCompletion {
         self.shared.events.request(self.attempt, RequestStep::End(status));
-        End { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
+        MoverCompletion { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }
 }

@@ -215,7 +215,7 @@ fn attribute(name: &str) -> Result<Attribute> {
         _ if name.starts_with("xattr.") => return Ok(Attribute::Xattr),
         _ => return Ok(ATTRIBUTES.parse(name)?),
     };
-    Err(UnknownWord::instead_of(ATTRIBUTES.noun, name, suggestion).into())
+    Err(UnknownWord::fallback_host(ATTRIBUTES.noun, name, suggestion).into())
 }
 
 fn operators(attribute: Attribute) -> &'static str {

@@ -208,7 +208,7 @@ impl Checker {
     /// Records and checks a coordinator's decision to dispatch a request.
     pub fn dispatched(&mut self, now: u64, term: TermId, mover: usize, item: &ActionItem) -> Step {
         let is_remove = item.action == Action::Remove;
-        if is_remove && self.scenario.has_witness {
+        if is_remove && self.scenario.has_epoch_locks {
             Check::RemoveFollowsEpochTest.reached();
             let is_tested = self.terms[term.0].tested.is_some_and(|tested| now <= tested + at_most(TIMEOUT));
             if !is_tested {

@@ -123,7 +123,7 @@ impl World {
             identity: Identity { lustre_client: Some(name_of(node)), ..Identity::default() },
             timeout: Duration::from_nanos(TIMEOUT),
             mover_lease: Duration::from_nanos(self.scenario.lease),
-            has_witness: self.scenario.has_witness,
+            has_epoch_locks: self.scenario.has_epoch_locks,
         };
 
         self.note(format_args!("daemon{node}: starts"));

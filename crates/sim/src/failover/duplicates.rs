@@ -126,7 +126,7 @@ impl Checker {
             &mut report.twice_with_two_masters
         } else if !first.is_remove && self.was_absent_after_loss(first, second) {
             &mut report.twice_after_lost_writes
-        } else if first.is_remove && is_split && !self.scenario.has_witness {
+        } else if first.is_remove && is_split && !self.scenario.has_epoch_locks {
             &mut report.removed_twice_without_flock
         } else if first.is_remove
             && second.at - first.at >= at_least(self.scenario.lease)

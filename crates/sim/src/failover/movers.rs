@@ -6,7 +6,7 @@ use coordinatool_base::error::Context;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::message::{Features, Message};
-use coordinatool_hsm_protocol::shim::{Effect, End, Event, Shim, ShimConfig};
+use coordinatool_hsm_protocol::shim::{Effect, Event, MoverCompletion, Shim, ShimConfig};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 use libc::ENOENT;
 use lustre_sim::mdt::{Answer, Call, NewFile};
@@ -256,7 +256,13 @@ impl World {
         self.checker.completed(dispatch);
         self.shim(
             mover,
-            Event::Ended(End { key, dfid: item.dfid, status, unheard: status != 0 && !is_c, cancel: false }),
+            Event::Ended(MoverCompletion {
+                key,
+                dfid: item.dfid,
+                status,
+                unheard: status != 0 && !is_c,
+                cancel: false,
+            }),
         )
     }
 

@@ -26,7 +26,7 @@ pub struct Scenario {
     pub movers: Vec<Option<usize>>,
     pub files: usize,
     /// Whether Lustre is mounted with `flock`.
-    pub has_witness: bool,
+    pub has_epoch_locks: bool,
     /// `lease_ms`.
     pub lease: u64,
     /// `client_grace_ms`.
@@ -69,7 +69,7 @@ impl Scenario {
             daemons: daemons as usize,
             movers: (0..rng.between(2, 3)).map(|_| mover(&mut rng)).collect(),
             files: rng.between(2, 5) as usize,
-            has_witness: !rng.one_in(8),
+            has_epoch_locks: !rng.one_in(8),
             lease,
             grace: lease * rng.between(1, 3),
             settle: rng.between(2, 12) * SECOND,

@@ -224,7 +224,7 @@ impl World {
                 term.phase = Phase::Serving { since: self.now };
                 self.register(node);
                 self.after(0, Task::Term(id, TermTask::Review));
-                self.elect(node, failover::Event::Serving { suspect })
+                self.elect(node, failover::Event::Serving { may_lack_assignments: suspect })
             }
 
             // Mark the store as cleanly closed, unless another term has written to it since.

@@ -3,7 +3,7 @@
 use coordinatool_base::error::{Context, Result};
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::errno::NO_COPY;
-use coordinatool_hsm_protocol::shim::{Effect, End as EndOf, Event};
+use coordinatool_hsm_protocol::shim::{Effect, Event, MoverCompletion};
 use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
 use lustreapi_sys::Fid;
@@ -509,7 +509,7 @@ impl World {
         if refused && c_library {
             self.unreported_refusals.insert(key);
         }
-        self.shim(mover, Event::Ended(EndOf { key, dfid, status, unheard, cancel: false }))
+        self.shim(mover, Event::Ended(MoverCompletion { key, dfid, status, unheard, cancel: false }))
     }
 
     /// Abandons an attempt that may no longer continue. Its descriptors are closed, and nothing is reported
@@ -548,7 +548,7 @@ impl World {
             if remove.begun {
                 self.report.cancels_of_running_removes += 1;
                 let end =
-                    EndOf { key: item.key(), dfid: item.dfid, status: ENOSYS, unheard: false, cancel: true };
+                    MoverCompletion { key: item.key(), dfid: item.dfid, status: ENOSYS, unheard: false, cancel: true };
                 return self.shim(mover, Event::Ended(end));
             }
             self.report.removes_not_begun += 1;
@@ -576,7 +576,7 @@ impl World {
     pub(super) fn cancel_ended(&mut self, mover: usize, item: &ActionItem) -> Result {
         let status =
             if self.movers[mover].plan.cancels == OnCancel::Acknowledge { ECANCELED } else { ENOSYS };
-        let end = EndOf { key: item.key(), dfid: item.dfid, status, unheard: false, cancel: true };
+        let end = MoverCompletion { key: item.key(), dfid: item.dfid, status, unheard: false, cancel: true };
         self.shim(mover, Event::Ended(end))
     }
 }

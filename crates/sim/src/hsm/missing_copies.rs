@@ -6,7 +6,7 @@
 use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::HostRule;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
-use coordinatool_hsm_protocol::shim::{End, Event};
+use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
 use libc::{EBADMSG, ENOENT};
 use lustre_sim::mdt::{Call, mdt_index_of};
 use lustreapi_sys::Fid;
@@ -81,7 +81,10 @@ impl World {
         self.report.errors_withheld += 1;
         self.missed_copies.insert(key.fid);
         self.note(format_args!("mover{mover}: withholds error {status} of {key}"));
-        self.shim(mover, Event::Withheld(End { key, dfid, status, unheard: false, cancel: false }))
+        self.shim(
+            mover,
+            Event::Withheld(MoverCompletion { key, dfid, status, unheard: false, cancel: false }),
+        )
     }
 
     /// Checks that a copy that the first mover can restore is never reported as lost. This applies only to

@@ -117,8 +117,6 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 /// not exist.
 pub type FileVersion = Option<(SystemTime, u64, u64)>;
 
-pub use self::{FileVersion as Stamp, file_version as stamp};
-
 /// Returns the current version of a file.
 pub fn file_version(path: &Path) -> FileVersion {
     let found = path.metadata().ok()?;

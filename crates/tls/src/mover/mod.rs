@@ -32,4 +32,4 @@ pub use keys::Keys;
 pub use protocol::{ALPN_CERTIFICATE, ALPN_PSK, DEFAULT_TLS_PORT, OUR_URIS, PREFIX, SERVER_URI, provider};
 pub use psk::Psk;
 pub use session::Session;
-pub use settings::{ClientSettings, PskChoice, PskChoice as Asking};
+pub use settings::{ClientSettings, PskChoice};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use coordinatool_ha_model::file_system::device::{Device, HostSurvey, Signature, Surveys};
-use coordinatool_ha_model::file_system::draft::why_not;
+use coordinatool_ha_model::file_system::draft::why_not_free;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_ha_model::ids::HostId;
 
@@ -29,7 +29,7 @@ impl Volume<'_> {
     /// Returns whether the volume can become a target. It needs a serial number, because otherwise it is
     /// unknown which other hosts see it.
     pub(crate) fn is_free(&self) -> bool {
-        self.serial.is_some() && self.target.is_none() && why_not(&self.seen).is_none()
+        self.serial.is_some() && self.target.is_none() && why_not_free(&self.seen).is_none()
     }
 }
 

@@ -53,7 +53,7 @@ impl View<'_> {
     pub(crate) fn progress_of_jobs(&self, id: CommandId) -> Progress {
         let (jobs, control) =
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
-        let Some(stage) = current_stage(jobs) else { return Progress::Done { result: "done".to_owned() } };
+        let Some(stage) = current_stage(jobs) else { return Progress::plain_success() };
 
         // The stage is not done, so without an open job it has a failed one.
         let mut open = jobs.iter().enumerate().filter(|(_, job)| job.stage == stage && job.end.is_none());

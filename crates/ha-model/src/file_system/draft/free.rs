@@ -51,7 +51,7 @@ pub(super) fn find<'a>(
     for (serial, mut views) in views_by_serial {
         let obstacle = match serial_owners.get(serial) {
             Some(owner) => Some(format!("it belongs to the {owner}")),
-            None => why_not(&views).or_else(|| path_conflict(&views, &path_owners)),
+            None => why_not_free(&views).or_else(|| path_conflict(&views, &path_owners)),
         };
 
         // The hosts that are not wanted are dropped only now, because they may be using the device.
@@ -119,7 +119,7 @@ fn path_owners(config: &Config) -> BTreeMap<&str, String> {
 }
 
 /// Returns the reason why a device cannot be formatted, based on the reports of all hosts that see it.
-pub fn why_not(views: &[(&HostId, &Device)]) -> Option<String> {
+pub fn why_not_free(views: &[(&HostId, &Device)]) -> Option<String> {
     for (host, device) in views {
         if let Some(usage) = &device.in_use {
             return Some(format!("in use on {host} ({usage})"));

@@ -12,7 +12,7 @@ mod text;
 use std::collections::BTreeMap;
 
 pub use append::{FlowStyleError, append};
-pub use free::why_not;
+pub use free::why_not_free;
 pub use from_devices::{from_devices, from_devices_on_zfs};
 pub use from_mounted::from_mounted;
 pub use pools::{InvalidLayout, PoolLayout};

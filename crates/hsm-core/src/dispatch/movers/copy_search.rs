@@ -29,7 +29,7 @@ impl Movers {
     fn is_untried(&self, mover: MoverId, (_, kind, archive_id): Target, tried: &[String]) -> bool {
         let entry = self.entries.at(mover);
         let Some(recv) = entry.last_recv else { return false };
-        let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind.at()];
+        let max = [recv.max_restore, recv.max_remove, recv.max_archive][kind.array_index()];
         entry.host.is_some()
             && max != Some(0)
             && entry.serves(archive_id)

@@ -153,7 +153,7 @@ impl Movers {
         let entry = self.entries.at_mut(mover);
         cx.table.link(&mut entry.active, Handle::NONE, handle);
         let kind = cx.table.at(handle).kind;
-        entry.running[kind.at()] += 1;
+        entry.running[kind.array_index()] += 1;
         if kind == Kind::Archive {
             self.archive_started(cx, mover);
         }
@@ -163,7 +163,7 @@ impl Movers {
     pub(super) fn stopped(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let entry = self.entries.at_mut(mover);
         cx.table.unlink(&mut entry.active, handle);
-        entry.running[cx.table.at(handle).kind.at()] -= 1;
+        entry.running[cx.table.at(handle).kind.array_index()] -= 1;
         entry.blocked_archives.remove(&handle);
         self.abort_trial(handle);
     }
@@ -182,8 +182,8 @@ impl Movers {
 
     /// Counts a completed request that was not cancelled.
     pub(crate) fn count_done(&mut self, cx: &mut Context, mover: MoverId, kind: Kind) {
-        cx.counts.done[kind.at()] += 1;
-        self.entries.at_mut(mover).done[kind.at()] += 1;
+        cx.counts.done[kind.array_index()] += 1;
+        self.entries.at_mut(mover).done[kind.array_index()] += 1;
     }
 
     /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
@@ -235,7 +235,7 @@ impl Movers {
                 let request = cx.table.at(handle);
                 assert_eq!((request.state, request.mover), (State::Running, mover));
                 active.insert(handle);
-                running[request.kind.at()] += 1;
+                running[request.kind.array_index()] += 1;
             });
             assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
 

@@ -128,7 +128,7 @@ impl MoversView<'_> {
             .filter(|entry| !entry.is_responsive())
             .map(|entry| UnresponsiveMover {
                 id: entry.id.to_string(),
-                removes: entry.running[Kind::Remove.at()],
+                removes: entry.running[Kind::Remove.array_index()],
             })
             .collect()
     }

@@ -41,7 +41,7 @@ impl Movers {
     pub(super) fn archive_started(&mut self, cx: &Context, mover: MoverId) {
         let now = cx.now.mono;
         let entry = self.entries.at_mut(mover);
-        let running = entry.running[Kind::Archive.at()];
+        let running = entry.running[Kind::Archive.array_index()];
         let state = &mut entry.slow_start;
         if running == 1 {
             let is_unlimited = entry.recv.is_some_and(|recv| recv.max_archive.is_none());
@@ -68,7 +68,7 @@ impl Movers {
     pub(super) fn widen_archive_window(&mut self, cx: &Context, name: &str) {
         let Some(mover) = self.mover_named(name) else { return };
         let entry = self.entries.at_mut(mover);
-        let running = entry.running[Kind::Archive.at()];
+        let running = entry.running[Kind::Archive.array_index()];
         let state = &mut entry.slow_start;
         if state.grows_at.take_if(|at| *at <= cx.now.mono).is_some() {
             state.window = state.window.map(|window| window.max(running).saturating_mul(2));

@@ -14,7 +14,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http::document::{Operation, act, document, read};
-use coordinatool_http::envelope::{self, Problem, good, no_such_verb};
+use coordinatool_http::envelope::{self, Problem, no_such_verb, success};
 use coordinatool_http::{body, serve};
 use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::ports::{Error, Transaction};
@@ -82,12 +82,12 @@ fn router(engine: &Arc<Engine>) -> Router {
 }
 
 async fn status(State(engine): State<Arc<Engine>>) -> Response {
-    good(StatusCode::OK, super::status::gather(&engine).await)
+    success(StatusCode::OK, super::status::gather(&engine).await)
 }
 
 async fn usage(State(engine): State<Arc<Engine>>) -> ApiResult {
     let usage = engine.queries.run(active_term(&engine)?, |term| Usage::load(&term.index)).await;
-    Ok(good(StatusCode::OK, usage.map_err(|error| Problem::new(ErrorKind::Internal, error))?))
+    Ok(success(StatusCode::OK, usage.map_err(|error| Problem::new(ErrorKind::Internal, error))?))
 }
 
 async fn engine_command(operator: Operator, bytes: Bytes, command: Command) -> ApiResult {
@@ -127,7 +127,7 @@ async fn execute((State(engine), ConnectInfo(caller)): Operator, command: Comman
         Ok(result)
     };
     match engine.commands.run(active_term(&engine)?, store).await {
-        Ok(result) => Ok(good(StatusCode::OK, result?)),
+        Ok(result) => Ok(success(StatusCode::OK, result?)),
         Err(error @ Error::Superseded) => Err(Problem::new(ErrorKind::Standby, error)),
         Err(error) => Err(Problem::new(
             ErrorKind::Internal,

@@ -1,7 +1,7 @@
 //! The Volumes tab: the servers' block devices, and which of them are free.
 
 use coordinatool_ha_model::file_system::device::Surveys;
-use coordinatool_ha_model::file_system::draft::why_not;
+use coordinatool_ha_model::file_system::draft::why_not_free;
 use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
@@ -145,7 +145,7 @@ fn row(cluster: &Cluster<'_>, volume: &Volume<'_>) -> Vec<Cell> {
         Cell::header(html! { (or_dash(volume.serial)) @if let Some(model) = model { div.note { (model) } } }),
         Cell::plain(html! {
             (badge(state.tone(), state.label()))
-            @if state == VolumeState::Unsuitable { (or_dash(why_not(&volume.seen))) }
+            @if state == VolumeState::Unsuitable { (or_dash(why_not_free(&volume.seen))) }
         }),
         Cell::size(device.map(|device| device.size as f64)),
         Cell::plain(hosts_by_path(volume)),
