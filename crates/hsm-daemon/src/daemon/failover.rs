@@ -89,8 +89,9 @@ impl Daemon<'_> {
         let (elector, Receivers { results, decisions }) =
             Elector::start(config, resources.clock, lease, redis.clone(), epoch_locks)?;
 
-        let (requests, switchovers) = mpsc::channel(1);
-        let handle = Handle { view: elector.view(), switchovers: requests };
+        // Through this handle, the API reads the state of the election and requests switchovers.
+        let (switchover_sender, switchovers) = mpsc::channel(1);
+        let handle = Handle { view: elector.view(), switchovers: switchover_sender };
         let store = format!("{redis} (keys `{}_...`)", self.settings.redis_server.namespace);
         self.serve_api(api, resources, store, Some(handle))?;
         tracing::info!(target: NOTICE, "{summary}");
@@ -188,6 +189,7 @@ impl Daemon<'_> {
         let forwarding = forward::serve(plain, tls, participant.elector.view());
         let mut forwarding = std::pin::pin!(forwarding);
         let mut view = participant.elector.view();
+        // The epoch of the last active daemon that this standby has reacted to.
         let mut announced_epoch = None;
         supervisor::status(&format!("standby for {}; no daemon is active", self.fsname));
 
@@ -197,13 +199,13 @@ impl Daemon<'_> {
                 && active.serving
                 && announced_epoch != Some(active.epoch)
             {
-                let is_first = announced_epoch.replace(active.epoch).is_none();
+                let is_first_active_daemon = announced_epoch.replace(active.epoch).is_none();
                 self.announce_standby(&active);
                 self.discard_state_of_earlier_terms(channel);
 
                 // A killed daemon may have left a registration on this mount. It must not be ended if the
                 // active daemon uses the same mount, because they share it.
-                if is_first
+                if is_first_active_daemon
                     && active.identity.lustre_client != reconciler.client_uuid()
                     && let Some(mount) = mount
                 {
@@ -265,7 +267,7 @@ impl Daemon<'_> {
         tenure: &Tenure,
     ) -> Result<AfterTerm, DaemonError> {
         let elector = participant.elector;
-        record_predecessors(elected, &resources.reconciler);
+        announce_term_and_add_predecessors(elected, &resources.reconciler);
         self.evict_silent_predecessors(&elected.predecessors, resources.reconciler.client_uuid());
         supervisor::status(&format!("becoming active for {}", self.fsname));
 
@@ -354,7 +356,7 @@ fn end_stale_registration(mount: &CurrentMount) {
 }
 
 /// Logs the start of a term, and has the requests of its predecessors adopted.
-fn record_predecessors(term: &failover::Term, reconciler: &Reconciler) {
+fn announce_term_and_add_predecessors(term: &failover::Term, reconciler: &Reconciler) {
     tracing::info!(
         target: NOTICE,
         event = "term_begun",

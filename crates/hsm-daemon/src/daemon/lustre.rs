@@ -15,6 +15,7 @@ use coordinatool_lustre::mount;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::inputs::Input;
+use super::term::InputChannel;
 use super::{Daemon, DaemonError};
 use crate::files::Files;
 use crate::handover;
@@ -25,26 +26,28 @@ use crate::shell::{LustreCalls, Shell};
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Daemon<'_> {
-    /// Returns the mount, and the registration of the previous run if there is one for this mount.
+    /// Returns the mount, or `None` without Lustre. If the previous run has handed over its copytool
+    /// registration for this mount, puts that registration into `channel`.
     ///
-    /// Takes `self.mount`, so call it only once. An adopted registration starts sending requests to `inputs`
+    /// Takes `self.mount`, so call it only once. An adopted registration starts sending requests to `channel`
     /// at once. One for another mount is added to `stale_registrations`, to be ended later.
     pub(super) fn adopt_registration(
         &mut self,
-        inputs: &UnboundedSender<Input>,
-    ) -> Result<(Option<CurrentMount>, Option<Copytool>), DaemonError> {
+        channel: &mut InputChannel,
+    ) -> Result<Option<CurrentMount>, DaemonError> {
         let inherited = self.inherited.registration();
-        let Some(mount) = self.mount.take() else { return Ok((None, None)) };
+        let Some(mount) = self.mount.take() else { return Ok(None) };
         let Some(Registration { pipe, root }) = inherited else {
-            return Ok((Some(CurrentMount::new(mount)), None));
+            return Ok(Some(CurrentMount::new(mount)));
         };
 
         match mount.adopt(root) {
             Ok(mount) => {
                 let mount = CurrentMount::new(mount);
                 let ids = self.settings.hsm.archive_ids.clone();
-                let copytool = Copytool::adopt(mount.clone(), ids, lustre_sender(inputs), pipe)?;
-                Ok((Some(mount), Some(copytool)))
+                let copytool = Copytool::adopt(mount.clone(), ids, lustre_sender(&channel.sender), pipe)?;
+                channel.adopted_copytool = Some(copytool);
+                Ok(Some(mount))
             }
             Err((mount, root)) => {
                 tracing::warn!(
@@ -54,7 +57,7 @@ impl Daemon<'_> {
                 // Close the pipe first, to unblock the kernel if it is waiting to write to it.
                 drop(pipe);
                 self.stale_registrations.push(root);
-                Ok((Some(CurrentMount::new(mount)), None))
+                Ok(Some(CurrentMount::new(mount)))
             }
         }
     }

@@ -222,15 +222,15 @@ impl Daemon<'_> {
 
         // Start reading an inherited pipe first, because the kernel blocks while the pipe is full.
         let mut channel = InputChannel::new();
-        let (mount, adopted_copytool) = self.adopt_registration(&channel.sender)?;
-        channel.adopted_copytool = adopted_copytool;
+        let mount = self.adopt_registration(&mut channel)?;
 
+        // With failover, each term opens the store for itself.
         let mode = if self.settings.failover.enabled {
             Mode::Failover(Box::new(self.join_peers()?))
         } else {
             Mode::Single(Box::new(self.open_outputs(stores::open(&self.settings, &self.fsname)?, clock)?))
         };
-        let names = Names::start()?;
+        let reverse_dns = Names::start()?;
 
         // Bind the API first, so that it exists as soon as the mover port accepts connections.
         let mut api = self.bind_api()?;
@@ -239,6 +239,7 @@ impl Daemon<'_> {
         self.credentials = Some(listeners.credentials.clone());
         api.listen(&self.settings.security, &listeners.credentials).map_err(DaemonError::Api)?;
 
+        // The guard keeps a claim file in Lustre, which excludes a second daemon.
         let mut guard = None;
         if let Some(mount) = &mount {
             let archive_ids = &self.settings.hsm.archive_ids;
@@ -259,8 +260,17 @@ impl Daemon<'_> {
         self.reconciler = Some(reconciler.clone());
 
         let (core, api_calls) = CoreHandle::new();
-        let mut resources =
-            Resources { clock, signals, names, listeners, mount, guard, reconciler, core, api_calls };
+        let mut resources = Resources {
+            clock,
+            signals,
+            names: reverse_dns,
+            listeners,
+            mount,
+            guard,
+            reconciler,
+            core,
+            api_calls,
+        };
         match mode {
             Mode::Single(outputs) => self.serve_alone(*outputs, &mut resources, &mut api, channel).await,
             Mode::Failover(lease) => {
@@ -307,7 +317,8 @@ impl Daemon<'_> {
         let at_stop = if keep_registration { AtStop::KeepRegistration } else { AtStop::Unregister };
         let stopped = term.stop(at_stop, signals).await;
 
-        // The MDTs may still send requests to this mount. The claim makes the next daemon adopt them.
+        // While the registration remains, the MDTs may still send requests to this mount. A claim file that
+        // is left behind makes the next daemon adopt them.
         if let Some(guard) = guard
             && (stopped.is_err() || !term.has_unregistered)
         {
@@ -361,6 +372,7 @@ impl Daemon<'_> {
         elector: Option<&Elector>,
         signals: &mut Signals,
     ) {
+        // Without a watchdog the timer is never polled, so its period does not matter.
         let interval = supervisor::watchdog_interval();
         let mut watchdog = tokio::time::interval(interval.unwrap_or(Duration::from_secs(86400)));
         watchdog.set_missed_tick_behavior(MissedTickBehavior::Delay);
