@@ -193,7 +193,7 @@ impl Process<'_> {
             .and_then(|client| client.with_user(etcd_user))
             .map_err(usage_failure)?;
 
-        // Each manager keeps a local copy of the state in etcd, from which it can continue without etcd.
+        // Each manager copies the state from etcd to a local file, so that it can continue without etcd.
         let copy = CopyFile::open(&self.options.state_dir).map_err(start_failure)?;
         self.files.start_following_stored_configuration();
         let endpoint = tls_endpoint(self.options).map_err(usage_failure)?;

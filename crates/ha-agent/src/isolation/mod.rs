@@ -36,7 +36,11 @@ impl Isolation {
     pub(crate) fn new(agent: &str, root: Option<&Path>, main_processes: MainProcesses) -> Self {
         match cgroup::Cgroups::open(agent, root) {
             Ok(cgroups) => {
-                tracing::info!(cgroup = %cgroups.directory().display(), "each operation runs in its own cgroup under {}", cgroups.describe());
+                tracing::info!(
+                    cgroup = %cgroups.directory().display(),
+                    "each operation runs in its own cgroup under {}",
+                    cgroups.describe()
+                );
                 let scan = Scan { agent: agent.to_owned() };
                 let strays = Strays { scan, main_processes, own_session_only: cgroups.is_unified() };
                 Self::Cgroups(cgroups, strays)

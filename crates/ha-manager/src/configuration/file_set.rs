@@ -138,6 +138,8 @@ impl FileSet {
         Ok(())
     }
 
+    /// Saves the old text of a file, if it exists, and writes its new `text` to a temporary file next to it.
+    /// Without `text`, the file is to be removed. A new file gets the owner and mode of the main file.
     fn write_backup_and_temporary(
         &self,
         id: &FileId,
@@ -158,10 +160,12 @@ impl FileSet {
             None => fs::create_dir_all(config_files::directory(&self.path))?,
         }
 
-        let prepared = PreparedWrite { temporary_file: text.map(|_| with_suffix(&path, ".updating")), path };
-        if let Some((temporary_file, text)) = prepared.temporary_file.as_ref().zip(text) {
-            create(temporary_file, text, &metadata)?;
-        }
+        let Some(text) = text else { return Ok(PreparedWrite { path, temporary_file: None }) };
+
+        // Build the result first, because dropping it removes a partly written temporary file.
+        let temporary_file = with_suffix(&path, ".updating");
+        let prepared = PreparedWrite { path, temporary_file: Some(temporary_file.clone()) };
+        create(&temporary_file, text, &metadata)?;
         Ok(prepared)
     }
 }

@@ -28,23 +28,25 @@ pub(crate) enum ParameterError {
     InvalidValue(String),
 }
 
+fn read_secret_of(name: &str, file: &str) -> Result<String, ParameterError> {
+    read_secret(Path::new(file)).map_err(|source| ParameterError::SecretFile {
+        name: name.to_owned(),
+        file: file.to_owned(),
+        source,
+    })
+}
+
 impl DeviceParameters {
     /// Collects the parameters of a device, and reads its secrets from their files. Error messages never
     /// contain a secret. Blocks on file access. Fails if a name or value could not be passed as one line.
     pub(crate) fn read(device: &FenceDevice) -> Result<Self, ParameterError> {
         let mut values = BTreeMap::new();
         for (name, parameter) in &device.parameters {
-            let value =
-                match parameter {
-                    Parameter::Plain(text) => Value { text: text.clone(), secret: false },
-                    Parameter::Secret(secret) => Value { text: secret.0.clone(), secret: true },
-                    Parameter::File(file) => {
-                        let text = read_secret(Path::new(file)).map_err(|source| {
-                            ParameterError::SecretFile { name: name.clone(), file: file.clone(), source }
-                        })?;
-                        Value { text, secret: true }
-                    }
-                };
+            let value = match parameter {
+                Parameter::Plain(text) => Value { text: text.clone(), secret: false },
+                Parameter::Secret(secret) => Value { text: secret.0.clone(), secret: true },
+                Parameter::File(file) => Value { text: read_secret_of(name, file)?, secret: true },
+            };
 
             // The input has one `NAME=VALUE` per line, so a line break could add an `action` of its own.
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {

@@ -188,7 +188,7 @@ impl Shell {
                 // timer expired.
                 Some(event) = events.recv() => self.handle(event),
                 () = self.clock.sleep_until(wake_at) => {
-                    // Otherwise only etcd is due, which the next iteration handles.
+                    // If the timer was set for a request to etcd instead, the next iteration sends that.
                     if wake_at == engine_deadline {
                         self.handle(Event::Tick);
                     }

@@ -74,7 +74,7 @@ fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &Group
         host.fencing.iter().flat_map(|level| &level.devices).map(|device| device.agent.as_str()).collect();
     for (agent, warning) in fencing::AGENT_WARNINGS {
         if agents.contains(agent) {
-            reader.warn(&at.key("fencing"), format!("{agent} {warning}"), None);
+            reader.warn(&at.key("fencing"), format!("{agent} {warning}"));
         }
     }
 
@@ -88,11 +88,11 @@ fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &Group
             "host {id} cannot be fenced: if it fails while running group {movable_group}, the group does \
              not fail over until an operator confirms that the host is off"
         );
-        reader.warn(at, message, "add `fencing` to the host".to_owned());
+        reader.warn_with_hint(at, message, "add `fencing` to the host".to_owned());
     } else if agents.iter().all(|agent| fencing::has_no_status_action(agent)) {
         let message = format!("no fence device of host {id} can confirm that the host is off");
         let hint = "add a fencing level with a device that switches the power, such as fence_ipmilan";
-        reader.warn(&at.key("fencing"), message, hint.to_owned());
+        reader.warn_with_hint(&at.key("fencing"), message, hint.to_owned());
     }
 }
 
@@ -121,7 +121,7 @@ fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locat
                 format_duration(watchdog_time),
                 format_duration(detection_time)
             );
-            reader.warn(&at, message, "a short network outage would cause a reboot".to_owned());
+            reader.warn_with_hint(&at, message, "a short network outage would cause a reboot".to_owned());
         }
     }
 }
@@ -164,7 +164,7 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
                 other.spec.id,
                 name.as_written()
             );
-            reader.warn(&device_at, message, None);
+            reader.warn(&device_at, message);
         }
 
         if let Some(other) = only_same_name.first() {
@@ -244,7 +244,7 @@ fn warn_about_reused_names(reader: &mut Reader, reused_names: &[(Location, Strin
     };
     let message = format!("{first}; they have no host in common, so they count as different devices{more}");
     let hint = "if their hosts see the same disks, keep only one of the resources".to_owned();
-    reader.warn(at, message, hint);
+    reader.warn_with_hint(at, message, hint);
 }
 
 /// Warns if two resources can be mounted on the same directory of the same host.
@@ -262,7 +262,7 @@ fn check_mount_points(reader: &mut Reader, config: &Config, locations: &Location
                     let message = format!(
                         "{id} and {other} have the same mount point {directory}, and both may run on {host}"
                     );
-                    reader.warn(&locations.of_parameter(id, at, "mountpoint"), message, None);
+                    reader.warn(&locations.of_parameter(id, at, "mountpoint"), message);
                 }
             }
         }
@@ -295,7 +295,7 @@ fn check_pool_dependencies(reader: &mut Reader, config: &Config, locations: &Loc
             let message = format!(
                 "{id} uses the pool that resource {importer} imports, but does not depend on that resource"
             );
-            reader.warn(at, message, format!("add {id} to the `dependents` of {importer}"));
+            reader.warn_with_hint(at, message, format!("add {id} to the `dependents` of {importer}"));
         }
     }
 }

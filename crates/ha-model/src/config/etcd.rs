@@ -36,7 +36,7 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
             "anyone who can reach it can run commands as root on the servers"
         };
         let message = format!("etcd is used without certificates, so {risk}");
-        reader.warn(&etcd.at, message, "set `etcd_certificate`".to_owned());
+        reader.warn_with_hint(&etcd.at, message, "set `etcd_certificate`".to_owned());
     }
 
     let mut members = Vec::new();
@@ -121,7 +121,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
         for name in resource.spec.parameters.keys().filter(|name| is_secret(name)) {
             let message =
                 format!("the parameter {name} looks like a secret and is stored in etcd in plain text");
-            reader.warn(at, message, None);
+            reader.warn(at, message);
         }
     }
 
@@ -134,7 +134,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
             let message = format!("host {} may reset itself while a standby manager takes over", host.id);
             let hint = format!("set its `self_protection` to at least {}", format_duration(takeover_time));
             let place = locations.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
-            reader.warn(&Location::new(place, "hosts"), message, hint);
+            reader.warn_with_hint(&Location::new(place, "hosts"), message, hint);
         }
     }
 }

@@ -148,7 +148,7 @@ pub(super) fn of_host(reader: &mut Reader, host: &Field<'_>, name: &str) -> Host
     if agent.node.is_none() {
         if parameters.node.is_some() {
             let message = "`fence_parameters` is ignored because the host has no `fence_agent`";
-            reader.warn(&parameters.at, message, None);
+            reader.warn(&parameters.at, message);
         }
         return HostFencing { levels: levels(reader, &host.get("fencing")), host_name_override: None };
     }
@@ -227,12 +227,12 @@ fn validate_agent_name(
     let is_file_name = agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if agent.starts_with("fence_") && is_file_name {
         let message = format!("{} is not a known agent of the fence-agents project", sanitized(agent));
-        reader.warn(at, message, suggestion);
+        reader.warn_with_hint(at, message, suggestion);
         return Some(agent.to_owned());
     }
 
     let hint = suggestion.as_deref().unwrap_or("fence agent names have the form fence_NAME");
-    reader.reject(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(hint))
+    reader.reject_with_hint(at, format!("unknown fence agent {:?}", sanitized(agent)), Some(hint))
 }
 
 fn suggest_agent(reader: &mut Reader, agent: &str, short_names: &[&str]) -> Option<String> {
@@ -284,11 +284,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
         None => vec![level],
         Some(1..=MAX_DEVICES) => reader.list(&level)?,
         Some(_) => {
-            return reader.reject(
-                &level.at,
-                format!("a fencing level must have 1 to {MAX_DEVICES} devices"),
-                None,
-            );
+            return reader.reject(&level.at, format!("a fencing level must have 1 to {MAX_DEVICES} devices"));
         }
     };
 

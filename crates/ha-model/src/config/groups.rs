@@ -65,7 +65,7 @@ impl Owners<'_> {
                 "resource {id} is already the root of the group in {}",
                 reader.describe_line(first, at)
             );
-            return reader.reject(at, message, None);
+            return reader.reject(at, message);
         }
         self.locations.insert(id.clone(), at.clone());
 
@@ -74,7 +74,7 @@ impl Owners<'_> {
             let parent = &self.raw[parent].spec.id;
             let message = format!("resource {id} cannot be a root: it is a dependent of {parent} in {line}");
             let hint = format!("a group contains its root and all dependents, so make {parent} the root");
-            return reader.reject(at, message, Some(&hint));
+            return reader.reject_with_hint(at, message, Some(&hint));
         }
 
         let members = self.forest.subtree(root);
@@ -180,7 +180,7 @@ pub(super) fn read(
     // For each resource, the other resources that must start before it.
     let mut after: Vec<_> = raw.iter().map(|resource| resolve_after(reader, resource, index)).collect();
     if locations.is_empty() && clones.is_empty() {
-        reader.warn(&field.at, "there are no groups, so no resources are managed", None);
+        reader.warn(&field.at, "there are no groups, so no resources are managed");
     }
 
     // Assign each tree to its group or clone.
@@ -524,7 +524,7 @@ fn warn_about_ungrouped(
                     all - 1
                 ),
             };
-            reader.warn(&resource.at, message, None);
+            reader.warn(&resource.at, message);
         }
     }
 }

@@ -158,7 +158,7 @@ fn read_host(
 ) -> Option<(Host, String)> {
     let name_and_port = match hostname.map(split).transpose() {
         Ok(name_and_port) => name_and_port,
-        Err(error) => reader.reject(&fields.get("hostname").at, error.to_string(), None),
+        Err(error) => reader.reject(&fields.get("hostname").at, error.to_string()),
     };
     let (name, port_in_name) = name_and_port.unwrap_or_default();
 
@@ -177,9 +177,9 @@ fn address<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     match split(reader.optional_name(field)?) {
         Ok((name, None)) => Some(name),
         Ok((_, Some(_))) => {
-            reader.reject(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
+            reader.reject_with_hint(&field.at, "`address` cannot contain a port", Some("use the key `port`"))
         }
-        Err(error) => reader.reject(&field.at, error.to_string(), None),
+        Err(error) => reader.reject(&field.at, error.to_string()),
     }
 }
 

@@ -78,7 +78,7 @@ fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay>
     methods.retain(|method| fields.has(method) || secret_files.contains_key(*method));
     let [method] = methods[..] else {
         let message = "a receiver needs exactly one of `mail`, `webhook` and `program`";
-        return reader.reject(&fields.at, message, None);
+        return reader.reject(&fields.at, message);
     };
 
     for (key, required_method) in [("from", "mail"), ("sendmail", "mail"), ("secrets", "webhook")] {
@@ -106,7 +106,11 @@ fn command_line(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> 
     let words = one_or_more_words(reader, fields, "program")?;
     if !words.first().is_some_and(|program| program.starts_with('/')) {
         let hint = Some("to pass arguments, write a list");
-        return reader.reject(&fields.at.key("program"), "expected the absolute path of a program", hint);
+        return reader.reject_with_hint(
+            &fields.at.key("program"),
+            "expected the absolute path of a program",
+            hint,
+        );
     }
     Some(words)
 }
@@ -120,7 +124,7 @@ fn one_or_more_words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Opti
     let node = node?;
     let items = node.items().unwrap_or(std::slice::from_ref(node));
     if !(1..=MAX_WORDS).contains(&items.len()) {
-        return reader.reject(&at, format!("expected 1 to {MAX_WORDS} strings"), None);
+        return reader.reject(&at, format!("expected 1 to {MAX_WORDS} strings"));
     }
 
     let mut words = Vec::new();
@@ -137,7 +141,7 @@ fn one_or_more_words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Opti
 fn absolute_path<'a>(reader: &mut Reader, field: &Field<'a>) -> Option<&'a str> {
     let text = reader.text(field)?;
     if !text.starts_with('/') || text.contains(char::is_control) {
-        return reader.reject(&field.at, "expected the absolute path of a file", None);
+        return reader.reject(&field.at, "expected the absolute path of a file");
     }
     Some(text)
 }

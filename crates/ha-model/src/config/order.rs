@@ -128,14 +128,14 @@ enum Role {
 }
 
 /// A target's file system and role as configured. With this, the role need not be guessed from names.
-pub(super) struct Member {
+pub(super) struct ConfiguredRole {
     system: String,
     role: Role,
     /// The index of the MGS's resource, if the MGS belongs to another file system.
     shared_mgs: Option<usize>,
 }
 
-impl Member {
+impl ConfiguredRole {
     pub(super) fn new(system: &str, target: &Target, shared_mgs: Option<usize>) -> Self {
         let role = match target.rank() {
             0 => Role::Mgs,
@@ -164,7 +164,7 @@ fn earlier_targets(
     for &index in sequence {
         ranks[index] = predecessors(index, parent, after).map(|other| ranks[other]).max().unwrap_or(0);
 
-        let configured = raw[index].member.as_ref().map(|member| (member.system.clone(), member.role));
+        let configured = raw[index].configured_role.as_ref().map(|it| (it.system.clone(), it.role));
         if let Some((system, role)) = configured.or_else(|| guess_role(&raw[index].spec)) {
             // The roles are numbered from 1 in their start order. Rank 0 is for other resources.
             ranks[index] = ranks[index].max(role as usize);
@@ -178,7 +178,8 @@ fn earlier_targets(
     for by_rank in by_system_and_rank.values() {
         // One MGS may serve many file systems. If the file system's MGS is unknown, wait for every MGS.
         let has_own_mgs = by_rank.values().flatten().any(|index| is_mgs[*index]);
-        let shared_mgs = by_rank.values().flatten().find_map(|index| raw[*index].member.as_ref()?.shared_mgs);
+        let shared_mgs =
+            by_rank.values().flatten().find_map(|index| raw[*index].configured_role.as_ref()?.shared_mgs);
         let foreign_mgs = match shared_mgs {
             Some(shared) => all_mgs.iter().copied().filter(|mgs| *mgs == shared).collect(),
             None if has_own_mgs => Vec::new(),

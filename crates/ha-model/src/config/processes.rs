@@ -99,7 +99,7 @@ fn read_level<'a>(
         reader.error(&at, format!("a group cannot stay in the level {level}, which runs only as a check"));
     } else if level != "stop" && in_level(all, level).next().is_none() {
         let hint = reader.suggest(level, all.iter().flat_map(|process| &process.levels).map(String::as_str));
-        reader.warn(&at, format!("no process of {group} has the level {level}"), hint);
+        reader.warn_with_hint(&at, format!("no process of {group} has the level {level}"), hint);
     }
     Some(level)
 }
@@ -131,7 +131,7 @@ fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
     }
     let mode = match mode.parse::<Mode>() {
         Ok(mode) => mode,
-        Err(error) => return reader.reject(&fields.at.key("mode"), error.to_string(), None),
+        Err(error) => return reader.reject(&fields.at.key("mode"), error.to_string()),
     };
 
     let mut levels: BTreeSet<_> =

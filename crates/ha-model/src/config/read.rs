@@ -135,7 +135,11 @@ impl Reader {
     }
 
     /// Reports an error and returns `None`, for a value that cannot be used.
-    pub(super) fn reject<T>(
+    pub(super) fn reject<T>(&mut self, at: &Location, message: impl Into<String>) -> Option<T> {
+        self.reject_with_hint(at, message, None)
+    }
+
+    pub(super) fn reject_with_hint<T>(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -157,7 +161,11 @@ impl Reader {
         self.error_with_hint(at, message, hint);
     }
 
-    pub(super) fn warn(
+    pub(super) fn warn(&mut self, at: &Location, message: impl Into<String>) {
+        self.warn_with_hint(at, message, None);
+    }
+
+    pub(super) fn warn_with_hint(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -205,9 +213,8 @@ impl Reader {
         read: impl FnOnce(&'a Node) -> Option<T>,
     ) -> Option<T> {
         let node = field.node?;
-        read(node).or_else(|| {
-            self.reject(&field.at, format!("expected {expected}, found {}", node.describe()), None)
-        })
+        read(node)
+            .or_else(|| self.reject(&field.at, format!("expected {expected}, found {}", node.describe())))
     }
 
     /// Checks that the value is a mapping, and reports keys that are not in `section`.
@@ -239,7 +246,7 @@ impl Reader {
     /// Reads a string. Numbers and booleans are accepted as written, as in HALO.
     pub(super) fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node?.is_null() {
-            return self.reject(
+            return self.reject_with_hint(
                 &field.at,
                 "expected a string, found no value",
                 Some("write \"\" for an empty string"),
@@ -257,7 +264,7 @@ impl Reader {
     ) -> Option<&'a str> {
         match self.text(field)? {
             text if fits(text) => Some(text),
-            _ => self.reject(&field.at, format!("{} {complaint}", field.node?.describe()), None),
+            _ => self.reject(&field.at, format!("{} {complaint}", field.node?.describe())),
         }
     }
 
@@ -327,7 +334,7 @@ impl Reader {
             Some(_) => (format!(" from {} to {}", format_duration(min), format_duration(MAX_DURATION)), None),
             None => (String::new(), Some("use 500ms, 30s, 2m, 1h or a number of seconds")),
         };
-        self.reject(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
+        self.reject_with_hint(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
     }
 
     /// Reads a mapping of strings, with the location of each key.

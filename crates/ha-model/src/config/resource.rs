@@ -7,7 +7,7 @@ use coordinatool_base::config::suggest::nearest;
 
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
-use super::order::Member;
+use super::order::ConfiguredRole;
 use super::problem::sanitized;
 use super::read::{Field, Location, Names, Reader};
 use super::settings::monitor_failures;
@@ -47,7 +47,7 @@ pub(super) struct RawResource {
     pub monitor_failures: Option<u32>,
     pub failures: FailurePolicy,
     /// The resource's role in a file system, if it mounts a configured target.
-    pub member: Option<Member>,
+    pub configured_role: Option<ConfiguredRole>,
 }
 
 impl RawResource {
@@ -65,7 +65,7 @@ impl RawResource {
             monitor_depth: 0,
             monitor_failures: None,
             failures: FailurePolicy::default(),
-            member: None,
+            configured_role: None,
         }
     }
 }
@@ -126,8 +126,7 @@ fn read_resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
     read_operations_and_failures(reader, &fields, &mut raw);
 
     // Fail only now, so that the errors of the other keys have been reported too.
-    name?;
-    Some(raw)
+    if name.is_some() { Some(raw) } else { None }
 }
 
 /// Parses the keys `operations` and `failures`.
@@ -154,7 +153,7 @@ fn read_kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
     }
 
     let message = format!("{:?} is not a valid resource agent name", sanitized(kind));
-    reader.reject(&field.at, message, Some(&hint_for_kind(kind)))
+    reader.reject_with_hint(&field.at, message, Some(&hint_for_kind(kind)))
 }
 
 fn is_unit_name(text: &str) -> bool {
@@ -225,9 +224,9 @@ fn warn_about_missing_parameters(
         match given.iter().find(|(other, _)| nearest(other, [*name]).is_some()) {
             Some((misspelled, (misspelled_at, _))) => {
                 let hint = format!("found {}; did you mean {name}?", sanitized(misspelled));
-                reader.warn(&at.reported_at(misspelled_at.place), message, hint);
+                reader.warn_with_hint(&at.reported_at(misspelled_at.place), message, hint);
             }
-            None => reader.warn(at, message, None),
+            None => reader.warn(at, message),
         }
     }
 }

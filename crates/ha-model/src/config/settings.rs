@@ -81,7 +81,7 @@ fn fence_attempts(reader: &mut Reader, field: Field<'_>) -> Option<FenceAttempts
     }
     if node.entries().is_none() {
         let message = format!("{} is neither `once` nor a mapping", node.describe());
-        return reader.reject(
+        return reader.reject_with_hint(
             &field.at,
             message,
             Some("use once, or a mapping such as {count: 3, window: 1h}"),
@@ -89,7 +89,7 @@ fn fence_attempts(reader: &mut Reader, field: Field<'_>) -> Option<FenceAttempts
     }
     let fields = reader.mapping_with_keys(field, &keys::FENCE_ATTEMPTS)?;
     if !fields.has("count") || !fields.has("window") {
-        return reader.reject(&fields.at, "both `count` and `window` are required", None);
+        return reader.reject(&fields.at, "both `count` and `window` are required");
     }
     let count = reader.integer(&fields.get("count"), 1..=1000);
     let window = reader.duration(&fields.get("window"), Duration::from_secs(1));

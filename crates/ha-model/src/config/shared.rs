@@ -60,7 +60,7 @@ pub(super) fn turn_into_clones(
                 // Warn anyway. The second parent may be a mistake, and an unknown kind may be exclusive.
                 let message =
                     format!("{name} has several parents, so it runs on each host that runs one of them");
-                reader.warn(&second_parent.at, message, None);
+                reader.warn(&second_parent.at, message);
 
                 let clone = RawClone { at: second_parent.at.clone(), root: name.clone(), hosts };
                 let parents = parents.iter().map(|parent| raw[*parent].spec.id.clone()).collect();

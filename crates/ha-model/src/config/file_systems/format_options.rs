@@ -69,7 +69,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> 
     for (at, option) in reader.string_list(field) {
         if option == SKIP_MMP {
             let message = "mkfs.lustre of Lustre 2.17.0 and older rejects --skipmmp";
-            reader.warn(
+            reader.warn_with_hint(
                 &at,
                 message,
                 "remove it: it also turns off the protection against a double mount".to_owned(),

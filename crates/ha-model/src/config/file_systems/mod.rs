@@ -16,7 +16,7 @@ use self::target::{Placement, RawTarget};
 use self::zpool::RawPool;
 use super::groups::RawGroup;
 use super::host::Hosts;
-use super::order::Member;
+use super::order::ConfiguredRole;
 use super::problem::sanitized;
 use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
@@ -92,15 +92,11 @@ impl Systems {
     ) -> Option<&'a str> {
         let name = reader.required_name(field)?;
         if let Err(rule) = check_fsname(name) {
-            return reader.reject(&field.at, format!("invalid name {name:?}: {rule}"), None);
+            return reader.reject(&field.at, format!("invalid name {name:?}: {rule}"));
         }
         if let Some(first) = self.0.get(name) {
             let line = reader.describe_line(&first.at, &field.at);
-            return reader.reject(
-                &field.at,
-                format!("file system {name} is already defined in {line}"),
-                None,
-            );
+            return reader.reject(&field.at, format!("file system {name} is already defined in {line}"));
         }
 
         if file_stem.is_some_and(|file_stem| file_stem != name) {
@@ -157,7 +153,7 @@ impl Systems {
             let shared_mgs = shared_mgs.and_then(|mgs| index.get(&mgs.resource).copied());
             for RawTarget { target, .. } in &system.targets {
                 if let Some(&position) = index.get(&target.resource) {
-                    resources[position].member = Some(Member::new(name, target, shared_mgs));
+                    resources[position].configured_role = Some(ConfiguredRole::new(name, target, shared_mgs));
                 }
             }
         }
@@ -285,7 +281,11 @@ impl Systems {
                 if target.hosts.len() == 1 && other.hosts.len() == 1 {
                     reader.error_with_hint(at, format!("{conflict}: both can run only on {host}"), hint);
                 } else {
-                    reader.warn(at, format!("{conflict}: a failover that brings both to {host} fails"), hint);
+                    reader.warn_with_hint(
+                        at,
+                        format!("{conflict}: a failover that brings both to {host} fails"),
+                        hint,
+                    );
                 }
             }
         }
@@ -339,7 +339,7 @@ impl Systems {
             let second_at = mgs_targets.next().map(|second| &second.at);
             let shared_at = raw.shared_mgs.as_ref().map(|(at, _)| at);
             if let Some(at) = second_at.or(shared_at) {
-                return reader.reject(at, format!("{name} already has an MGS: {}", first.target.name), None);
+                return reader.reject(at, format!("{name} already has an MGS: {}", first.target.name));
             }
             return Some(raw);
         }
@@ -356,7 +356,7 @@ impl Systems {
 
         match self.0.get(other) {
             Some(owner) if owner.shared_mgs.is_none() => Some(owner),
-            Some(_) => reader.reject(at, format!("{other} has no MGS of its own"), None),
+            Some(_) => reader.reject(at, format!("{other} has no MGS of its own")),
             None => {
                 let known = self.0.keys().map(String::as_str);
                 reader.error_with_suggestion(at, format!("there is no file system {other:?}"), other, known);
@@ -410,9 +410,11 @@ fn only_importer(
         Some(_) => {
             let hint =
                 "define the target as a dependent of its pool's resource, and name its `resource` here";
-            reader.reject(at, format!("several resources import a pool named {pool}"), Some(hint))
+            reader.reject_with_hint(at, format!("several resources import a pool named {pool}"), Some(hint))
         }
-        None => reader.reject(at, format!("there is no pool {pool}"), Some("define it in `zpools`")),
+        None => {
+            reader.reject_with_hint(at, format!("there is no pool {pool}"), Some("define it in `zpools`"))
+        }
     }
 }
 
@@ -444,7 +446,7 @@ fn read_nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<
                 let hint = "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]";
                 reader.error_with_hint(at, format!("\"{}\" is not a NID", sanitized(nid)), hint.to_owned());
             } else if let Some(line) = listed.earlier_line_or_insert(reader, &canonical_nid(nid), at) {
-                reader.warn(at, format!("{nid} is already listed in {line}"), None);
+                reader.warn(at, format!("{nid} is already listed in {line}"));
             }
         }
 

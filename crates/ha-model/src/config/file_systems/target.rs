@@ -103,13 +103,13 @@ fn read_role_and_index(reader: &mut Reader, field: &Field<'_>, system: &str) -> 
     let name = reader.required_name(field)?;
     match parse_target(name) {
         Some((Some(other), ..)) if other != system => {
-            reader.reject(&field.at, format!("{name} is not a target of {system}"), None)
+            reader.reject(&field.at, format!("{name} is not a target of {system}"))
         }
         Some((_, role, index)) => Some((role, index)),
         None => {
             let hint =
                 "use MGT, or MDT or OST followed by four hexadecimal digits up to ffdf, such as OST000a";
-            reader.reject(&field.at, format!("{name:?} is not a valid target name"), Some(hint))
+            reader.reject_with_hint(&field.at, format!("{name:?} is not a valid target name"), Some(hint))
         }
     }
 }
@@ -124,13 +124,13 @@ fn read_format_options(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<St
 
     if fields.has("resource") {
         let hint = "set `hosts` and `device` on the target, and remove its resource and group";
-        reader.reject(&field.at, "cannot format a target that has `resource`", Some(hint))
+        reader.reject_with_hint(&field.at, "cannot format a target that has `resource`", Some(hint))
     } else if is_dataset && fields.has("hosts") {
         let hint = "remove `hosts`, and define the pool with its hosts in `zpools`";
-        reader.reject(&field.at, "cannot format a ZFS dataset that has its own `hosts`", Some(hint))
+        reader.reject_with_hint(&field.at, "cannot format a ZFS dataset that has its own `hosts`", Some(hint))
     } else if !is_dataset && !fields.has("serial") {
         let hint = "find the serial with `ctool fs discover --devices FSNAME`";
-        reader.reject(&field.at, "cannot format a device without its `serial`", Some(hint))
+        reader.reject_with_hint(&field.at, "cannot format a device without its `serial`", Some(hint))
     } else {
         Some(options)
     }
@@ -220,7 +220,11 @@ fn own_group(
         let at = fields.get("device").at;
         if pool_of(device).is_some() {
             let hint = "remove `hosts`, and define the pool with its hosts in `zpools`".to_owned();
-            reader.warn(&at, format!("no resource imports the pool of {device} during a failover"), hint);
+            reader.warn_with_hint(
+                &at,
+                format!("no resource imports the pool of {device} during a failover"),
+                hint,
+            );
         }
         warn_if_device_name_is_unstable(reader, &at, device);
     }
@@ -238,7 +242,7 @@ pub(super) fn group(reader: &mut Reader, fields: &Field<'_>, name: &str, hosts: 
 pub(super) fn warn_if_device_name_is_unstable(reader: &mut Reader, at: &Location, device: &str) {
     if UNSTABLE_DEVICE_PREFIXES.iter().any(|prefix| device.starts_with(prefix)) {
         let message = format!("{device} may refer to a different device on another host or after a reboot");
-        reader.warn(at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
+        reader.warn_with_hint(at, message, "use its name in /dev/disk/by-id or /dev/mapper".to_owned());
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> O
     let fields = reader.mapping_with_keys(item, &keys::ZPOOL)?;
     let name = reader.required_name(&fields.get("name"))?;
     if let Err(rule) = check_name(name) {
-        return reader.reject(&fields.get("name").at, format!("invalid name {name:?}: {rule}"), None);
+        return reader.reject(&fields.get("name").at, format!("invalid name {name:?}: {rule}"));
     }
 
     if !fields.has("hosts") {
@@ -82,11 +82,11 @@ fn read_vdev(
         Ok(redundancy) => redundancy,
         Err(error) => {
             let hint = error.to_string();
-            return reader.reject(&field.at, format!("{text:?} is not a vdev type"), Some(&hint));
+            return reader.reject_with_hint(&field.at, format!("{text:?} is not a vdev type"), Some(&hint));
         }
     };
 
-    // These are the combinations that `zpool create` accepts.
+    // ZFS has no redundancy for a cache or a spare, and only mirrors for a log.
     let is_allowed = match redundancy {
         Redundancy::Stripe => true,
         Redundancy::Mirror => !is_cache_or_spare,
@@ -130,7 +130,7 @@ fn disk(reader: &mut Reader, item: Field<'_>) -> Option<DeviceName> {
     let field = fields.get("device");
     let path = reader.required_name(&field)?;
     if !is_path(path) {
-        return reader.reject(&field.at, format!("{path:?} is not a plain absolute path"), None);
+        return reader.reject(&field.at, format!("{path:?} is not a plain absolute path"));
     }
     Some(DeviceName { serial: serial?, path: path.to_owned() })
 }

@@ -98,8 +98,9 @@ fn edit_block(
         edited.push((label, added));
     }
     if is_list {
-        let order: BTreeMap<&str, usize> = new.iter().map(|(label, _)| label.as_str()).zip(0..).collect();
-        edited.sort_by_key(|(label, _)| order.get(label).copied());
+        let position_by_label: BTreeMap<&str, usize> =
+            new.iter().map(|(label, _)| label.as_str()).zip(0..).collect();
+        edited.sort_by_key(|(label, _)| position_by_label.get(label).copied());
     }
 
     let middle: Vec<String> = edited.into_iter().flat_map(|(_, lines)| lines).collect();

@@ -175,9 +175,9 @@ fn write_heading_of_new(text: &mut Text, name: &str, mgs_owner: Option<&FileSyst
     )]);
     text.comments(warnings);
 
-    text.top("name", name);
+    text.top_level_key("name", name);
     if let Some(owner) = mgs_owner {
-        text.top("mgs", &owner.name);
+        text.top_level_key("mgs", &owner.name);
     }
 }
 
@@ -214,10 +214,10 @@ fn write_targets(
     for (number, ((name, FreeDevice { serial, device, .. }), hosts)) in
         names.iter().zip(free).zip(hosts).enumerate()
     {
-        text.target(name, Some(&describe(device, hosts)), first_is_mgs && number == 0);
+        text.begin_target(name, Some(&describe(device, hosts)), first_is_mgs && number == 0);
         text.hosts(hosts);
-        text.key("device", &device.path);
-        text.key("serial", serial);
+        text.key_of_entry("device", &device.path);
+        text.key_of_entry("serial", serial);
         text.line("  format: true");
     }
 }

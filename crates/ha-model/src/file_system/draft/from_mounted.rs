@@ -56,12 +56,12 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
          to verify that.",
     ]);
     text.comments(&warnings);
-    text.top("name", name);
+    text.top_level_key("name", name);
 
     // The MGS may belong to a file system that is already configured.
     let mgs = site.mgs(name);
     if let Some(owner) = mgs.and_then(|mgs| site.owner_of_mgs(&mgs)) {
-        text.top("mgs", owner);
+        text.top_level_key("mgs", owner);
     }
 
     let hosts = involved_hosts(site, &mounts, mgs.as_ref(), &pools);
@@ -72,7 +72,7 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
         text.line("zpools:");
     }
     for (pool, hosts) in &pools {
-        text.pool(pool, None, hosts);
+        text.begin_pool(pool, None, hosts);
     }
 
     text.line("targets:");
@@ -116,10 +116,10 @@ fn remove_double_mounts(mounts: &mut Vec<Mount<'_>>, system: &str, warnings: &mu
 }
 
 fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>, nodes: &ServiceNodes) {
-    text.target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
+    text.begin_target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
 
     if let Some(resource) = site.configured_resource(mount) {
-        text.key("resource", resource.spec.id.as_str());
+        text.key_of_entry("resource", resource.spec.id.as_str());
     } else {
         // A dataset has the hosts of its pool.
         if pool_of(&mount.target.device).is_none() {
@@ -127,12 +127,12 @@ fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>
             hosts.retain(|host| !is_left_out(site, mount, &mount.name(system), host, nodes));
             text.hosts(&hosts);
         }
-        text.key("device", &mount.target.device);
-        text.key("mountpoint", &mount.target.mountpoint);
+        text.key_of_entry("device", &mount.target.device);
+        text.key_of_entry("mountpoint", &mount.target.mountpoint);
     }
 
     if let Some(serial) = &mount.target.serial {
-        text.key("serial", serial);
+        text.key_of_entry("serial", serial);
     }
 }
 

@@ -141,7 +141,7 @@ pub(super) fn write(
     text.line("zpools:");
     for ((target, pool), hosts) in targets.iter().zip(pools).zip(hosts) {
         let comment = format!("{} x {}", pool.disks.len(), describe(pool.disks[0].device, hosts));
-        text.pool(&pool_name(system, target), Some(&comment), hosts);
+        text.begin_pool(&pool_name(system, target), Some(&comment), hosts);
         text.line("  vdevs:");
         text.line(&format!("  - type: {}", scalar(&pool.redundancy.to_string())));
         text.line("    disks:");
@@ -152,8 +152,11 @@ pub(super) fn write(
 
     text.line("targets:");
     for (number, target) in targets.iter().take(pools.len()).enumerate() {
-        text.target(target, None, first_is_mgs && number == 0);
-        text.key("device", &format!("{}/{}", pool_name(system, target), target.to_ascii_lowercase()));
+        text.begin_target(target, None, first_is_mgs && number == 0);
+        text.key_of_entry(
+            "device",
+            &format!("{}/{}", pool_name(system, target), target.to_ascii_lowercase()),
+        );
         text.line("  format: true");
     }
 }

@@ -30,7 +30,7 @@ impl Text {
         lines.into_iter().for_each(|line| self.line(&format!("# {}", line.as_ref())));
     }
 
-    pub(super) fn top(&mut self, key: &str, value: &str) {
+    pub(super) fn top_level_key(&mut self, key: &str, value: &str) {
         self.line(&format!("{key}: {}", scalar(value)));
     }
 
@@ -44,13 +44,13 @@ impl Text {
     }
 
     /// Begins an entry of `zpools`.
-    pub(super) fn pool(&mut self, name: &str, comment: Option<&str>, hosts: &[HostId]) {
-        self.target(&scalar(name), comment, false);
+    pub(super) fn begin_pool(&mut self, name: &str, comment: Option<&str>, hosts: &[HostId]) {
+        self.begin_target(&scalar(name), comment, false);
         self.hosts(hosts);
     }
 
     /// Begins an entry of `targets`.
-    pub(super) fn target(&mut self, name: &str, comment: Option<&str>, is_mgs: bool) {
+    pub(super) fn begin_target(&mut self, name: &str, comment: Option<&str>, is_mgs: bool) {
         self.line(&format!(
             "- name: {name}{}",
             comment.map(|text| format!("   # {text}")).unwrap_or_default()
@@ -60,7 +60,7 @@ impl Text {
         }
     }
 
-    pub(super) fn key(&mut self, key: &str, value: &str) {
+    pub(super) fn key_of_entry(&mut self, key: &str, value: &str) {
         self.line(&format!("  {key}: {}", scalar(value)));
     }
 
