@@ -39,8 +39,8 @@ struct TreeNode {
 
 impl<'a> Parser<'a> {
     /// Applies one line of the output. A `pool:` line starts a pool, and each row of its device tree adds a
-    /// vdev. Ignores lines before the first pool, and lines outside the tree other than `state:`, `status:` and
-    /// `errors:`.
+    /// vdev. Ignores lines before the first pool, and lines outside the tree other than `state:`, `status:`
+    /// and `errors:`.
     fn parse_line(&mut self, line: &'a str, block_device: impl Fn(&str) -> Option<String>) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let indentation = line.len() - line.trim_start().len();

@@ -34,6 +34,32 @@ pub(super) enum Step {
     Write,
 }
 
+impl Step {
+    /// Returns whether a failure of this step is evidence against the probed target itself.
+    pub(super) fn tests_target(self) -> bool {
+        matches!(self, Self::Request | Self::Write)
+    }
+}
+
+/// Lets another thread see where an attempt hangs, and since when.
+#[derive(Debug)]
+pub(super) struct CurrentStep(Mutex<(Step, Instant)>);
+
+impl CurrentStep {
+    pub(super) fn new() -> Self {
+        Self(Mutex::new((Step::Request, Instant::now())))
+    }
+
+    pub(super) fn begin(&self, step: Step) {
+        *self.0.lock() = (step, Instant::now());
+    }
+
+    /// Returns the step and its start.
+    pub(super) fn get(&self) -> (Step, Instant) {
+        *self.0.lock()
+    }
+}
+
 /// The durations of a successful attempt.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Timing {
@@ -54,8 +80,8 @@ pub(super) enum AttemptError {
 }
 
 /// Probes a target. `step` always has the step in progress, and after an error the one that failed.
-pub(super) fn run(target: &Target, step: &Mutex<Step>) -> Result<Timing, AttemptError> {
-    *step.lock() = Step::Request;
+pub(super) fn run(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
+    step.begin(Step::Request);
     let start = Instant::now();
     request_status(target)?;
     let request_seconds = start.elapsed().as_secs_f64();
@@ -63,7 +89,7 @@ pub(super) fn run(target: &Target, step: &Mutex<Step>) -> Result<Timing, Attempt
     // The file is opened for each attempt, so that the client can still be unmounted.
     let file = open_or_create(target, step)?;
 
-    *step.lock() = Step::Write;
+    step.begin(Step::Write);
     let start = Instant::now();
     match target.kind {
         TargetKind::Mdt => touch_and_commit(&file)?,
@@ -71,7 +97,7 @@ pub(super) fn run(target: &Target, step: &Mutex<Step>) -> Result<Timing, Attempt
     }
     let write_seconds = start.elapsed().as_secs_f64();
 
-    *step.lock() = Step::Open;
+    step.begin(Step::Open);
     drop(file);
     Ok(Timing { request_seconds, write_seconds })
 }
@@ -86,12 +112,12 @@ fn request_status(target: &Target) -> Result<(), AttemptError> {
 }
 
 /// Opens the probe's directory on an MDT, or its file on an OST.
-fn open_or_create(target: &Target, step: &Mutex<Step>) -> Result<File, AttemptError> {
+fn open_or_create(target: &Target, step: &CurrentStep) -> Result<File, AttemptError> {
     let path = target.directory.join(&target.name);
-    *step.lock() = Step::Open;
+    step.begin(Step::Open);
     let file = match open(&path, target.kind) {
         Err(Errno::NOENT) => {
-            *step.lock() = Step::Create;
+            step.begin(Step::Create);
             create(&path, target)?;
             open(&path, target.kind)
         }
@@ -101,7 +127,7 @@ fn open_or_create(target: &Target, step: &Mutex<Step>) -> Result<File, AttemptEr
 
     // An administrator who empties an OST also moves the probe's file, which would then test another OST.
     if target.kind == TargetKind::Ost && ost_of(&file).is_some_and(|index| index != target.index) {
-        *step.lock() = Step::Create;
+        step.begin(Step::Create);
         fs::remove_file(&path)?;
         return Err(AttemptError::Migrated);
     }
@@ -214,8 +240,8 @@ mod tests {
                 status_file: root.path().join(status_file),
                 directory: root.path().join(directory),
             };
-            let step = Mutex::new(Step::Request);
-            assert_eq!(run(&target, &step).err().map(|_| *step.lock()), failed_step);
+            let step = CurrentStep::new();
+            assert_eq!(run(&target, &step).err().map(|_| step.get().0), failed_step);
         }
     }
 }

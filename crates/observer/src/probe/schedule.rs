@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::attempt::{AttemptError, Step, Timing};
+use super::attempt::{AttemptError, CurrentStep, Step, Timing};
 use super::targets::Target;
 
 /// Half of `TasksMax` in the systemd unit, so that hung attempts leave room for the other sources.
 const MAX_THREADS: usize = 32;
 
-type Attempt = fn(&Target, &Mutex<Step>) -> Result<Timing, AttemptError>;
+type Attempt = fn(&Target, &CurrentStep) -> Result<Timing, AttemptError>;
 /// The name of a target, and the result of an attempt on it.
 type Completion = (String, Result<Timing, AttemptError>);
 
@@ -38,17 +37,19 @@ pub(super) struct Failure {
     lasted_seconds: u64,
 }
 
-struct Running {
-    started: Instant,
-    step: Arc<Mutex<Step>>,
+impl Failure {
+    fn new(step: Step, error: String, since: Instant) -> Self {
+        Self { step, error, lasted_seconds: since.elapsed().as_secs() }
+    }
 }
 
 #[derive(Default)]
 struct Progress {
-    running: Option<Running>,
+    running: Option<Arc<CurrentStep>>,
     attempts: u64,
     ended: Option<Instant>,
     last_result: Option<Result<Timing, Failure>>,
+    /// The start of the first of the consecutive failures that end with `last_result`.
     failing_since: Option<Instant>,
 }
 
@@ -114,9 +115,9 @@ impl Schedule {
     }
 
     /// Returns `None` if no thread can be started. The target then stays due, and its result ages.
-    fn start(&self, target: Target) -> Option<Running> {
-        let running = Running { started: Instant::now(), step: Arc::new(Mutex::new(Step::Request)) };
-        let step = running.step.clone();
+    fn start(&self, target: Target) -> Option<Arc<CurrentStep>> {
+        let running = Arc::new(CurrentStep::new());
+        let step = running.clone();
         let sender = self.sender.clone();
         let attempt = self.attempt;
 
@@ -140,21 +141,27 @@ impl Progress {
         self.attempts += 1;
         self.ended = Some(Instant::now());
 
-        self.failing_since = if result.is_ok() { None } else { self.failing_since.or(Some(running.started)) };
-        self.last_result = Some(result.map_err(|error| self.failure(&running, error.to_string())));
+        let (step, began) = running.get();
+        let since = self.start_of_failures(step, began);
+        self.failing_since = Some(since);
+        self.last_result = Some(result.map_err(|error| Failure::new(step, error.to_string(), since)));
     }
 
-    fn failure(&self, running: &Running, error: String) -> Failure {
-        let lasted_seconds = self.failing_since.unwrap_or(running.started).elapsed().as_secs();
-        Failure { step: *running.step.lock(), error, lasted_seconds }
+    /// Returns since when the target has been failing, if the `step` that `began` then fails. An earlier wait
+    /// for an MDT does not count against an OST.
+    fn start_of_failures(&self, step: Step, began: Instant) -> Instant {
+        match (&self.last_result, self.failing_since) {
+            (Some(Err(last)), Some(since)) if last.step.tests_target() == step.tests_target() => since,
+            _ => began,
+        }
     }
 
-    /// An attempt that has exceeded the time limit counts as failed while it is still running.
+    /// A step that has exceeded the time limit counts as failed while it is still running.
     fn report(&self, target: &Target, time_limit: Duration) -> TargetReport {
-        let result = match &self.running {
-            Some(running) if running.started.elapsed() >= time_limit => {
-                let error = format!("no response for {} s", running.started.elapsed().as_secs());
-                Some(Err(self.failure(running, error)))
+        let result = match self.running.as_ref().map(|running| running.get()) {
+            Some((step, began)) if began.elapsed() >= time_limit => {
+                let error = format!("no response for {} s", began.elapsed().as_secs());
+                Some(Err(Failure::new(step, error, self.start_of_failures(step, began))))
             }
             _ => self.last_result.clone(),
         };
@@ -173,14 +180,25 @@ mod tests {
     use super::super::targets::TargetKind;
     use super::*;
 
-    fn attempt(target: &Target, step: &Mutex<Step>) -> Result<Timing, AttemptError> {
+    fn attempt(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
         match target.index {
             0 => Ok(Timing::default()),
             1 => Err(AttemptError::NotConnected),
             _ => loop {
-                *step.lock() = Step::Write;
+                step.begin(Step::Write);
                 std::thread::park();
             },
+        }
+    }
+
+    #[test]
+    fn a_wait_for_an_mdt_does_not_count_against_an_ost() {
+        let earlier = Instant::now();
+        let later = earlier + Duration::from_secs(100);
+        for (last_step, expected) in [(Step::Request, earlier), (Step::Open, later)] {
+            let last_result = Some(Err(Failure::new(last_step, String::new(), earlier)));
+            let progress = Progress { last_result, failing_since: Some(earlier), ..Progress::default() };
+            assert_eq!(progress.start_of_failures(Step::Write, later), expected);
         }
     }
 

@@ -297,7 +297,7 @@ fn a_delayed_or_suspended_device_is_visible() {
     }
     let targets = Source::Targets.read(root.path()).facts;
     assert_eq!(targets["targets"][0]["bulk_io"]["write_wait_microseconds"], 16_896_000);
-    let expected =
-        serde_json::json!({"completed": 4065, "wait_ms": 93392, "in_flight": 0, "journal_blocked": true});
+    let expected = serde_json::json!({"completed": 4065, "wait_ms": 93392, "in_flight": 0, "busy_ms": 11452,
+        "journal_blocked": true});
     assert_eq!(Source::Disks.read(root.path()).facts["disks"]["a-OST0002"], expected);
 }

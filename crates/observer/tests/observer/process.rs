@@ -132,6 +132,41 @@ fn a_hung_reader_is_killed_and_reported() {
 }
 
 #[test]
+fn a_hung_probe_affects_neither_other_targets_nor_other_sources() {
+    let mount = tempfile::tempdir().unwrap();
+    let observer =
+        Observer::start(&["--period=1", "--deadline=2", "--probe", mount.path().to_str().unwrap()]);
+    let root = observer.root.path();
+    mock(root, "lfs", "exec mkdir \"$6\"");
+
+    // The OST's status file blocks forever. The mount appears last, so that no probe sees half of this.
+    let lustre = root.join("sys/fs/lustre");
+    for (device, state_file, target) in [
+        ("mdc/a-MDT0000-mdc-ff", "mds_server_uuid", "a-MDT0000"),
+        ("osc/a-OST0000-osc-ff", "ost_server_uuid", "a-OST0000"),
+    ] {
+        fs::create_dir_all(lustre.join(device)).unwrap();
+        fs::write(lustre.join(device).join(state_file), format!("{target}_UUID\tFULL\n")).unwrap();
+    }
+    fs::write(lustre.join("mdc/a-MDT0000-mdc-ff/kbytesavail"), "1\n").unwrap();
+    let pipe = lustre.join("osc/a-OST0000-osc-ff/kbytesavail");
+    assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
+    fs::create_dir_all(root.join("proc/self")).unwrap();
+    let mounts = format!("1@tcp:/a {} lustre rw 0 0\n", mount.path().display());
+    fs::write(root.join("proc/self/mounts"), mounts).unwrap();
+
+    let series = [
+        "coordinatool_probe_success{target=\"a-MDT0000\"} 1\n",
+        "coordinatool_probe_success{target=\"a-OST0000\"} 0\n",
+        "lustre_health_healthy 1\n",
+    ];
+    wait("the results of both probes", || {
+        Some(observer.get("/metrics")).filter(|text| series.iter().all(|line| text.contains(line)))
+    });
+    assert_eq!(observer.source("probe")["facts"]["targets"][1]["failure"]["step"], "request");
+}
+
+#[test]
 fn a_restarted_observer_starts_no_second_reader() {
     let observer = Observer::start(&[]);
     wait("the blocked reader process", || (observer.readers() == 1).then_some(()));

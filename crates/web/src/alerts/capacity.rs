@@ -133,8 +133,8 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
 
     // `lfs quota` selects the type with `-u`, `-g` or `-p`.
     let command = format!("lfs quota -h -{} {} MOUNT", kind.get(..1)?, owners.first()?.0.0);
-    let advice = "Writes of these owners fail with \"Disk quota exceeded\". Let them delete files, or raise the \
-                  limit with lfs setquota. For details, run on a Lustre client:";
+    let advice = "Writes of these owners fail with \"Disk quota exceeded\". Let them delete files, or raise \
+                  the limit with lfs setquota. For details, run on a Lustre client:";
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/quotas")
         .alert(Fault::QuotaExceeded, Warning, &format!("quota {kind}"), text)
         .with_advice(advice)

@@ -90,8 +90,8 @@ fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
         let (period, wait) = check.overload()?;
         let server = site.servers.get(name)?;
         let text = format!("server is overloaded: requests wait {} for a thread of {service}", latency(wait));
-        let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate limit \
-                      can also be the cause. On that server, run:";
+        let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate \
+                      limit can also be the cause. On that server, run:";
         let alert = AlertSubject::server(name)
             .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
             .with_since(period.from)

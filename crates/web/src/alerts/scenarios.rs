@@ -352,6 +352,33 @@ fn the_symptoms_of_a_failover_raise_no_alerts_of_their_own() {
 }
 
 #[test]
+fn an_mdt_gets_time_to_connect_to_the_osts() {
+    for (status, expected) in [("RECOVERING", Fault::Recovery), ("INACTIVE", Fault::TargetUnreachable)] {
+        let incidents = Simulation::new().run(60, |facts| {
+            target(facts, 0)["recovery"] = json!({"status": status});
+            facts["s1"]["network"]["disconnected"] =
+                json!([{"target": OST1, "owner": "mdt", "state": "NEW"}]);
+        });
+        assert_eq!(incidents.iter().map(|(kind, ..)| *kind).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
+fn a_parallel_job_is_added_up_over_its_nodes() {
+    let mut simulation = Simulation::new();
+    simulation.run(30, |facts| {
+        let top = json!([{"id": "77.500.n1", "user": "500", "rates": [1000, 0, 0]}]);
+        let rates = json!({"seconds": 10, "total": [200_000, 0, 0], "top": top,
+            "whole_jobs": [{"id": "77.500", "rates": [200_000, 0, 0]}]});
+        facts["s1"]["jobs"] =
+            json!({"targets": [{"target": MDT, "current": rates}], "file_systems": {"a": rates}});
+        target(facts, 0)["operations"]["open+"] = json!([2_000_000, 8_000_000]);
+    });
+    let (_, storm) = simulation.site.storms.all().next().unwrap();
+    assert_eq!((&*storm.job, storm.user), ("77.500", Some(500)));
+}
+
+#[test]
 fn advice_fits_the_kind_of_target_and_of_fault() {
     let cases: &[(Change, &str)] = &[
         (|facts| target(facts, 0)["available_kilobytes"] = json!(1), "changelog"),

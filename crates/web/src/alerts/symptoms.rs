@@ -109,6 +109,12 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
             if !is_unexpected(site, target, period) {
                 continue;
             }
+            // An MDT that has just started is still trying the NIDs of each target.
+            if connection.owner == ConnectionOwner::Mdt
+                && split_name(target).is_some_and(|(_, name)| !mdts_should_serve_at(site, name, period.to))
+            {
+                continue;
+            }
 
             if !connection.is_deactivated {
                 symptoms.add(target, name, connection.since, connection);

@@ -215,7 +215,7 @@ pub(crate) struct Connection {
 }
 
 /// The local end of a connection to a target.
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ConnectionOwner {
     Mdt,

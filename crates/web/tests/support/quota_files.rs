@@ -20,6 +20,8 @@ const SOFT_FILE_LIMIT: u64 = 100_000_000;
 
 /// Writes the accounting files into the parameter directory of a target's backing device.
 pub fn write_usage(disk: &Path, target: &str) {
+    // The usage grows with the number of targets, so a large site would have an alert for enforced limits.
+    write(disk.join("quota_slave/info"), "quota enabled:  none");
     for (kind, short, offset) in KINDS {
         let mut text = format!("{short}_accounting:");
         for (id, tebibytes, files, _) in OWNERS {

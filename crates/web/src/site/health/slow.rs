@@ -131,7 +131,7 @@ impl Recent {
     fn shows_fallen_load(self, sample: Sample) -> bool {
         sample.latency >= self.latency * HISTORY_FACTOR
             && sample.load.is_some_and(|load| {
-                load.requests <= self.load.requests * FALLEN_LOAD_FACTOR
+                load.requests < self.load.requests * FALLEN_LOAD_FACTOR
                     && load.bytes <= self.load.bytes * FALLEN_LOAD_FACTOR
             })
     }
