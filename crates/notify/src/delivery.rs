@@ -6,12 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinatool_ha_model::config::{NotifyWay, Parameter};
-use coordinatool_ha_model::notices::Message;
 use tokio::task::JoinError;
 
 use crate::process_tree::{self, ProcessError, Program};
 use crate::secret_file::{SecretFileError, read_secret};
-use crate::{Origin, text};
+use crate::{Notification, text};
 
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of bytes that are kept from the end of a delivery program's output.
@@ -37,10 +36,12 @@ pub(crate) enum DeliveryError {
 /// Makes one attempt to deliver a notification: a mail through `sendmail`, a webhook through `curl`, or a
 /// call of the site's program, which gets the webhook's JSON on standard input. Secret files are read on each
 /// call.
-pub(crate) async fn deliver(way: NotifyWay, message: Message, origin: Origin) -> Result<(), DeliveryError> {
+pub(crate) async fn deliver(way: NotifyWay, notification: Notification) -> Result<(), DeliveryError> {
     match way {
         NotifyWay::Mail { to, from, sendmail } => {
-            run(&sendmail, &["-t", "-i"], text::mail(&message, &origin, &to, from.as_deref())).await
+            // `-t` takes the recipients from the header, and `-i` keeps a line with only a dot from ending the
+            // mail.
+            run(&sendmail, &["-t", "-i"], text::mail(&notification, &to, from.as_deref())).await
         }
         NotifyWay::Webhook { url, authorization } => {
             let url = resolve_secret(url).await?;
@@ -50,7 +51,8 @@ pub(crate) async fn deliver(way: NotifyWay, message: Message, origin: Origin) ->
             };
 
             // Pass the URL and the credentials on standard input, to keep them out of the process list.
-            let json = text::webhook(&message, &origin);
+            let json = text::webhook(&notification);
+            // curl gives up before it is killed, so that its own error is reported.
             let configuration =
                 text::curl_configuration(&url, authorization.as_deref(), &json, DELIVERY_TIMEOUT / 2);
             run(CURL, &["-q", "-K", "-"], configuration).await
@@ -58,7 +60,7 @@ pub(crate) async fn deliver(way: NotifyWay, message: Message, origin: Origin) ->
         NotifyWay::Program { words } => {
             let mut words = words.iter().map(String::as_str);
             let program = words.next().unwrap_or_default();
-            run(program, &words.collect::<Vec<_>>(), text::webhook(&message, &origin)).await
+            run(program, &words.collect::<Vec<_>>(), text::webhook(&notification)).await
         }
     }
 }

@@ -10,11 +10,14 @@ pub mod process_tree;
 pub mod secret_file;
 mod text;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::Notify;
 use coordinatool_ha_model::notices::{Message, Notices};
+use coordinatool_ha_model::status::Alert;
 use tokio::task::JoinHandle;
 
 use crate::delivery::{DeliveryError, deliver};
@@ -37,17 +40,43 @@ impl Origin {
     }
 }
 
+/// What a sender adds to one alert.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AlertExtras {
+    /// The URL of the page that shows the alert. It may be empty.
+    pub link: String,
+    /// Further labels in a webhook, by name.
+    pub labels: BTreeMap<&'static str, String>,
+}
+
+type ExtrasByAlert = BTreeMap<Alert, AlertExtras>;
+
 /// One receiver, with at most one delivery in progress.
 pub struct Receiver {
     notices: Notices,
     origin: Origin,
-    delivery: Option<JoinHandle<Result<(), DeliveryError>>>,
+    delivery: Option<Delivery>,
     last_error: Option<String>,
+    /// The extras of the alerts that the receiver has. A webhook's receiver recognizes the end of an alert by
+    /// its labels, so the message about the end must repeat them.
+    delivered_extras: ExtrasByAlert,
+}
+
+struct Delivery {
+    task: JoinHandle<Result<(), DeliveryError>>,
+    /// The value of [`Receiver::delivered_extras`] if this delivery succeeds.
+    extras_afterwards: ExtrasByAlert,
 }
 
 impl Receiver {
     pub fn new(configuration: Arc<Notify>, origin: Origin) -> Self {
-        Self { notices: Notices::new(configuration), origin, delivery: None, last_error: None }
+        Self {
+            notices: Notices::new(configuration),
+            origin,
+            delivery: None,
+            last_error: None,
+            delivered_extras: ExtrasByAlert::new(),
+        }
     }
 
     pub fn configuration(&self) -> &Arc<Notify> {
@@ -59,18 +88,44 @@ impl Receiver {
         self.last_error.as_deref()
     }
 
-    /// Records the result of a finished delivery, and starts to deliver the message that `due` returns.
-    pub async fn poll(&mut self, now: Now, due: impl FnOnce(&mut Notices, Now) -> Option<Message>) {
+    /// Records the result of a finished delivery, and starts to deliver the message that `next_message`
+    /// returns.
+    pub async fn poll(&mut self, now: Now, next_message: impl FnOnce(&mut Notices, Now) -> Option<Message>) {
         self.collect_delivery_result(now).await;
-        if let Some(message) = due(&mut self.notices, now) {
-            let way = self.configuration().way.clone();
-            self.delivery = Some(tokio::spawn(deliver(way, message, self.origin.clone())));
+        if let Some(message) = next_message(&mut self.notices, now) {
+            self.start_delivery(message, ExtrasByAlert::new());
         }
     }
 
+    /// Like [`Self::poll`], for a sender that has only alerts. `alerts` are all that are open now.
+    pub async fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[(&DetailedAlert, &AlertExtras)]) {
+        self.collect_delivery_result(now).await;
+
+        let open: Vec<_> = alerts.iter().map(|&(alert, _)| alert.clone()).collect();
+        if let Some(message) = self.notices.poll_alerts(now, sender, &open) {
+            let extras =
+                open.into_iter().map(Alert::from).zip(alerts.iter().map(|&(_, extras)| extras.clone()));
+            self.start_delivery(message, extras.collect());
+        }
+    }
+
+    fn start_delivery(&mut self, message: Message, extras_of_open_alerts: ExtrasByAlert) {
+        let mut extras = self.delivered_extras.clone();
+        extras.extend(extras_of_open_alerts);
+
+        let mut extras_afterwards = extras.clone();
+        for cleared in message.over.iter().filter(|cleared| !message.alerts.contains(cleared)) {
+            extras_afterwards.remove(cleared);
+        }
+
+        let notification = Notification { message, origin: self.origin.clone(), extras };
+        let task = tokio::spawn(deliver(self.configuration().way.clone(), notification));
+        self.delivery = Some(Delivery { task, extras_afterwards });
+    }
+
     async fn collect_delivery_result(&mut self, now: Now) {
-        let Some(delivery) = self.delivery.take_if(|delivery| delivery.is_finished()) else { return };
-        let result = delivery.await.unwrap_or_else(|error| Err(error.into()));
+        let Some(delivery) = self.delivery.take_if(|delivery| delivery.task.is_finished()) else { return };
+        let result = delivery.task.await.unwrap_or_else(|error| Err(error.into()));
 
         // Log only the beginning and the end of a series of failures.
         match (&result, &self.last_error) {
@@ -79,7 +134,17 @@ impl Receiver {
             _ => {}
         }
 
+        if result.is_ok() {
+            self.delivered_extras = delivery.extras_afterwards;
+        }
         self.notices.delivered(now, result.is_ok());
         self.last_error = result.err().map(|error| error.to_string());
     }
+}
+
+/// Everything that one mail or webhook is made from.
+struct Notification {
+    message: Message,
+    origin: Origin,
+    extras: ExtrasByAlert,
 }

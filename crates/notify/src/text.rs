@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use super::Origin;
+use super::{AlertExtras, Notification};
 
 const MAX_SUBJECT_CHARS: usize = 120;
 const MAX_MAIL_LINE_BYTES: usize = 900;
@@ -52,13 +52,14 @@ fn local_time(at: i64) -> String {
 
 /// Formats the text of a mail: the new alerts, the failovers and fencings, and then the alerts that have
 /// cleared. Times are in the local time zone.
-fn body(message: &Message, origin: &Origin) -> String {
+fn body(Notification { message, origin, extras }: &Notification) -> String {
     let mut lines = Vec::new();
     for alert in &message.alerts {
         lines.push(format!("{}  {}", local_time(alert.since), alert_line(alert)));
         if let Some(command) = &alert.command {
             lines.push(format!("    suggested command: {command}"));
         }
+        lines.extend(link_line(extras.get(alert)));
     }
 
     for event in &message.happened {
@@ -70,12 +71,18 @@ fn body(message: &Message, origin: &Origin) -> String {
 
     for alert in &message.over {
         lines.push(format!("resolved: {}", alert_line(alert)));
+        lines.extend(link_line(extras.get(alert)));
     }
     lines.push(String::new());
     lines.push(origin.footer.clone());
 
     // Texts can come from agents, so they must not be able to add lines.
     lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
+}
+
+fn link_line(extras: Option<&AlertExtras>) -> Option<String> {
+    let link = &extras?.link;
+    if link.is_empty() { None } else { Some(format!("    details: {link}")) }
 }
 
 fn alert_line(alert: &Alert) -> String {
@@ -98,8 +105,8 @@ fn encoded_word(letters: &[char]) -> String {
 
 /// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
 /// characters.
-pub(crate) fn mail(message: &Message, origin: &Origin, to: &[String], from: Option<&str>) -> String {
-    let body = body(message, origin);
+pub(crate) fn mail(notification: &Notification, to: &[String], from: Option<&str>) -> String {
+    let body = body(notification);
     let is_plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_MAIL_LINE_BYTES);
     let (encoding, body) = if is_plain {
         ("7bit", body)
@@ -114,16 +121,18 @@ pub(crate) fn mail(message: &Message, origin: &Origin, to: &[String], from: Opti
         "{from}To: {}\nSubject: {}\nAuto-Submitted: auto-generated\nMIME-Version: 1.0\n\
          Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: {encoding}\n\n{body}",
         to.join(", "),
-        header(&subject(message))
+        header(&subject(&notification.message))
     )
 }
 
 /// Formats the JSON that Alertmanager posts to webhook receivers (version 4; see its `webhook_config`).
 /// One-time events, such as a failover, have the same start and end time.
-pub(crate) fn webhook(message: &Message, origin: &Origin) -> String {
+pub(crate) fn webhook(notification: &Notification) -> String {
+    let Notification { message, origin, .. } = notification;
+
     let mut alerts = Vec::new();
     for alert in &message.alerts {
-        alerts.push(WebhookAlert::of_alert(alert, origin).to_json(&message.cluster, "firing", NEVER));
+        alerts.push(WebhookAlert::of_alert(alert, notification).to_json(&message.cluster, "firing", NEVER));
     }
     for event in &message.happened {
         alerts.push(WebhookAlert::of_event(event).to_json(&message.cluster, "firing", &utc_time(event.at)));
@@ -133,7 +142,7 @@ pub(crate) fn webhook(message: &Message, origin: &Origin) -> String {
     let status = if alerts.is_empty() { "resolved" } else { "firing" };
     let now = Timestamp::now().to_string();
     for alert in &message.over {
-        alerts.push(WebhookAlert::of_alert(alert, origin).to_json(&message.cluster, "resolved", &now));
+        alerts.push(WebhookAlert::of_alert(alert, notification).to_json(&message.cluster, "resolved", &now));
     }
 
     let common_labels = json!({"cluster": message.cluster});
@@ -163,18 +172,20 @@ struct WebhookAlert<'a> {
     command: Option<&'a str>,
     /// In nanoseconds since the Unix epoch.
     started_at: i64,
+    extras: Option<&'a AlertExtras>,
 }
 
 impl<'a> WebhookAlert<'a> {
-    fn of_alert(alert: &'a Alert, origin: &Origin) -> Self {
+    fn of_alert(alert: &'a Alert, notification: &'a Notification) -> Self {
         Self {
-            name: origin.alert_name,
+            name: notification.origin.alert_name,
             kind: alert.kind,
             severity: alert.severity,
             object: &alert.object,
             text: &alert.text,
             command: alert.command.as_deref(),
             started_at: alert.since,
+            extras: notification.extras.get(alert),
         }
     }
 
@@ -187,6 +198,7 @@ impl<'a> WebhookAlert<'a> {
             text: &event.text,
             command: None,
             started_at: event.at,
+            extras: None,
         }
     }
 
@@ -207,11 +219,14 @@ impl<'a> WebhookAlert<'a> {
         if self.kind != AlertKind::Unknown {
             labels["kind"] = self.kind.as_str().into();
         }
+        for (name, value) in self.extras.iter().flat_map(|extras| &extras.labels) {
+            labels[name] = value.as_str().into();
+        }
 
         json!({
             "labels": labels,
             "annotations": annotations,
-            "generatorURL": "",
+            "generatorURL": self.extras.map_or("", |extras| &extras.link),
             "fingerprint": format!("{fingerprint:016x}"),
             "status": status,
             "startsAt": utc_time(self.started_at),
@@ -252,6 +267,11 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Origin;
+
+    fn notification(text: &str) -> Notification {
+        Notification { message: message(text), origin: Origin::ha_manager(), extras: Default::default() }
+    }
 
     fn message(text: &str) -> Message {
         let alert = |object: &str| Alert {
@@ -279,12 +299,7 @@ mod tests {
 
     #[test]
     fn the_subject_shows_the_most_urgent_alert() {
-        let mail = mail(
-            &message("it is lost"),
-            &Origin::ha_manager(),
-            &["a@x".to_owned(), "root".to_owned()],
-            Some("ha@x"),
-        );
+        let mail = mail(&notification("it is lost"), &["a@x".to_owned(), "root".to_owned()], Some("ha@x"));
         assert!(
             mail.starts_with("From: ha@x\nTo: a@x, root\nSubject: [lab] critical: oss1: it is lost (+1)\n"),
             "{mail}"
@@ -296,8 +311,7 @@ mod tests {
     /// Alert texts can come from agents, so they must not be able to inject headers or lines.
     #[test]
     fn alert_text_cannot_inject_headers() {
-        let mail =
-            mail(&message("x\nBcc: all@x\r\n\r\né"), &Origin::ha_manager(), &["root".to_owned()], None);
+        let mail = mail(&notification("x\nBcc: all@x\r\n\r\né"), &["root".to_owned()], None);
         let (head, body) = mail.split_once("\n\n").expect("body");
         assert!(!head.contains("\nBcc") && head.is_ascii(), "{head}");
         let body = STANDARD.decode(body.replace('\n', "")).expect("base64");
@@ -306,8 +320,7 @@ mod tests {
 
     #[test]
     fn the_webhook_payload_has_alertmanagers_format() {
-        let value: Value =
-            serde_json::from_str(&webhook(&message("it is \"lost\""), &Origin::ha_manager())).expect("JSON");
+        let value: Value = serde_json::from_str(&webhook(&notification("it is \"lost\""))).expect("JSON");
         assert_eq!((&value["version"], &value["status"]), (&json!("4"), &json!("firing")));
         let first = &value["alerts"][0];
         assert_eq!(first["startsAt"], "1970-01-01T00:00:01Z");
@@ -316,6 +329,25 @@ mod tests {
         let states: Vec<&Value> =
             value["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["status"]).collect();
         assert_eq!(states, ["firing", "firing", "resolved"]);
+    }
+
+    #[test]
+    fn firing_and_resolved_alerts_have_their_link_and_labels() {
+        let mut notification = notification("it is lost");
+        for alert in [&notification.message.alerts[0], &notification.message.over[0]] {
+            let link = format!("https://web/{}", alert.object);
+            let labels = [("file_system", "scratch".to_owned())].into();
+            notification.extras.insert(alert.clone(), AlertExtras { link, labels });
+        }
+
+        let value: Value = serde_json::from_str(&webhook(&notification)).expect("JSON");
+        let mail = mail(&notification, &["root".to_owned()], None);
+
+        for (index, link) in [(0, "https://web/oss1"), (2, "https://web/oss2")] {
+            assert_eq!(value["alerts"][index]["generatorURL"], link);
+            assert_eq!(value["alerts"][index]["labels"]["file_system"], "scratch");
+            assert!(mail.contains(link), "{mail}");
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::auth::Role::{self, Administrator, Operator};
 use crate::collect::Apis;
 use crate::disk_choice::DiskChoice;
+use crate::rule_preview;
 use crate::site::{Site, manager};
 use crate::url::Url;
 
@@ -568,28 +569,29 @@ impl Action {
         }
     }
 
-    /// Requests a dry run from the manager and returns its description of the effects. Returns an empty list
-    /// for HSM actions. For `enable`, returns the rule, so that a user approves only the version that was
-    /// shown.
+    /// Returns the rule if the action enables one.
+    pub(crate) fn rule_to_enable(&self) -> Option<&RuleStatus> {
+        if self.verb.name == "enable" { self.rule.as_ref() } else { None }
+    }
+
+    /// Describes what the action would do, without changing anything. The list is empty for most actions on
+    /// daemons and policy engines, because only HA managers offer a dry run.
     pub(crate) async fn consequences(
         &self,
         apis: &Apis,
         user: &str,
         reason: &str,
     ) -> io::Result<Vec<String>> {
-        if self.verb.name == "enable"
-            && let Some(rule) = &self.rule
-        {
-            let definition = rule.state.definition.replace('\n', "; ");
-            return Ok(vec![
-                format!("The rule will {}.", rule.description),
-                format!("It returns to dry-run mode if this definition changes: {definition}"),
-            ]);
+        if let Some(rule) = self.rule_to_enable() {
+            Ok(rule_preview::effects(rule))
+        } else if self.scope.is_ha() {
+            self.dry_run_at_manager(apis, user, reason).await
+        } else {
+            Ok(Vec::new())
         }
-        if !self.scope.is_ha() {
-            return Ok(Vec::new());
-        }
+    }
 
+    async fn dry_run_at_manager(&self, apis: &Apis, user: &str, reason: &str) -> io::Result<Vec<String>> {
         let mut body = self.api_body(reason);
         body["dry_run"] = true.into();
         let confirmation = self.confirmation_name().unwrap_or("");

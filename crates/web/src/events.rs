@@ -18,7 +18,7 @@ use crate::time::seconds;
 const MAX_EVENTS: usize = 10_000;
 
 /// The subsystem that an event or alert belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Subsystem {
     Lustre,

@@ -13,6 +13,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use coordinatool_http_client::address::segment;
 use parking_lot::Mutex;
@@ -22,10 +23,14 @@ use rustix::io::Errno;
 use crate::activity::history::ActivityHistory;
 use crate::files::at;
 use crate::metrics::{Accumulator, Aggregation, ObjectKind};
+use crate::time::DAY;
 
 /// Sampling interval of the history.
 pub(crate) const SLOT_SECONDS: u64 = 10;
 const MAGIC: [u8; 8] = *b"CTHIST01";
+/// The history of a forgotten target is kept for this time, in case the target was forgotten by mistake.
+pub(crate) const FORGOTTEN_RETENTION_DAYS: u64 = 30;
+const FORGOTTEN_EXTENSION: &str = "forgotten";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Ring {
@@ -104,28 +109,47 @@ impl History {
         self.directory.join(kind.name()).join(segment(name) + ".ring")
     }
 
-    /// Returns the names of the targets that have a history file.
-    pub(crate) fn targets(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
+    /// Returns the paths of the targets' history files that have this extension.
+    fn target_files(&self, extension: &str) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
         for kind in [ObjectKind::Mdt, ObjectKind::Ost] {
             let directory = self.directory.join(kind.name());
             for entry in fs::read_dir(&directory).map_err(at(&directory))? {
-                let file_name = entry.map_err(at(&directory))?.file_name();
-                if let Some(name) = file_name.to_str().and_then(|name| name.strip_suffix(".ring")) {
-                    names.push(name.to_owned());
-                }
+                paths.push(entry.map_err(at(&directory))?.path());
             }
         }
-        Ok(names)
+        paths.retain(|path| path.extension().is_some_and(|found| found == extension));
+        Ok(paths)
     }
 
-    /// Renames a history file to `*.forgotten`, so that it is no longer used.
+    /// Returns the names of the targets that have a history file.
+    pub(crate) fn targets(&self) -> io::Result<Vec<String>> {
+        let paths = self.target_files("ring")?;
+        Ok(paths.iter().filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned())).collect())
+    }
+
+    /// Renames a target's history file to `*.forgotten`, so that it is no longer used, and deletes the
+    /// rankings of its jobs and clients.
     pub(crate) fn forget(&self, kind: ObjectKind, name: &str) -> io::Result<()> {
         let path = self.path(kind, name);
         if path.exists() {
-            fs::rename(&path, path.with_extension("forgotten")).map_err(at(&path))?;
+            // The retention counts from now, and not from the target's last reading.
+            File::open(&path).and_then(|file| file.set_modified(SystemTime::now())).map_err(at(&path))?;
+            fs::rename(&path, path.with_extension(FORGOTTEN_EXTENSION)).map_err(at(&path))?;
         }
         self.open.lock().remove(&(kind, name.to_owned()));
+        self.activity.delete_target(name)
+    }
+
+    /// Deletes the files of the targets that were forgotten more than [`FORGOTTEN_RETENTION_DAYS`] ago.
+    pub(crate) fn delete_long_forgotten(&self, now: SystemTime) -> io::Result<()> {
+        let retention = Duration::from_secs(FORGOTTEN_RETENTION_DAYS * DAY);
+        for path in self.target_files(FORGOTTEN_EXTENSION)? {
+            let forgotten_at = path.metadata().and_then(|file| file.modified()).map_err(at(&path))?;
+            if now.duration_since(forgotten_at).is_ok_and(|age| age > retention) {
+                fs::remove_file(&path).map_err(at(&path))?;
+            }
+        }
         Ok(())
     }
 
@@ -243,7 +267,7 @@ impl Rings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::{DAY, HOUR};
+    use crate::time::HOUR;
 
     /// A time at which the finest ring wraps around.
     const START: u64 = DAY * 20_000;
@@ -285,6 +309,28 @@ mod tests {
 
         fs::remove_dir(directory.path().join("history/OST")).unwrap();
         assert!(history.targets().is_err());
+    }
+
+    #[test]
+    fn the_history_of_a_forgotten_target_is_deleted_after_its_retention() {
+        let directory = tempfile::tempdir().unwrap();
+        let history = History::open(directory.path()).unwrap();
+        for name in ["a-OST0000", "a-OST0001"] {
+            history.record(ObjectKind::Ost, name, START, &[0.0]).unwrap();
+        }
+        let file = File::open(history.path(ObjectKind::Ost, "a-OST0000")).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        let rankings = directory.path().join("history/activity/a-OST0000.target");
+        fs::write(&rankings, "").unwrap();
+
+        history.forget(ObjectKind::Ost, "a-OST0000").unwrap();
+
+        assert!(!rankings.exists());
+        for (days, kept) in [(29, 1), (31, 0)] {
+            history.delete_long_forgotten(SystemTime::now() + Duration::from_secs(days * DAY)).unwrap();
+            assert_eq!(history.target_files(FORGOTTEN_EXTENSION).unwrap().len(), kept);
+            assert_eq!(history.targets().unwrap(), ["a-OST0001"]);
+        }
     }
 
     #[test]

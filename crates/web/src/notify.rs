@@ -1,9 +1,8 @@
-//! Sends a notification when an incident begins, changes its cause or severity, or ends. Batching, rate
-//! limits, retries and delivery are those of the HA manager.
+//! Sends one notification when an incident begins, and one when it ends. Batching, rate limits, retries and
+//! delivery are those of the HA manager.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,35 +10,26 @@ use coordinatool_base::alert::AlertId;
 use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::{Notify, load_receivers};
 use coordinatool_ha_model::status::{self, AlertKind};
-use coordinatool_notify::{Origin, Receiver};
+use coordinatool_notify::{AlertExtras, Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
-use crate::alerts::{Severity, severity_name};
+use crate::alerts::{Alert, Fault, Severity};
 use crate::collect::SharedState;
 use crate::config::Config;
 use crate::files;
-use crate::incidents::Incident;
-use crate::time::nanoseconds;
+use crate::history::SLOT_SECONDS;
+use crate::incidents::{Incident, IncidentId};
+use crate::time::{self, nanoseconds};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A new incident is announced after this time. Every observer is polled once more by then, so symptoms on
+/// different servers have usually been joined under their cause.
+const SETTLING_SECONDS: u64 = SLOT_SECONDS;
 
-/// Starts the notifier, if the configuration has receivers.
-pub(crate) fn start(config: &Config, state: &Arc<SharedState>) -> io::Result<()> {
-    let Some(path) = &config.notify else { return Ok(()) };
-    let host = coordinatool_system::hostname();
-    let place = config.public_url.clone().unwrap_or_else(|| format!("the web UI on {host}"));
-    let origin = Origin {
-        alert_name: "LustreIncident",
-        footer: format!("For the timeline and the evidence, open {place}"),
-        url: config.public_url.clone().unwrap_or_default(),
-    };
-    let receivers =
-        read_receivers(path)?.into_iter().map(|wants| Receiver::new(wants, origin.clone())).collect();
-    tokio::spawn(notify_forever(receivers, host, state.clone()));
-    Ok(())
-}
+/// Reads the receivers from the file that `notify` in web.conf names.
+pub(crate) fn read_receivers(config: &Config) -> io::Result<Vec<Arc<Notify>>> {
+    let Some(path) = &config.notify else { return Ok(Vec::new()) };
 
-fn read_receivers(path: &Path) -> io::Result<Vec<Arc<Notify>>> {
     // `files::read` would treat a missing file as an empty one.
     path.metadata().map_err(files::at(path))?;
     load_receivers(&files::read(path)?, &path.to_string_lossy()).map_err(|problems| {
@@ -47,101 +37,337 @@ fn read_receivers(path: &Path) -> io::Result<Vec<Arc<Notify>>> {
     })
 }
 
-async fn notify_forever(mut receivers: Vec<Receiver>, host: String, state: Arc<SharedState>) {
+/// Starts the notifier, if there are receivers. `web_url` is the URL of the dashboard, if it is known.
+pub(crate) fn start(receivers: Vec<Arc<Notify>>, web_url: Option<String>, state: Arc<SharedState>) {
+    if receivers.is_empty() {
+        return;
+    }
+
+    let host = coordinatool_system::hostname();
+    let place = web_url.clone().unwrap_or_else(|| format!("the web UI on {host}"));
+    let origin = Origin {
+        alert_name: "LustreIncident",
+        footer: format!("For the timeline and the evidence, open {place}"),
+        url: web_url.clone().unwrap_or_default(),
+    };
+    let receivers = receivers.into_iter().map(|receiver| Receiver::new(receiver, origin.clone())).collect();
+
+    let announcer = Announcer { web_url, ..Announcer::default() };
+    tokio::spawn(notify_forever(receivers, announcer, host, state));
+}
+
+async fn notify_forever(
+    mut receivers: Vec<Receiver>,
+    mut announcer: Announcer,
+    host: String,
+    state: Arc<SharedState>,
+) {
     let clock = Clock::new();
-    let mut announcements = Announcements::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let snapshot = state.snapshot();
         if !snapshot.site.is_complete() {
             continue;
         }
-        let alerts = announcements.update(&snapshot.incidents.open);
+
+        announcer.update(&snapshot.incidents.open, time::now());
         for receiver in &mut receivers {
-            receiver.poll(clock.now(), |notices, now| notices.poll_alerts(now, &host, &alerts)).await;
+            let alerts = announcer.alerts_for(receiver.configuration().severity.into());
+            receiver.poll_alerts(clock.now(), &host, &alerts).await;
         }
+
         let error = receivers.iter().find_map(Receiver::last_error);
-        state.set_internal_problem(
-            "notifications",
-            error.map(|error| format!("cannot deliver a notification: {error}")),
-        );
+        let problem = error.map(|error| format!("cannot deliver a notification: {error}"));
+        state.set_internal_problem("notifications", problem);
     }
 }
 
-/// The alert that was announced for each cause and severity. It does not follow the changing numbers and
-/// commands of its incident, so that the message that it has cleared matches the one that announced it.
-#[derive(Default)]
-struct Announcements(BTreeMap<(String, Severity), DetailedAlert>);
+/// How urgent an incident is, with the most urgent first. Only a rise is worth another notification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    DoubleMount,
+    Critical,
+    Warning,
+}
 
-impl Announcements {
-    /// Returns one alert per incident. An incident that is silenced after its announcement stays in the list,
-    /// because removing it would report it as resolved.
-    fn update(&mut self, open: &[Incident]) -> Vec<DetailedAlert> {
-        let mut before = std::mem::take(&mut self.0);
+impl Urgency {
+    fn of(incident: &Incident) -> Self {
+        match incident.alerts.severity() {
+            _ if incident.alerts.cause.kind == Fault::DoubleMount => Self::DoubleMount,
+            Severity::Critical => Self::Critical,
+            Severity::Warning => Self::Warning,
+        }
+    }
+}
+
+/// The notification about one incident. Its content does not follow the changing numbers, commands and cause
+/// of the incident, so that the message about its end matches the one that announced it.
+struct Announcement {
+    alert: DetailedAlert,
+    extras: AlertExtras,
+    /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is news.
+    urgency: Urgency,
+    /// The incidents that it stands for now. They can merge and split, and remain one announcement.
+    incidents: BTreeSet<IncidentId>,
+    /// The [`Alert::incident_key`] of each alert in these incidents.
+    alert_keys: BTreeSet<String>,
+}
+
+/// Decides which incidents the receivers know about.
+#[derive(Default)]
+struct Announcer {
+    web_url: Option<String>,
+    announcements: Vec<Announcement>,
+    /// For each incident that is about to be announced, the time at which that was first found.
+    waiting_since: BTreeMap<IncidentId, u64>,
+}
+
+impl Announcer {
+    fn update(&mut self, open: &[Incident], now: u64) {
+        self.follow_incidents(open);
+
+        let waiting_before = std::mem::take(&mut self.waiting_since);
         for incident in open {
-            let key = (incident.alerts.cause.incident_key.clone(), incident.alerts.severity());
-            if let Some(announced) = before.remove(&key) {
-                self.0.insert(key, announced);
-            } else if incident.alerts.is_new() {
-                self.0.insert(key, announcement(incident));
+            if !self.is_news(incident) {
+                continue;
+            }
+
+            let id = incident.record.id;
+            let since = waiting_before.get(&id).copied().unwrap_or(now);
+            if now.abs_diff(since) < SETTLING_SECONDS {
+                self.waiting_since.insert(id, since);
+            } else {
+                self.announce(incident, now);
             }
         }
-        self.0.values().cloned().collect()
+    }
+
+    /// Adds an announcement, which replaces any less urgent one of the same incident.
+    fn announce(&mut self, incident: &Incident, now: u64) {
+        let announcement = Announcement::new(incident, self.web_url.as_deref(), now);
+        self.announcements.retain_mut(|earlier| {
+            earlier.incidents.remove(&incident.record.id);
+            earlier.alert_keys.retain(|key| !announcement.alert_keys.contains(key));
+            !earlier.incidents.is_empty()
+        });
+        self.announcements.push(announcement);
+    }
+
+    /// Links each announcement to the incidents that have its alerts now, and drops it if there are none. It
+    /// stays if its incident was silenced, because dropping it reports the incident as resolved.
+    fn follow_incidents(&mut self, open: &[Incident]) {
+        let by_id: BTreeMap<_, _> = open.iter().map(|incident| (incident.record.id, incident)).collect();
+        let mut ids_by_alert = HashMap::new();
+        for incident in open {
+            ids_by_alert
+                .extend(incident.alerts.iter().map(|alert| (&alert.incident_key, incident.record.id)));
+        }
+
+        self.announcements.retain_mut(|announcement| {
+            announcement
+                .incidents
+                .extend(announcement.alert_keys.iter().filter_map(|key| ids_by_alert.get(key)));
+            announcement.incidents.retain(|id| by_id.contains_key(id));
+
+            let incidents = announcement.incidents.iter().map(|id| by_id[id]);
+            let Some(urgency) = incidents.clone().map(Urgency::of).min() else { return false };
+            announcement.urgency = announcement.urgency.max(urgency);
+
+            let alerts = incidents.flat_map(|incident| incident.alerts.iter());
+            announcement.alert_keys = alerts.map(|alert| alert.incident_key.clone()).collect();
+            true
+        });
+    }
+
+    fn is_news(&self, incident: &Incident) -> bool {
+        let mut earlier = self.announcements.iter().filter(|one| one.incidents.contains(&incident.record.id));
+        incident.alerts.is_new() && earlier.all(|earlier| Urgency::of(incident) < earlier.urgency)
+    }
+
+    /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of only
+    /// critical alerts, an incident therefore ends when it becomes a warning.
+    fn alerts_for(&self, lowest_severity: Severity) -> Vec<(&DetailedAlert, &AlertExtras)> {
+        let wanted = self
+            .announcements
+            .iter()
+            .filter(|one| lowest_severity == Severity::Warning || one.urgency != Urgency::Warning);
+        wanted.map(|one| (&one.alert, &one.extras)).collect()
     }
 }
 
-fn announcement(Incident { record, alerts }: &Incident) -> DetailedAlert {
-    let cause = &alerts.cause;
-    let mut text = format!("{} (incident {}).", cause.text.trim_end_matches('.'), record.id);
-    if let Some(worse) = alerts.effects.iter().find(|effect| effect.severity < cause.severity) {
+impl Announcement {
+    fn new(incident: &Incident, web_url: Option<&str>, now: u64) -> Self {
+        let Incident { record, alerts } = incident;
+
+        // If the cause is planned work, the receiver needs to know what else has happened.
+        let main = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
+        let mut alert = DetailedAlert::from(status::Alert {
+            severity: match alerts.severity() {
+                Severity::Critical => status::Severity::Critical,
+                Severity::Warning => status::Severity::Warning,
+            },
+            object: main.subject.clone(),
+            text: describe(incident, main),
+            command: main.command(),
+            since: nanoseconds(record.began),
+            kind: AlertKind::Unknown,
+        });
+        alert.common.id = AlertId::new("incident", &record.id.to_string()).with_detail(&now.to_string());
+
+        Self {
+            alert,
+            extras: extras(incident, main, web_url),
+            urgency: Urgency::of(incident),
+            incidents: [record.id].into(),
+            alert_keys: alerts.iter().map(|alert| alert.incident_key.clone()).collect(),
+        }
+    }
+}
+
+/// Returns the text of the notification, which is mostly that of the incident's `main` alert.
+fn describe(Incident { record, alerts }: &Incident, main: &Alert) -> String {
+    let mut text = format!("{} (incident {}).", main.text.trim_end_matches('.'), record.id);
+
+    let mut unplanned = alerts.effects.iter().filter(|effect| !effect.is_planned());
+    if let Some(worse) = unplanned.find(|effect| effect.severity < main.severity) {
         text += &format!(" Likely effect on {}.", worse.headline().trim_end_matches('.'));
     }
+    if let Some(overrun) = &main.planned {
+        text += &format!(" Planned work has taken longer than expected: {}.", overrun.description);
+    }
+    format!("{text} {}", main.advice).trim_end().to_owned()
+}
 
-    let mut announcement = DetailedAlert::from(status::Alert {
-        severity: match alerts.severity() {
-            Severity::Critical => status::Severity::Critical,
-            Severity::Warning => status::Severity::Warning,
-        },
-        object: cause.subject.clone(),
-        text: format!("{text} {}", cause.advice).trim_end().to_owned(),
-        command: cause.command(),
-        since: nanoseconds(record.began),
-        kind: AlertKind::Unknown,
-    });
+fn extras(Incident { record, alerts }: &Incident, main: &Alert, web_url: Option<&str>) -> AlertExtras {
+    let mut labels = BTreeMap::from([("kind", main.kind.name()), ("incident", record.id.to_string())]);
+    let file_systems: BTreeSet<_> =
+        alerts.iter().flat_map(|alert| &alert.file_systems).map(String::as_str).collect();
+    if !file_systems.is_empty() {
+        labels.insert("file_system", Vec::from_iter(file_systems).join(","));
+    }
 
-    // A webhook has the severity as a label, so its receiver must also see the alert with the old one clear.
-    let id = AlertId::new("incident", &cause.incident_key);
-    announcement.common.id = id.with_detail(severity_name(alerts.severity()));
-    announcement
+    let link = web_url.map(|url| format!("{}{}", url.trim_end_matches('/'), record.url()));
+    AlertExtras { link: link.unwrap_or_default(), labels }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::Fault;
+    use crate::alerts::Severity::{Critical, Warning};
     use crate::incidents::tests::{alert, muted};
     use crate::incidents::{IncidentJournal, group};
+    use crate::planned::Planned;
+
+    #[derive(Default)]
+    struct Notifier {
+        journal: IncidentJournal,
+        announcer: Announcer,
+        now: u64,
+    }
+
+    impl Notifier {
+        /// Lets the alerts last for `seconds`, and returns the objects that a receiver of warnings has then.
+        fn after(&mut self, seconds: u64, alerts: &[&Alert]) -> String {
+            let alerts = alerts.iter().copied().cloned().collect();
+            let open = self.journal.update(group(alerts), true, self.now).open;
+            self.announcer.update(&open, self.now);
+            self.now += seconds;
+            self.announcer.update(&open, self.now);
+            self.objects(Warning)
+        }
+
+        fn objects(&self, severity: Severity) -> String {
+            let alerts = self.announcer.alerts_for(severity);
+            alerts.iter().map(|(alert, _)| alert.object.as_str()).collect::<Vec<_>>().join(" ")
+        }
+    }
 
     #[test]
-    fn an_incident_is_announced_again_only_if_its_severity_changes() {
-        let disk = |text: &str| {
-            let mut disk = alert("disk", Fault::Storage, Severity::Warning, "x/0");
-            disk.common.text = text.to_owned();
-            disk
+    fn an_incident_is_announced_again_only_if_it_becomes_more_urgent() {
+        let slow = alert("slow", Fault::TargetSlow, Warning, "x/0");
+        let disk = alert("disk", Fault::Storage, Warning, "x/0");
+        let down = alert("down", Fault::TargetDown, Critical, "x/0");
+        let twice = alert("twice", Fault::DoubleMount, Critical, "x/0");
+        let mut notifier = Notifier::default();
+
+        assert_eq!(notifier.after(60, &[&muted(slow.clone())]), "");
+        assert_eq!(notifier.after(60, &[&slow]), "slow");
+        assert_eq!(notifier.after(60, &[&slow, &disk]), "slow", "a deeper cause is no news");
+        assert_eq!(notifier.after(60, &[&muted(disk.clone())]), "slow", "a mute does not resolve it");
+        assert_eq!(notifier.objects(Critical), "");
+
+        assert_eq!(notifier.after(60, &[&disk, &down]), "disk");
+        assert_eq!(notifier.objects(Critical), "disk");
+        assert_eq!(notifier.after(60, &[&down]), "disk");
+        assert_eq!(notifier.after(60, &[&down, &twice]), "twice");
+        assert_eq!(notifier.after(60, &[]), "");
+    }
+
+    #[test]
+    fn a_crash_with_a_failover_is_one_notification() {
+        let silent = alert("observer", Fault::ObserverSilent, Warning, "x/0");
+        let down = |severity| alert("server", Fault::ServerDown, severity, "x/0");
+        let recovery = alert("target", Fault::Recovery, Warning, "y/0");
+        let mut notifier = Notifier::default();
+
+        assert_eq!(notifier.after(5, &[&silent]), "");
+        assert_eq!(notifier.after(5, &[&silent, &down(Critical)]), "server");
+        let announced = notifier.announcer.announcements[0].alert.clone();
+
+        notifier.after(60, &[&silent, &down(Warning), &recovery]);
+        assert_eq!(notifier.objects(Critical), "");
+        assert_eq!(notifier.after(60, &[&recovery]), "server");
+        assert_eq!(notifier.announcer.announcements[0].alert, announced);
+
+        let stuck = alert("stuck", Fault::TargetDown, Critical, "x/0");
+        notifier.after(60, &[&down(Warning), &recovery, &stuck]);
+        assert_ne!(notifier.announcer.announcements[0].alert.id, announced.id, "it has got worse again");
+    }
+
+    #[test]
+    fn incidents_that_merge_or_split_are_neither_resolved_nor_repeated() {
+        let [a, b] =
+            [("a", "x/0"), ("b", "y/1")].map(|(name, at)| alert(name, Fault::TargetSlow, Warning, at));
+        let array = alert("array", Fault::Storage, Warning, "x/0,1");
+
+        let mut merging = Notifier::default();
+        assert_eq!(merging.after(60, &[&a, &b]), "a b");
+        assert_eq!(merging.after(60, &[&a, &b, &array]), "a b");
+
+        let mut splitting = Notifier::default();
+        assert_eq!(splitting.after(60, &[&a, &b, &array]), "array");
+        assert_eq!(splitting.after(60, &[&a, &b]), "array");
+        assert_eq!(splitting.after(60, &[&b]), "array");
+        assert_eq!(splitting.after(60, &[]), "");
+    }
+
+    #[test]
+    fn planned_work_is_announced_only_if_it_overruns_or_has_an_unexpected_effect() {
+        let down = |has_overrun| Alert {
+            planned: Some(Planned { description: "move".into(), until: 0, has_overrun }),
+            ..alert("server", Fault::ServerDown, Critical, "x/0")
         };
-        let down = alert("ost", Fault::TargetDown, Severity::Critical, "x/0");
-        let mut journal = IncidentJournal::default();
-        let mut announcements = Announcements::default();
-        for (alerts, expected) in [
-            (vec![muted(disk("muted"))], ""),
-            (vec![disk("first")], "first (incident 1)."),
-            (vec![disk("second")], "first (incident 1)."),
-            (vec![muted(disk("third"))], "first (incident 1)."),
-            (vec![muted(disk("fourth")), down], "fourth (incident 1). Likely effect on ost: text."),
-            (vec![], ""),
-        ] {
-            let announced = announcements.update(&journal.update(group(alerts), true, 100).open);
-            assert_eq!(announced.into_iter().map(|alert| alert.text.clone()).collect::<String>(), expected);
-        }
+        let evictions = alert("evictions", Fault::Evictions, Warning, "x/0");
+
+        let mut notifier = Notifier::default();
+        assert_eq!(notifier.after(60, &[&down(false)]), "");
+        assert_eq!(notifier.after(60, &[&down(false), &evictions]), "evictions");
+        assert_eq!(notifier.objects(Critical), "");
+        assert_eq!(notifier.after(60, &[&down(true), &evictions]), "server");
+    }
+
+    #[test]
+    fn an_announcement_has_a_link_and_labels() {
+        let mut notifier = Notifier::default();
+        notifier.announcer.web_url = Some("https://web.example/".to_owned());
+
+        notifier.after(60, &[&alert("ost", Fault::TargetFull, Warning, "x/0").with_file_systems(["b", "a"])]);
+
+        let labels = [("kind", "target_full"), ("incident", "1"), ("file_system", "a,b")];
+        let expected = AlertExtras {
+            link: "https://web.example/incident?id=1".to_owned(),
+            labels: labels.map(|(name, value)| (name, value.to_owned())).into(),
+        };
+        assert_eq!(notifier.announcer.announcements[0].extras, expected);
     }
 }

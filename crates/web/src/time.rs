@@ -85,7 +85,7 @@ pub(crate) fn is_fixed(url: &Url) -> bool {
 
 /// Parses a Unix time, an ISO 8601 date with optional time and offset, a time of today, or the output of
 /// [`format_time`]. The default time zone is this host's.
-fn parse(text: &str, now: u64) -> Option<u64> {
+pub(crate) fn parse(text: &str, now: u64) -> Option<u64> {
     let text = text.trim();
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().ok();

@@ -11,7 +11,7 @@ use crate::site::Site;
 use crate::url::Url;
 
 /// The URL parameters that define a widget.
-pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only"];
+pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only", "include"];
 
 /// A value of the `figure` URL parameter: one metric, or a set of related metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -93,6 +93,8 @@ pub struct Widget {
     by: Grouping,
     /// Restricts the widget to this file system, server or target. Empty means no restriction.
     pub(crate) only: String,
+    /// The group that the chart shows even if its values are not among the highest. It may be empty.
+    pub(crate) include: String,
 }
 
 /// The values of one file system, server or target.
@@ -154,7 +156,13 @@ impl Widget {
             (Grouping::Target, ObjectKind::Server) => Grouping::Server,
             _ => grouping,
         };
-        Ok(Self { metrics, chart, by, only: url.get("only").to_owned() })
+        Ok(Self {
+            metrics,
+            chart,
+            by,
+            only: url.get("only").to_owned(),
+            include: url.get("include").to_owned(),
+        })
     }
 
     pub(crate) fn title(&self) -> String {

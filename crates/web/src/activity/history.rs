@@ -83,6 +83,15 @@ impl ActivityHistory {
         })
     }
 
+    /// Deletes the rankings of a target, if it has any.
+    pub(crate) fn delete_target(&self, name: &str) -> io::Result<()> {
+        let path = self.path(Place::Target(name));
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(&path)(error)),
+            _ => Ok(()),
+        }
+    }
+
     /// Stores or replaces the ranking of the minute that contains `time`.
     ///
     /// # Errors

@@ -1,15 +1,18 @@
 //! An alert of the web UI: the alert that all services have in common, and its place in the site.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 
 use coordinatool_base::alert::{self as common, AlertId, Severity};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{Fault, Silence};
 use crate::auth::Role;
 use crate::events::Subsystem;
+use crate::planned::Planned;
 use crate::url::Url;
 
 const MILLISECONDS_PER_SECOND: u64 = 1000;
@@ -41,17 +44,22 @@ pub(crate) struct Alert {
     /// The page with more details.
     pub page: Url,
     pub silence: Option<Silence>,
+    /// The alert reports a state that an operator has set, such as a drained mover.
+    pub is_deliberate: bool,
+    /// [`crate::planned::mark`] sets this.
+    pub planned: Option<Planned>,
 }
 
 /// An entry of an incident's timeline.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Step {
+    /// A Unix time.
     pub at: u64,
     pub text: String,
 }
 
 /// A command that fixes a problem or shows more about it. `Display` gives the command line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum SuggestedAction {
     /// An administrator runs the command in a shell.
@@ -60,8 +68,10 @@ pub(crate) enum SuggestedAction {
     Web {
         command: String,
         #[serde(serialize_with = "as_text")]
+        #[schemars(with = "String")]
         url: Url,
         #[serde(serialize_with = "as_text")]
+        #[schemars(with = "String")]
         required_role: Role,
     },
 }
@@ -137,6 +147,8 @@ impl<'a> AlertSubject<'a> {
             advice: String::new(),
             page: self.page.clone(),
             silence: None,
+            is_deliberate: false,
+            planned: None,
         }
     }
 }
@@ -202,7 +214,7 @@ impl Deref for Alert {
 }
 
 /// An alert in `/api/v1/site`: the common fields, and those of earlier releases.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct ApiAlert<'a> {
     #[serde(flatten)]
     common: &'a CommonAlert,
@@ -217,6 +229,17 @@ struct ApiAlert<'a> {
     page: String,
     since: u64,
     silence: &'a Option<Silence>,
+    planned: &'a Option<Planned>,
+}
+
+impl JsonSchema for Alert {
+    fn schema_name() -> Cow<'static, str> {
+        "Alert".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        ApiAlert::json_schema(generator)
+    }
 }
 
 impl Serialize for Alert {
@@ -233,6 +256,7 @@ impl Serialize for Alert {
             page: self.page.to_string(),
             since: self.since(),
             silence: &self.silence,
+            planned: &self.planned,
         };
         alert.serialize(serializer)
     }
@@ -268,7 +292,7 @@ mod tests {
 
             "key": "Lustre a-OST0000 warning space is", "fault": "target_full", "severity": "warning",
             "part": "lustre", "file_systems": ["a"], "advice": "Delete files.", "command": "lfs df",
-            "page": "/target?name=a-OST0000", "since": 100, "silence": null,
+            "page": "/target?name=a-OST0000", "since": 100, "silence": null, "planned": null,
         });
 
         assert_eq!(json, expected);

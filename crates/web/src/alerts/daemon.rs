@@ -40,7 +40,9 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: 
     let severity = if reported.common.severity == Critical { Critical } else { Warning };
     let rule = format!("{} {}", reported.common.kind.name(), reported.about);
     let action = reported.command.clone().map(|command| SuggestedAction::Shell { command });
-    let alert = about.alert(kind, severity, &rule, &reported.common.text).with_action(action);
+    let mut alert = about.alert(kind, severity, &rule, &reported.common.text).with_action(action);
+    alert.is_deliberate =
+        matches!(reported.common.kind, AlertKind::Drained | AlertKind::Locked | AlertKind::Held);
 
     match kind {
         Fault::ArchivePaused => {

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 /// The type of fault that an alert reports. Causes are declared before their effects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Fault {
     DoubleMount,

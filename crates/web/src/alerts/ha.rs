@@ -62,6 +62,7 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
         // Unlike that number, the manager's id stays the same when another alert clears.
         let id = AlertId::new(&alert.kind.name(), &alert.subject);
         alert.common.id = id.with_detail(&status.cluster).with_detail(reported.id.as_str());
+        alert.is_deliberate = reported.kind == AlertKind::HsmHeld;
         found.push(with_involved_objects(alert, site, status));
     }
     found

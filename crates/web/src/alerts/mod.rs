@@ -36,7 +36,7 @@ const REDETECTION_SECONDS: u64 = 120;
 
 /// An acknowledgement or a mute. An acknowledgement ends when the alert clears. A mute lasts until
 /// `muted_until`, even if the alert clears and is raised again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct Silence {
     pub by: String,
     pub note: String,

@@ -8,12 +8,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
-use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use rustix::fs::{FlockOperation, flock};
 
-use super::{Change, Rejection, Role, digest, new_secret};
+use super::{Change, Rejection, Role, digest, new_secret, password};
 use crate::files;
 
 pub(crate) const MIN_PASSWORD_CHARS: usize = 10;
@@ -88,8 +86,7 @@ impl Account {
                 "the password must have at least {MIN_PASSWORD_CHARS} characters"
             )));
         }
-        self.secret =
-            Argon2::default().hash_password(password.as_bytes()).map_err(io::Error::other)?.to_string();
+        self.secret = password::hash(password).map_err(io::Error::other)?;
         Ok(())
     }
 
@@ -149,8 +146,7 @@ impl Accounts {
         let hash = account.as_ref().map_or(DUMMY_PASSWORD_HASH, |account| &account.secret);
         let hash = PasswordHash::new(hash).map_err(files::at(&self.path))?;
 
-        let is_correct = Argon2::default().verify_password(password.as_bytes(), &hash).is_ok();
-        Ok(if is_correct { account } else { None })
+        Ok(if password::is_correct(password, &hash) { account } else { None })
     }
 
     /// Adds an account, or replaces the one with the same name.

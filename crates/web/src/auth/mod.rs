@@ -2,6 +2,7 @@
 
 mod accounts;
 mod changes;
+mod password;
 mod sessions;
 
 use std::str::FromStr;

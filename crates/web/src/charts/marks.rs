@@ -1,15 +1,17 @@
 //! Marks incidents above a chart that has a time axis.
 
+use coordinatool_base::host_name::is_same_host;
 use maud::{Markup, html};
 
 use super::percent;
-use crate::alerts::severity_name;
+use crate::alerts::{Fault, severity_name};
 use crate::events::Subsystem;
 use crate::history::Grid;
 use crate::incidents::{IncidentRecord, Incidents};
 use crate::metrics::ObjectKind;
+use crate::site::target::split_name;
 use crate::time::format_time;
-use crate::widget::{Chart, Widget};
+use crate::widget::{Chart, MetricSet, Widget};
 
 /// If more incidents fall into a chart's time range, the newest are marked.
 const MAX_MARKS: usize = 20;
@@ -33,13 +35,40 @@ pub(crate) fn draw(incidents: &Incidents, widget: &Widget, grid: &Grid) -> Marku
     }
 }
 
-/// Returns whether an incident concerns the widget's objects, and overlaps its time range.
+/// Returns whether an incident concerns the widget's objects and metric, and overlaps its time range.
 fn is_relevant(record: &IncidentRecord, widget: &Widget, grid: &Grid) -> bool {
-    (record.cause.subsystem == Subsystem::Hsm) == (widget.metrics.kind == ObjectKind::Hsm)
-        && record.cause.subsystem != Subsystem::WebUi
-        && (widget.only.is_empty() || record.involves(&widget.only))
-        && record.began <= grid.to()
+    record.began <= grid.to()
         && record.ended.is_none_or(|ended| ended >= grid.from)
+        && (widget.only.is_empty() || record.involves(&widget.only))
+        && can_show_in(record, &widget.metrics)
+}
+
+/// Returns whether the incident can explain a change of these metrics.
+fn can_show_in(record: &IncidentRecord, metrics: &MetricSet) -> bool {
+    let cause = &record.cause;
+    match metrics.kind {
+        ObjectKind::Hsm => cause.subsystem == Subsystem::Hsm && !cause.fault.is_of_policy_engine(),
+        ObjectKind::Server => {
+            cause.server.as_ref().is_some_and(|server| is_same_host(server, &cause.subject))
+        }
+        kind @ (ObjectKind::Mdt | ObjectKind::Ost) => {
+            let is_about_space = matches!(
+                cause.fault,
+                Fault::TargetFull | Fault::TargetImbalance | Fault::QuotaExceeded | Fault::ChangelogBacklog
+            );
+            let is_chart_of_space = metrics.each().iter().any(|metric| metric.is_fill_level);
+            is_about_space == is_chart_of_space && involves_target_of(kind, record)
+        }
+    }
+}
+
+/// An incident of a whole file system involves all its targets, although it names none.
+fn involves_target_of(kind: ObjectKind, record: &IncidentRecord) -> bool {
+    if record.targets.is_empty() {
+        return record.cause.subsystem == Subsystem::Lustre
+            && record.file_systems.contains(&record.cause.subject);
+    }
+    record.targets.iter().any(|name| split_name(name).is_some_and(|(of_target, _)| of_target == kind))
 }
 
 fn mark(record: &IncidentRecord, grid: &Grid) -> Markup {
@@ -58,4 +87,36 @@ fn mark(record: &IncidentRecord, grid: &Grid) -> Markup {
 /// Returns the position of a time in the chart, from 0 to 1.
 fn position(at: u64, grid: &Grid) -> f32 {
     (at.clamp(grid.from, grid.to()) - grid.from) as f32 / (grid.to() - grid.from) as f32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alerts::Severity;
+    use crate::incidents::tests::alert;
+    use crate::incidents::{IncidentJournal, group};
+    use crate::url::Url;
+
+    #[test]
+    fn an_incident_marks_only_the_charts_of_its_subject() {
+        let grid = Grid::new(&(100..200), 10, 200);
+        for (subject, fault, place, expected) in [
+            ("a-OST0000", Fault::TargetStalled, "x/a-OST0000", "bandwidth"),
+            ("a-OST0000", Fault::TargetFull, "x/a-OST0000", "space"),
+            ("a-MDT0000", Fault::JobStorm, "x/a-MDT0000", "operations"),
+            ("x", Fault::ServerDown, "x/a-MDT0000", "operations cpu"),
+            ("a", Fault::Evictions, "x/", "bandwidth operations"),
+            ("certificate", Fault::Other, "x/", ""),
+        ] {
+            let alerts = vec![alert(subject, fault, Severity::Warning, place)];
+            let incidents = IncidentJournal::default().update(group(alerts), true, 100);
+
+            let mut marked = vec!["bandwidth", "space", "operations", "files", "cpu", "hsm_queue"];
+            marked.retain(|figure| {
+                let widget = Widget::from_url(&Url::default().with("figure", figure)).unwrap();
+                is_relevant(&incidents.records[0], &widget, &grid)
+            });
+            assert_eq!(marked.join(" "), expected, "{fault:?}");
+        }
+    }
 }

@@ -69,10 +69,12 @@ pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -
 }
 
 /// Returns the series with the highest values first, unless all fit into a chart whose order does not matter.
+/// The group that the widget must include precedes all others.
 fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let mut all = series(widget, groups);
     if all.len() > MAX_SERIES || widget.chart == Chart::Bars {
         all.sort_by(|one, other| other.summary.total_cmp(&one.summary));
+        all.sort_by_key(|series| series.group != widget.include);
     }
     all
 }
@@ -80,9 +82,16 @@ fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
 /// Renders as many series as fit into a chart, with a note if there are more.
 fn top_series(widget: &Widget, groups: &[Group], render: impl FnOnce(&[Series<'_>]) -> Markup) -> Markup {
     let all = ranked_series(widget, groups);
+    let shown = &all[..all.len().min(MAX_SERIES)];
+    let included = shown.iter().filter(|series| series.group == widget.include).count();
     html! {
-        (render(&all[..all.len().min(MAX_SERIES)]))
-        @if all.len() > MAX_SERIES { p.note { "Showing the top " (MAX_SERIES) " of " (all.len()) "." } }
+        (render(shown))
+        @if all.len() > MAX_SERIES {
+            p.note {
+                "Showing " @if included > 0 { (widget.include) " and " }
+                "the top " (MAX_SERIES - included) " of " (all.len()) "."
+            }
+        }
     }
 }
 
@@ -213,6 +222,32 @@ fn time_axis(grid: &Grid) -> Markup {
                 @if (0.04..0.96).contains(&position) {
                     text x=(percent(position)) y="14" { (time::show(at, format)) }
                 }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_included_target_is_shown_although_it_has_the_lowest_values() {
+        let group = |index: u8| Group {
+            name: format!("a-OST{index:04x}"),
+            values: vec![vec![f32::from(index)]],
+            ..Group::default()
+        };
+        let groups: Vec<_> = (0..16).map(group).collect();
+        let grid = Grid::new(&(100..110), 1, 110);
+
+        for chart in ["line", "area", "bars"] {
+            for (include, is_shown) in [("", false), ("a-OST0000", true)] {
+                let url =
+                    Url::new("?figure=requests&by=target").with("chart", chart).with("include", include);
+                let html = draw(&Widget::from_url(&url).unwrap(), &groups, &grid, &Url::default()).0;
+                assert_eq!(html.contains(">a-OST0000<"), is_shown, "{url}");
+                assert!(html.contains(">a-OST000f<"), "{url}");
             }
         }
     }

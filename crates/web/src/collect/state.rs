@@ -12,6 +12,7 @@ use crate::alerts::{Alert, AlertLedger, Silence, rules};
 use crate::events::{Event, EventLog, Events};
 use crate::incidents::{self, IncidentJournal, Incidents};
 use crate::logs::Logs;
+use crate::planned::{self, Schedule, ScheduleError};
 use crate::site::Site;
 use crate::{files, time};
 
@@ -26,6 +27,7 @@ pub(crate) struct Snapshot {
     pub alerts: Vec<Alert>,
     pub incidents: Incidents,
     pub events: Events,
+    pub schedule: Arc<Schedule>,
     /// Increases with every snapshot. Only the HSM and Data pages use it.
     pub hsm_revision: u64,
     /// Like `hsm_revision`, but ignores changes that only affect metrics. HSM request counts change
@@ -48,6 +50,8 @@ struct Records {
     ledger_path: PathBuf,
     journal: IncidentJournal,
     journal_path: PathBuf,
+    schedule: Arc<Schedule>,
+    schedule_path: PathBuf,
     log: EventLog,
 }
 
@@ -72,11 +76,14 @@ impl SharedState {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let ledger_path = directory.join("alerts.json");
         let journal_path = directory.join("incidents.json");
+        let schedule_path = directory.join("planned.json");
         let records = Records {
             ledger: files::load::<AlertLedger>(&ledger_path)?.restarted(time::now()),
             ledger_path,
             journal: files::load(&journal_path)?,
             journal_path,
+            schedule: files::load(&schedule_path)?,
+            schedule_path,
             log: EventLog::open(directory)?,
         };
         // Start above any revision that a browser may still have from before a restart.
@@ -129,6 +136,22 @@ impl SharedState {
         files::save(&records.ledger_path, &records.ledger)
     }
 
+    /// Applies a change to the schedule of planned work. It takes effect only if it can be stored. Blocks on
+    /// disk I/O.
+    pub(crate) fn change_schedule<T>(
+        &self,
+        change: impl FnOnce(&mut Schedule) -> Result<T, ScheduleError>,
+    ) -> io::Result<Result<T, ScheduleError>> {
+        let mut records = self.records.lock();
+        let mut schedule = Schedule::clone(&records.schedule);
+        let result = change(&mut schedule);
+        if result.is_ok() {
+            files::save(&records.schedule_path, &schedule)?;
+            records.schedule = schedule.into();
+        }
+        Ok(result)
+    }
+
     /// Evaluates the alert rules and publishes a new snapshot. Blocks on disk I/O.
     ///
     /// Also updates the incidents, and saves the events, alerts and incidents if they have changed. A failure
@@ -139,6 +162,7 @@ impl SharedState {
 
         let mut alerts = rules::find(&site);
         events.extend(records.ledger.update(&mut alerts, site.is_complete(), time::now()));
+        planned::mark(&mut alerts, &site, &records.schedule, time::now());
         if !events.is_empty() {
             needs_refresh = true;
             let error = records.save_events_and_alerts(events).err();
@@ -163,6 +187,7 @@ impl SharedState {
             alerts,
             incidents,
             events: records.log.events(),
+            schedule: records.schedule.clone(),
             revision: previous.revision + u64::from(needs_refresh),
             hsm_revision: previous.hsm_revision + 1,
         }));

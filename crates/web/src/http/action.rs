@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
+use coordinatool_hsm_api::{FileReport, Request as HsmRequest};
 
-use super::drain::Coordinators;
-use super::export::envelope;
+use super::api::envelope;
+use super::drain::AffectedDaemons;
 use super::guard::UserRequest;
 use super::live::static_page;
 use super::{ErrorPage, HandlerResult};
@@ -18,6 +19,7 @@ use crate::pages::action::Preview;
 use crate::pages::{self, requests};
 use crate::time::now;
 use crate::url::Url;
+use crate::{file_names, rule_preview};
 
 const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the \
      coordinator on the HSM page.";
@@ -81,12 +83,14 @@ fn fingerprint(consequences: &[String]) -> String {
 }
 
 async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Preview> {
-    let manager_effects = action.consequences(&request.app.apis, &request.user.name, "").await?;
-    // The HSM lines are not part of the fingerprint. The number of running requests changes constantly, and
-    // it is checked again before a stop.
-    let hsm_effects = Coordinators::of(request, action).await?.consequences(action).await;
-    let seen = if action.has_stable_preview() { Some(fingerprint(&manager_effects)) } else { None };
-    Ok(Preview { consequences: [hsm_effects, manager_effects].concat(), seen })
+    let effects = action.consequences(&request.app.apis, &request.user.name, "").await?;
+    let fingerprint = if action.has_stable_preview() { Some(fingerprint(&effects)) } else { None };
+
+    // These lines are not part of the fingerprint, because their numbers change constantly. The running HSM
+    // requests are checked again before a stop.
+    let hsm_effects = AffectedDaemons::of(request, action).await?.consequences(action).await;
+    let rule_amount = Vec::from_iter(action.rule_to_enable().map(rule_preview::amount));
+    Ok(Preview { consequences: [hsm_effects, effects, rule_amount].concat(), fingerprint })
 }
 
 async fn show(request: UserRequest, problem: Option<String>) -> HandlerResult {
@@ -131,7 +135,7 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
     repeat_dry_run(request, action, reason).await?;
 
     // Drain the HSM requests before a stop. An urgent stop also holds the work, but does not wait for it.
-    let coordinators = Coordinators::of(request, action).await.map_err(SubmitError::Rejected)?;
+    let coordinators = AffectedDaemons::of(request, action).await.map_err(SubmitError::Rejected)?;
     if action.stops() {
         let obstacles = coordinators.hold().await;
         if !obstacles.is_empty() && !action.is_urgent {
@@ -175,22 +179,36 @@ async fn repeat_dry_run(request: &UserRequest, action: &Action, reason: &str) ->
 /// and why they are queued.
 pub(crate) async fn requests(request: UserRequest) -> HandlerResult {
     let daemon = request.snapshot.site.hsm().find(|(_, status)| status.fsname == request.url.get("name"));
-    let (at, _) = daemon.ok_or_else(ErrorPage::not_found)?;
-    let at = at.to_owned();
-    let mut connection = request.app.apis.connection(&at)?;
+    let (address, _) = daemon.ok_or_else(ErrorPage::not_found)?;
+    let address = address.to_owned();
 
-    let fid = request.url.get("fid").trim();
-    if fid.is_empty() {
-        let query = Url::new("/api/v1/hsm/requests")
-            .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
-            .with("limit", requests::MAX_LISTED_REQUESTS);
-        let list = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
-        static_page(request, move |view, _| Some(requests::list(view, list))).await
+    if request.url.get("fid").trim().is_empty() {
+        request_list(request, &address).await
     } else {
-        let query = Url::new("/api/v1/hsm/explain").with("fid", fid);
-        let report = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
-        static_page(request, move |view, _| Some(requests::file(view, &at, &report))).await
+        file_status(request, address).await
     }
+}
+
+async fn request_list(request: UserRequest, daemon_address: &str) -> HandlerResult {
+    let mut daemon = request.app.apis.connection(daemon_address)?;
+    let query = Url::new("/api/v1/hsm/requests")
+        .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
+        .with("limit", requests::MAX_LISTED_REQUESTS);
+    let mut list: Vec<HsmRequest> = daemon.get(&query.to_string()).await.map_err(daemon_error_page)?;
+    list.sort_by_key(|listed| listed.queued);
+
+    let visible = request.with_view(|view| requests::visible_files(view, &list));
+    let names = file_names::look_up(&mut daemon, &request.user, &visible).await;
+    static_page(request, move |view, _| Some(requests::list(view, &list, &names))).await
+}
+
+async fn file_status(request: UserRequest, daemon_address: String) -> HandlerResult {
+    let mut daemon = request.app.apis.connection(&daemon_address)?;
+    let query = Url::new("/api/v1/hsm/explain").with("fid", request.url.get("fid").trim());
+    let report: FileReport = daemon.get(&query.to_string()).await.map_err(daemon_error_page)?;
+
+    let names = file_names::look_up(&mut daemon, &request.user, &[report.fid]).await;
+    static_page(request, move |view, _| Some(requests::file(view, &daemon_address, &report, &names))).await
 }
 
 fn daemon_error_page(error: io::Error) -> ErrorPage {

@@ -22,7 +22,7 @@ use crate::time::now;
 
 /// The HSM coordinators of the file systems that an action stops or starts. Only those listed in `web.conf`
 /// are known.
-pub(crate) struct Coordinators {
+pub(crate) struct AffectedDaemons {
     app: Arc<App>,
     user: String,
     file_systems: Vec<String>,
@@ -62,7 +62,7 @@ fn effects_on_coordinator(action: &Action, status: &ApiStatus) -> Vec<String> {
     lines
 }
 
-impl Coordinators {
+impl AffectedDaemons {
     pub(crate) async fn of(request: &UserRequest, action: &Action) -> io::Result<Self> {
         let file_systems = if request.snapshot.site.daemons.is_empty() || !(action.stops() || action.starts())
         {

@@ -1,77 +1,17 @@
-//! CSV exports and the JSON API for scripts.
+//! Exports events, alerts and the data of widgets as CSV.
 
-use std::fmt::Display;
 use std::io;
 
-use axum::Json;
-use axum::http::StatusCode;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
-use coordinatool_base::api_error::ErrorKind;
-use serde::Serialize;
-use serde_json::{Map, Value, json};
+use axum::response::IntoResponse;
 
 use super::guard::UserRequest;
 use super::{ErrorPage, HandlerResult};
 use crate::alerts::severity_name;
 use crate::history::Grid;
-use crate::incidents::Incident;
 use crate::pages::layout::printable;
 use crate::pages::{self};
-use crate::site::target::{MountState, Target};
 use crate::widget::{Group, Widget};
-
-/// Wraps a result in the same JSON envelope that the manager and daemon APIs use.
-pub(crate) fn envelope(result: Result<impl Serialize, impl Display>) -> Response {
-    match result {
-        Ok(response) => success(response),
-        Err(error) => {
-            let why = error.to_string();
-            let kind = ErrorKind::Conflict.name();
-            let body = json!({"errors": [why], "kind": kind, "response": null, "success": false});
-            (StatusCode::CONFLICT, Json(body)).into_response()
-        }
-    }
-}
-
-/// Wraps a response in the JSON envelope.
-fn success(response: impl Serialize) -> Response {
-    Json(json!({"errors": [], "response": response, "success": true})).into_response()
-}
-
-/// Handles `GET /api/v1/site`, which returns all alerts, open incidents and targets.
-pub(crate) async fn site(request: UserRequest) -> HandlerResult {
-    request
-        .work(|_, view| {
-            let targets: Vec<_> = view.site.targets.values().map(|target| target_json(target)).collect();
-            let incidents: Vec<_> = view.incidents.open.iter().map(incident_json).collect();
-            Ok(success(json!({"alerts": view.alerts, "incidents": incidents, "targets": targets})))
-        })
-        .await
-}
-
-fn target_json(target: &Target) -> Value {
-    let server = if target.state == MountState::Mounted { Some(&target.server) } else { None };
-    let metrics = target.kind.metrics().iter().zip(&target.values);
-    let figures: Map<_, _> = metrics.map(|(metric, value)| (metric.name.to_owned(), json!(value))).collect();
-    json!({
-        "name": target.name(),
-        "file_system": target.file_system,
-        "server": server,
-        "recovering": target.recovery().is_some(),
-        "figures": figures,
-    })
-}
-
-fn incident_json(Incident { record, alerts }: &Incident) -> Value {
-    json!({
-        "id": record.id,
-        "severity": alerts.severity(),
-        "began": record.began,
-        "alerts": alerts.iter().map(|alert| &alert.key).collect::<Vec<_>>(),
-        "timeline": record.timeline,
-    })
-}
 
 pub(crate) async fn events(request: UserRequest) -> HandlerResult {
     request

@@ -160,24 +160,25 @@ impl UserRequest {
         self,
         work: impl FnOnce(&Self, &View<'_>) -> HandlerResult + Send + 'static,
     ) -> HandlerResult {
-        super::work(self.app.rendering.clone(), move || {
-            let dashboards = self.app.dashboards.lock().clone();
-            let view = View {
-                site: &self.snapshot.site,
-                alerts: &self.snapshot.alerts,
-                incidents: &self.snapshot.incidents,
-                events: &self.snapshot.events,
-                logs: &self.app.state.logs,
-                history: &self.app.history,
-                charts: &self.app.charts,
-                dashboards: &dashboards,
-                url: &self.url,
-                role: self.user.role,
-                replies: &self.replies,
-            };
-            work(&self, &view)
+        super::work(self.app.rendering.clone(), move || self.with_view(|view| work(&self, view))).await
+    }
+
+    pub(crate) fn with_view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> T {
+        let dashboards = self.app.dashboards.lock().clone();
+        read(&View {
+            site: &self.snapshot.site,
+            alerts: &self.snapshot.alerts,
+            incidents: &self.snapshot.incidents,
+            events: &self.snapshot.events,
+            schedule: &self.snapshot.schedule,
+            logs: &self.app.state.logs,
+            history: &self.app.history,
+            charts: &self.app.charts,
+            dashboards: &dashboards,
+            url: &self.url,
+            role: self.user.role,
+            replies: &self.replies,
         })
-        .await
     }
 }
 

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -50,15 +51,19 @@ enum Protocol {
     Http2,
 }
 
-/// Binds the configured sockets and spawns the tasks that serve them until the process exits.
-pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<()> {
+/// Binds the configured sockets and spawns the tasks that serve them until the process exits. Returns the URL
+/// of the HTTPS port, or `None` if only a proxy can connect.
+pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::Result<Option<String>> {
+    let app = Arc::new(app);
+    tokio::spawn(app.clone().clean_caches());
+
     let router = super::router(app);
     if let Some(path) = &config.proxy_socket {
         tokio::spawn(serve_proxy(bind(path).map_err(at(path))?, router.clone()));
         tracing::info!("listening for a proxy on {}", path.display());
         // Behind a proxy, the HTTPS port is opened only if web.conf asks for it.
         if config.listen.is_none() {
-            return Ok(());
+            return Ok(None);
         }
     }
 
@@ -69,10 +74,10 @@ pub(crate) async fn listen(config: &Config, directory: &Path, app: App) -> io::R
         io::Error::other(format!("cannot listen on {address}: {error}; check `listen` in web.conf"))
     })?;
 
-    let authority = url_authority(listener.local_addr()?);
-    tracing::info!("coordinatool {} listening on https://{authority}/", coordinatool_base::VERSION);
+    let url = format!("https://{}/", url_authority(listener.local_addr()?));
+    tracing::info!("coordinatool {} listening on {url}", coordinatool_base::VERSION);
     tokio::spawn(serve_browsers(listener, tls, certificate, router));
-    Ok(())
+    Ok(Some(url))
 }
 
 /// Returns the configured HTTPS certificate, or else a self-issued one in the state `directory`.

@@ -20,6 +20,7 @@ use super::guard::{UserRequest, header};
 use super::{App, ErrorPage, HandlerResult};
 use crate::auth::{Role, User};
 use crate::collect::{Query, QueryReply, RenderReason};
+use crate::history::SLOT_SECONDS;
 use crate::pages::{Page, View, layout};
 use crate::url::Url;
 
@@ -29,6 +30,8 @@ const WAIT_HEADER: &str = "coordinatool-wait";
 const MAX_WAIT_SECONDS: u64 = 20;
 /// Limit for a whole update request, including queries to a slow manager. The browser gives up after 30 s.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
+/// The revision of every page changes at least once per slot of the history.
+const UPDATE_LIFETIME: Duration = Duration::from_secs(SLOT_SECONDS);
 /// How often a page checks for expired replies to its manager queries, or for new log lines.
 const REPLY_CHECK_INTERVAL: Duration = Duration::from_millis(350);
 
@@ -83,7 +86,8 @@ async fn update(
     let revision = revision(&request);
     request
         .work(move |request, view| {
-            let update = request.app.updates.get((request.url.clone(), view.role, revision), || {
+            let key = (request.url.clone(), view.role, revision);
+            let update = request.app.updates.get(key, UPDATE_LIFETIME, || {
                 let compressed = render(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
                 let bytes = compressed.as_ref().map_or(0, Bytes::len);
                 (compressed, bytes)

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod action;
+mod api;
 mod assets;
 mod certificate;
 mod drain;
@@ -16,6 +17,7 @@ mod search;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Bytes;
@@ -43,6 +45,7 @@ use crate::{files, pages, time};
 const MAX_CONCURRENT_RENDERINGS: usize = 4;
 const MAX_CONCURRENT_PASSWORD_CHECKS: usize = 1;
 const MAX_CONCURRENT_PATH_LOOKUPS: usize = 4;
+const CACHE_CLEANING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state that all request handlers share.
 pub(crate) struct App {
@@ -106,11 +109,20 @@ impl App {
             path_lookups: Semaphore::new(MAX_CONCURRENT_PATH_LOOKUPS).into(),
         })
     }
+
+    /// Frees outdated charts and updates until the process exits, also while no page is open.
+    async fn clean_caches(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(CACHE_CLEANING_INTERVAL).await;
+            self.charts.remove_expired(Instant::now());
+            self.updates.remove_expired(Instant::now());
+        }
+    }
 }
 
 /// Builds the router. Every handler except login and assets takes a [`guard::UserRequest`], which can only be
 /// extracted from an authenticated request.
-fn router(app: App) -> Router {
+fn router(app: Arc<App>) -> Router {
     Router::new()
         .merge(status_routes())
         .merge(configure_routes())
@@ -119,12 +131,13 @@ fn router(app: App) -> Router {
         .route("/events.csv", get(export::events))
         .route("/alerts.csv", get(export::alerts))
         .route("/widget.csv", get(export::widget))
-        .route("/api/v1/site", get(export::site))
+        .route("/api/v1/site", get(api::site))
+        .route("/api/v1/openapi.json", get(api::document))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
         .fallback(|_: guard::UserRequest| async { ErrorPage::not_found() })
         .layer(from_fn(keep_range_in_redirect))
         .layer(from_fn(guard::secure_request))
-        .with_state(Arc::new(app))
+        .with_state(app)
 }
 
 /// The pages that show the state and the history of the site.
@@ -185,6 +198,7 @@ fn form_routes() -> Router<Arc<App>> {
             get(|request| live::form(request, pages::incidents::form)).post(edit::incident),
         )
         .route("/alert", get(|request| live::form(request, pages::alerts::form)).post(edit::alert))
+        .route(pages::planned::PATH, get(edit::planned_work_form).post(edit::planned_work))
         .route("/dashboard", get(|request| live::form(request, pages::dashboard::form)).post(edit::dashboard))
         .route("/forget", get(|request| live::form(request, pages::target::forget)).post(edit::forget))
 }

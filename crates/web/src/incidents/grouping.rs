@@ -17,9 +17,10 @@ impl AlertGroup {
         std::iter::once(&self.cause).chain(&self.effects)
     }
 
-    /// Returns the highest severity. Muted alerts count only if all are muted.
+    /// Returns the highest severity. Muted and planned alerts count only if there are no others.
     pub(crate) fn severity(&self) -> Severity {
-        self.iter().min_by_key(|alert| (alert.is_muted(), alert.severity)).unwrap_or(&self.cause).severity
+        let worst = self.iter().min_by_key(|alert| (alert.is_muted(), alert.is_planned(), alert.severity));
+        worst.unwrap_or(&self.cause).severity
     }
 
     /// A group is muted only if all its alerts are, so that a muted cause cannot hide a new effect.
@@ -27,9 +28,14 @@ impl AlertGroup {
         self.iter().all(Alert::is_muted)
     }
 
-    /// Returns whether an alert of the group is neither acknowledged nor muted.
+    /// Returns whether planned work explains all alerts that are not muted, and there is such an alert.
+    pub(crate) fn is_planned(&self) -> bool {
+        !self.is_muted() && self.iter().all(|alert| alert.is_muted() || alert.is_planned())
+    }
+
+    /// Returns whether an alert of the group is neither acknowledged, muted nor planned.
     pub(crate) fn is_new(&self) -> bool {
-        self.iter().any(|alert| alert.silence.is_none())
+        self.iter().any(|alert| alert.silence.is_none() && !alert.is_planned())
     }
 
     pub(crate) fn affects(&self, file_system: &str) -> bool {
@@ -49,12 +55,21 @@ pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
 
     let mut groups = grouping.groups;
     for group in &mut groups {
-        group.effects.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.kind.impact()));
+        group
+            .effects
+            .sort_by_key(|alert| (alert.is_muted(), alert.is_planned(), alert.severity, alert.kind.impact()));
     }
     groups.sort_by_cached_key(|group| {
         let impact = group.iter().map(|alert| alert.kind.impact()).min();
         let targets: BTreeSet<_> = group.iter().flat_map(|alert| &alert.targets).collect();
-        (group.is_muted(), group.severity(), !group.is_new(), impact, Reverse(targets.len()))
+        (
+            group.is_muted(),
+            group.is_planned(),
+            group.severity(),
+            !group.is_new(),
+            impact,
+            Reverse(targets.len()),
+        )
     });
     groups
 }

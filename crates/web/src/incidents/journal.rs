@@ -20,7 +20,9 @@ const MAX_TARGETS: usize = 64;
 /// rules that need several readings after a restart of the web UI.
 const REOPEN_SECONDS: u64 = 180;
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
 pub(crate) struct IncidentId(pub u64);
 
 impl fmt::Display for IncidentId {

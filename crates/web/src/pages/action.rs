@@ -5,7 +5,7 @@ use std::io;
 use maud::{Markup, html};
 
 use super::configure::new_file_system;
-use super::parts::{choice, post};
+use super::parts::{choice, message, post};
 use super::{Page, View};
 use crate::actions::{Action, verbs};
 use crate::auth::User;
@@ -14,7 +14,7 @@ use crate::auth::User;
 pub(crate) struct Preview {
     pub consequences: Vec<String>,
     /// The fingerprint of the effects that must be unchanged when the user confirms.
-    pub seen: Option<String>,
+    pub fingerprint: Option<String>,
 }
 
 /// Renders the confirmation page. Options are links that reload the preview, not form fields, so the Confirm
@@ -33,7 +33,7 @@ pub(crate) fn page(
     let fields = html! {
         div.card.stack {
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
-            p { (action.verb.description) }
+            p { (message(action.verb.description)) }
             (options(view, action))
             @match preview {
                 Ok(preview) => { (effects(preview)) (confirmation(view, action, reason)) }
@@ -84,7 +84,7 @@ fn effects(preview: &Preview) -> Markup {
             h2 { "Expected effects" }
             ol #consequences { @for line in &preview.consequences { li { (line) } } }
         }
-        @if let Some(seen) = &preview.seen { input type="hidden" name="seen" value=(seen); }
+        @if let Some(fingerprint) = &preview.fingerprint { input type="hidden" name="seen" value=(fingerprint); }
     }
 }
 

@@ -4,11 +4,12 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::events::subsystem_choice;
-use super::parts::{badge, post};
+use super::parts::{self, badge, message, post};
 use super::{Page, View};
 use crate::alerts::{Alert, Silence, SuggestedAction, severity_name};
 use crate::auth::{Role, User};
 use crate::events::Subsystem;
+use crate::planned::Planned;
 use crate::time::{DAY, HOUR, format_time};
 use crate::url::Url;
 
@@ -114,24 +115,55 @@ pub(crate) fn headline(alert: &Alert) -> Markup {
     html! {
         @if alert.kind.is_of_policy_engine() { "Policy of " }
         @else if alert.subsystem == Subsystem::Hsm { "HSM of " }
-        a href=(alert.page) { (alert.subject) } ": " (alert.text)
+        a href=(alert.page) { (alert.subject) } ": " (alert_text(alert.subsystem, &alert.text))
+    }
+}
+
+/// Renders the text of an alert. Those about Lustre quote job ids and kernel messages, which are shown as they
+/// are.
+pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
+    if subsystem == Subsystem::Lustre {
+        html! { (text) }
+    } else {
+        message(text)
     }
 }
 
 /// Renders the recommended action, and who has acknowledged or muted the alert.
 pub(crate) fn advice(alert: &Alert, role: Role) -> Markup {
+    // The advice is for a fault. During planned work it could be harmful, such as to power a server on.
+    let has_advice = !alert.is_planned();
+    html! {
+        @if has_advice { (recommended_action(alert, role)) }
+        @if let Some(silence) = &alert.silence { (silence_note(silence)) }
+        @if let Some(planned) = &alert.planned { (planned_note(planned)) }
+    }
+}
+
+fn recommended_action(alert: &Alert, role: Role) -> Markup {
     html! {
         div.note {
             (alert.advice) " "
             @if let Some(action) = &alert.suggested_action {
                 @if alert.advice.is_empty() { "Suggested command: " }
-                code { (action) } " "
+                (parts::command(&action.to_string())) " "
             }
             @if let Some(SuggestedAction::Web { command, url, required_role }) = &alert.suggested_action {
                 @if role >= *required_role { a.button href=(url) aria-label={ "Run " (command) } { "Run…" } }
             }
         }
-        @if let Some(silence) = &alert.silence { (silence_note(silence)) }
+    }
+}
+
+fn planned_note(Planned { description, until, has_overrun }: &Planned) -> Markup {
+    html! {
+        div.note {
+            @if *has_overrun {
+                span.warning { "Planned work should have ended at " (format_time(*until)) } ": " (description) "."
+            } @else {
+                "Planned: " (description) ". No notification is sent before " (format_time(*until)) "."
+            }
+        }
     }
 }
 
@@ -150,7 +182,8 @@ fn silence_note(silence: &Silence) -> Markup {
 pub(crate) fn alert_details(alert: &Alert, role: Role) -> Markup {
     let severity = severity_name(alert.severity);
     let tone = if alert.is_muted() { "plain" } else { severity };
-    html! { (badge(tone, severity)) (headline(alert)) (advice(alert, role)) }
+    let state = if alert.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
+    html! { (state) (headline(alert)) (advice(alert, role)) }
 }
 
 impl View<'_> {

@@ -1,13 +1,17 @@
 //! The start page: the most urgent incidents, one line per file system, and the widgets of a dashboard.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
 
 use super::file_system::{space, sum};
-use super::parts::{badge, choice, fact, link, post};
-use super::{Page, View, data, incidents};
+use super::parts::{badge, choice, fact, link, list, post};
+use super::{Page, View, data, incidents, planned};
 use crate::alerts::severity_name;
 use crate::auth::{Role, User};
 use crate::metrics::ObjectKind;
+use crate::site::Site;
+use crate::site::checks::{Check, CheckState};
 use crate::site::target::Target;
 use crate::url::Url;
 use crate::widget::Widget;
@@ -19,6 +23,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 
     let content = html! {
         (incidents::most_urgent(view))
+        (planned::in_progress(view))
         (file_systems(view))
         div.row {
             (view.range_choice())
@@ -58,10 +63,11 @@ fn file_systems(view: &View<'_>) -> Markup {
 }
 
 fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
+    let checks = view.site.checks(name);
     html! {
         div.system {
             h2 { (link("/fs", name)) }
-            div { (health(view, name)) }
+            div { (health(view, name, &checks)) }
             dl {
                 (fact("Space used", space(targets)))
                 (fact("Read", sum(targets, "read")))
@@ -74,39 +80,77 @@ fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup 
                     }
                 }
             }
+            (checks_summary(&checks))
         }
     }
 }
 
-/// Renders the severity and the number of a file system's open incidents.
-fn health(view: &View<'_>, name: &str) -> Markup {
-    let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
-    let Some(worst) = open.first() else {
-        return if view.site.is_complete() {
-            badge("ok", "healthy")
-        } else {
-            badge("plain", "waiting for data")
-        };
-    };
+/// Renders what is unknown, with the reasons, and then what was checked and what is not set up.
+pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
+    let mut checked = Vec::new();
+    let mut not_set_up = Vec::new();
+    // One silent server makes many checks unknown for the same reason.
+    let mut unknown_by_reason = BTreeMap::<&str, Vec<&str>>::new();
+    for Check { kind, state } in checks {
+        match state {
+            CheckState::Checked => checked.push(kind.label()),
+            CheckState::NotSetUp { reason } => not_set_up.push(format!("{} ({reason})", kind.label())),
+            CheckState::Unknown { reason } => unknown_by_reason.entry(reason).or_default().push(kind.label()),
+        }
+    }
 
-    // Muted incidents are sorted last, so all are muted if the first is.
+    html! {
+        div.checks {
+            @for (reason, labels) in unknown_by_reason {
+                p { span.warning { "Unknown: " (list(labels)) } " (" (reason) ")." }
+            }
+            p.note {
+                @if !checked.is_empty() { "Checked: " (list(checked)) ". " }
+                @if !not_set_up.is_empty() { "Not checked: " (list(not_set_up)) "." }
+            }
+        }
+    }
+}
+
+/// Renders the severity and the number of a file system's open incidents. It is called healthy only if it has
+/// none, and every check that is set up has current data.
+fn health(view: &View<'_>, name: &str, checks: &[Check]) -> Markup {
+    let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
+    let Some(worst) = open.first() else { return state_without_incident(view.site, checks) };
+
+    // Planned and then muted incidents are sorted last, so the first one describes all.
     let list_page = Url::new("/incidents").with("only", name);
     if worst.alerts.is_muted() {
         return html! { a href=(list_page) { (badge("plain", format!("{} muted", open.len()))) } };
     }
     let severity = severity_name(worst.alerts.severity());
     html! {
-        (badge(severity, severity))
+        @if worst.alerts.is_planned() { (badge("warning", "planned work")) } @else { (badge(severity, severity)) }
         a href=(list_page) { (open.len()) @if open.len() == 1 { " incident" } @else { " incidents" } }
+    }
+}
+
+fn state_without_incident(site: &Site, checks: &[Check]) -> Markup {
+    let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
+    let has_checked = checks.iter().any(|check| matches!(check.state, CheckState::Checked));
+    if !site.is_complete() {
+        badge("plain", "waiting for data")
+    } else if !has_checked {
+        badge("warning", "unknown")
+    } else if has_unknown {
+        badge("warning", "partly unknown")
+    } else {
+        badge("ok", "healthy")
     }
 }
 
 /// Renders the dashboard editor (`/dashboard?name=`), or the form that adds a widget to a dashboard
 /// (`/dashboard?do=add&widget=`).
 pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
-    if view.url.get("do") == "add" {
-        return Some(add(view, user));
-    }
+    if view.url.get("do") == "add" { Some(add_widget_page(view, user)) } else { editor_page(view, user) }
+}
+
+fn editor_page(view: &View<'_>, user: &User) -> Option<Page> {
     let name = view.url.get("name");
     let widgets = view.dashboards.all.get(name)?;
 
@@ -115,11 +159,13 @@ pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
         (editor.toolbar(name))
         div.grid {
             @for (index, widget) in widgets.iter().enumerate() {
+                @let is_first = index == 0;
+                @let is_last = index + 1 == widgets.len();
                 div {
                     div.row {
-                        (editor.button("up", widget, "Move up", index > 0))
-                        (editor.button("down", widget, "Move down", index + 1 < widgets.len()))
-                        (editor.button("remove", widget, "Remove", true))
+                        (editor.form("up", widget, html! { button disabled[is_first] { "Move up" } }))
+                        (editor.form("down", widget, html! { button disabled[is_last] { "Move down" } }))
+                        (editor.form("remove", widget, html! { button { "Remove" } }))
                     }
                     (view.widget(&Url::new(widget)))
                 }
@@ -143,11 +189,13 @@ impl Editor<'_> {
             div.row {
                 a.button.primary href=(Url::new("/").with("dashboard", name)) { "Done" } " "
                 a.button href="/widget" { "New widget" }
-                (self.button("default", "", "Set as default dashboard", may_set_default))
+                (self.form("default", "", html! {
+                    button disabled[!may_set_default] { "Set as default dashboard" }
+                }))
                 @if !is_default {
                     details.end {
                         summary { "Delete…" }
-                        (self.button("delete", "", "Delete for all users", true))
+                        (self.form("delete", "", html! { button { "Delete for all users" } }))
                     }
                 }
             }
@@ -155,13 +203,13 @@ impl Editor<'_> {
     }
 
     /// Renders a form with one button. `widget` is empty if the verb applies to the whole dashboard.
-    fn button(&self, verb: &str, widget: &str, title: &str, is_enabled: bool) -> Markup {
+    fn form(&self, verb: &str, widget: &str, button: Markup) -> Markup {
         let url = self.view.url.with("do", verb).with("widget", widget);
-        post(self.user, &url, html! { button disabled[!is_enabled] { (title) } })
+        post(self.user, &url, button)
     }
 }
 
-fn add(view: &View<'_>, user: &User) -> Page {
+fn add_widget_page(view: &View<'_>, user: &User) -> Page {
     let content = html! {
         div.card.row {
             @for name in view.dashboards.all.keys() {
@@ -175,4 +223,28 @@ fn add(view: &View<'_>, user: &User) -> Page {
         (view.widget(&Url::new(view.url.get("widget"))))
     };
     Page::new("Add to a dashboard", content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::site::checks::CheckKind;
+
+    #[test]
+    fn only_a_file_system_without_unknown_checks_is_green() {
+        let check = |state| Check { kind: CheckKind::Storage, state };
+        let checked = || check(CheckState::Checked);
+        let not_set_up = || check(CheckState::NotSetUp { reason: "no probe".into() });
+        let unknown = || check(CheckState::Unknown { reason: "<oss1> hangs".into() });
+
+        for (checks, is_green) in [
+            (vec![checked(), not_set_up()], true),
+            (vec![checked(), unknown()], false),
+            (vec![not_set_up()], false),
+            (vec![], false),
+        ] {
+            assert_eq!(state_without_incident(&Site::default(), &checks).0.contains("badge ok"), is_green);
+        }
+        assert_eq!(checks_summary(&[unknown(), unknown()]).0.matches("&lt;oss1&gt; hangs").count(), 1);
+    }
 }

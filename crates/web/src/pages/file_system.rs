@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 
 use super::parts::{DASH, badge, fact, link, list, or_dash, usage_bar};
-use super::{Page, View, servers, target, target_health};
+use super::{Page, View, dashboard, servers, target, target_health};
 use crate::metrics::{Aggregation, ObjectKind};
 use crate::site::target::{MountState, Target, inodes, round_like_df, space_used, total};
 use crate::units::{Unit, bytes};
@@ -19,6 +19,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (view.alerts_about(|alert| alert.file_systems.contains(name)))
         (summary(view, name, &targets))
+        (dashboard::checks_summary(&view.site.checks(name)))
         (view.widgets(name, &["bandwidth", "each_operation&chart=area", "used&chart=area"]))
         (target::table(view, &targets))
         (servers::table(view, |server| hosts.contains(server)))

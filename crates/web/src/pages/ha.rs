@@ -6,7 +6,7 @@ use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, R
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{badge, link, list, or_dash, stale_warning};
+use super::parts::{badge, link, list, message, or_dash, stale_warning};
 use super::{Page, View, commands, failovers};
 use crate::actions::ActionScope;
 use crate::events::Subsystem;
@@ -141,7 +141,7 @@ fn group_cells(view: &View<'_>, at: &str, group: &GroupStatus) -> Vec<Cell> {
         Cell::plain(html! {
             (badge(tone, state_name(group.phase))) (maintenance(group.maintenance_until))
             @if !group.managed { (badge("warning", "unmanaged")) }
-            @for reason in &group.waits_for { div.note { (reason) } }
+            @for reason in &group.waits_for { div.note { (message(reason)) } }
         }),
         Cell::name(html! {
             (or_dash(group.location.as_ref().map(HostId::as_str)))

@@ -23,6 +23,7 @@ pub(crate) mod logs;
 mod markup;
 mod navigation;
 mod parts;
+pub(crate) mod planned;
 pub(crate) mod quotas;
 mod rankings;
 pub(crate) mod requests;
@@ -47,6 +48,7 @@ use crate::events::Events;
 use crate::history::{Grid, History};
 use crate::incidents::Incidents;
 use crate::logs::Logs;
+use crate::planned::Schedule;
 use crate::site::Site;
 use crate::url::Url;
 use crate::widget::Widget;
@@ -61,6 +63,7 @@ pub(crate) struct View<'a> {
     pub alerts: &'a [Alert],
     pub incidents: &'a Incidents,
     pub events: &'a Events,
+    pub schedule: &'a Schedule,
     pub logs: &'a Logs,
     pub history: &'a History,
     pub charts: &'a Charts,

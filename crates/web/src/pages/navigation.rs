@@ -18,7 +18,7 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
         &[("/servers", "Servers"), ("/storage", "Storage"), ("/hsm", "HSM"), ("/ha", "High availability")],
     ),
     ("History", &[("/logs", "Logs"), ("/events", "Events"), ("/commands", "Commands")]),
-    ("Setup", &[("/configure", "Configure"), ("/accounts", "Accounts")]),
+    ("Setup", &[("/planned", "Planned work"), ("/configure", "Configure"), ("/accounts", "Accounts")]),
 ];
 
 pub(crate) fn menu(view: &View<'_>) -> Markup {
@@ -29,6 +29,8 @@ pub(crate) fn menu(view: &View<'_>) -> Markup {
     html! {
         nav aria-label="Pages" {
             b { "coordinatool" }
+            // On a phone, the style sheet shows only the first group until this box is checked.
+            label.button { input type="checkbox"; "Menu" }
             @for (group, pages) in MENU {
                 div role="group" aria-label=(group) {
                     small aria-hidden="true" { (group) } " "

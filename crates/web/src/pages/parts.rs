@@ -25,6 +25,31 @@ pub(crate) fn badge(tone: &str, text: impl Render) -> Markup {
     html! { span.badge.(tone) { (text) } " " }
 }
 
+/// Renders a command line. The style sheet keeps each word on one line, also if it has a hyphen.
+pub(crate) fn command(line: &str) -> Markup {
+    html! {
+        code {
+            @for (index, word) in line.split(' ').enumerate() {
+                @if index > 0 { " " }
+                span { (word) }
+            }
+        }
+    }
+}
+
+/// Renders a message of one of our programs, with the parts between backticks as code. It is not for text
+/// that users choose, such as job ids or reasons: they must not be able to make it look like our advice.
+pub(crate) fn message(text: &str) -> Markup {
+    if !text.matches('`').count().is_multiple_of(2) {
+        return html! { (text) };
+    }
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index.is_multiple_of(2) { (part) } @else { (command(part)) }
+        }
+    }
+}
+
 /// Renders a fraction from 0 to 1 as a bar and a percentage.
 pub(crate) fn usage_bar(part: Option<f64>) -> Markup {
     let Some(part) = part.filter(|part| part.is_finite()) else { return html! { (DASH) } };
@@ -50,7 +75,7 @@ pub(crate) fn list(items: impl IntoIterator<Item = impl Render>) -> Markup {
     or_dash(items.into_iter().map(|item| item.render()).reduce(|before, item| html! { (before) ", " (item) }))
 }
 
-/// Renders a selector: one link per `(value, label)` pair, each pointing to `address` with `parameter` set to
+/// Renders a selector: one link per `(value, label)` pair, each pointing to `url` with `parameter` set to
 /// that value.
 pub(crate) fn choice<'a>(
     url: &Url,
@@ -80,7 +105,7 @@ pub(crate) fn post(user: &User, url: &Url, fields: Markup) -> Markup {
     }
 }
 
-/// Renders a GET form that adds its fields to the parameters of `address`.
+/// Renders a GET form that adds its fields to the parameters of `url`.
 pub(crate) fn get_form(url: &Url, fields: Markup) -> Markup {
     html! {
         form.row action=(url.path()) {
@@ -134,5 +159,21 @@ impl View<'_> {
     pub(super) fn file_system_choice(&self) -> Markup {
         let names = self.site.file_systems().into_keys().map(|name| (name, name));
         choice(self.url, "only", self.url.get("only"), [("", "All")].into_iter().chain(names))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paired_backticks_become_code_and_all_text_is_escaped() {
+        for (text, expected) in [
+            ("run `a --b` <i>", "run <code><span>a</span> <span>--b</span></code> &lt;i&gt;"),
+            ("`<i>`", "<code><span>&lt;i&gt;</span></code>"),
+            ("it`s `a`", "it`s `a`"),
+        ] {
+            assert_eq!(message(text).0, expected);
+        }
     }
 }

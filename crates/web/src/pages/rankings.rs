@@ -66,11 +66,13 @@ pub(crate) fn chart(
     unit: Unit,
     grid: &Grid,
 ) -> Markup {
-    let same_scope = Widget::from_url(&Url::default().with_parameters_from(&["only"], view.url));
+    // The chart has the same marks as the widget that shows the total of its series.
+    let figure = if unit == Unit::BytesPerSecond { "bandwidth" } else { "operations" };
+    let total = Url::default().with("figure", figure).with_parameters_from(&["only"], view.url);
     html! {
         section.card.widget {
             h2 { (title) }
-            @if let Ok(widget) = same_scope { (charts::marks::draw(view.incidents, &widget, grid)) }
+            @if let Ok(widget) = Widget::from_url(&total) { (charts::marks::draw(view.incidents, &widget, grid)) }
             (charts::stacked(series, unit, grid))
         }
     }

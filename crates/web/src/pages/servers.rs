@@ -7,9 +7,10 @@ use super::parts::{badge, fact, link, list, or_dash, stale_warning};
 use super::{Page, View, target};
 use crate::natural_order::NaturalKey;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
-use crate::site::report::Interface;
+use crate::site::report::{Interface, ProbeResult};
 use crate::site::{ConnectionState, Server};
 use crate::time::{now, span};
+use crate::units::Unit;
 use crate::url::Url;
 
 pub(crate) fn all(view: &View<'_>) -> Option<Page> {
@@ -38,9 +39,48 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         (target::table(view, &targets))
         (target::volumes(view, &targets))
         (lnet_table(view, name, server))
+        @if !server.network.routes.is_empty() { (routes_table(view, server)) }
+        @if !server.probe.targets.is_empty() { (probes_table(view, server)) }
         (readings_table(view, server))
     };
     Some(Page::new(name, content))
+}
+
+fn routes_table(view: &View<'_>, server: &Server) -> Markup {
+    view.table("LNet routes", &["Router", "Network", "State"]).render(
+        &server.network.routes,
+        |route| format!("{} {} {}", route.gateway, route.net, route.state),
+        |route| vec![Cell::header(&route.gateway), Cell::plain(&route.net), Cell::plain(&route.state)],
+    )
+}
+
+/// Renders the last probe of each target, for an observer on a client. Failed probes come first.
+fn probes_table(view: &View<'_>, client: &Server) -> Markup {
+    let mut results: Vec<_> = client.probe.targets.iter().collect();
+    results.sort_by_key(|result| result.failure.is_none());
+    view.table("Probes", &["Target", "Result", "#Status request", "#Write", "#Age"]).render(
+        results,
+        |result| result.target.clone(),
+        |result| probe_cells(result),
+    )
+}
+
+fn probe_cells(result: &ProbeResult) -> Vec<Cell> {
+    let outcome = match (&result.failure, result.timing) {
+        (Some(failure), _) => html! { (badge("critical", "failed")) (failure.error) },
+        (None, Some(_)) => badge("ok", "ok"),
+        (None, None) => badge("plain", "waiting for data"),
+    };
+    let request = result.timing.map(|timing| timing.request_seconds * 1e6);
+    let write = result.timing.map(|timing| timing.write_seconds * 1e6);
+
+    vec![
+        Cell::header(&result.target),
+        Cell::plain(outcome),
+        Cell::optional_quantity(Unit::Microseconds, request),
+        Cell::optional_quantity(Unit::Microseconds, write),
+        Cell::duration(result.age_seconds),
+    ]
 }
 
 fn readings_table(view: &View<'_>, server: &Server) -> Markup {

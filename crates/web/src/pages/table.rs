@@ -22,6 +22,16 @@ pub(crate) struct Table<'a> {
     page_size: usize,
 }
 
+/// One page of a table.
+pub(crate) struct VisibleRows<T> {
+    pub rows: Vec<T>,
+    /// Counted from 1.
+    page: usize,
+    page_count: usize,
+    /// The number of matching rows on all pages.
+    total: usize,
+}
+
 impl<'a> View<'a> {
     /// Starts a table. A column title that begins with `#` marks a right-aligned numeric column.
     pub(super) fn table(&'a self, title: &'a str, columns: &'a [&'a str]) -> Table<'a> {
@@ -113,6 +123,24 @@ impl Table<'_> {
         }
     }
 
+    /// Applies the search, the order and the page number in the URL. The arguments are those of
+    /// [`Self::render`].
+    pub(crate) fn visible_rows<T>(
+        &self,
+        rows: impl IntoIterator<Item = T>,
+        search_text: impl Fn(&T) -> String,
+        cells: impl Fn(&T) -> Vec<Cell>,
+    ) -> VisibleRows<T> {
+        let matching = rows.into_iter().filter(|row| self.view.matches_search(&self.id, || search_text(row)));
+        let all = self.sorted(matching, cells);
+
+        let total = all.len();
+        let page_count = total.div_ceil(self.page_size).max(1);
+        let page = self.view.url.number(&self.page_parameter()).unwrap_or(1).clamp(1, page_count);
+        let rows = all.into_iter().skip((page - 1) * self.page_size).take(self.page_size).collect();
+        VisibleRows { rows, page, page_count, total }
+    }
+
     /// Renders the table. `search_text` returns the searchable text of a row, and `cells` returns its cells.
     pub(crate) fn render<T>(
         self,
@@ -120,19 +148,13 @@ impl Table<'_> {
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
     ) -> Markup {
-        let matching = rows.into_iter().filter(|row| self.view.matches_search(&self.id, || search_text(row)));
-        let rows = self.sorted(matching, &cells);
-
-        let page_count = rows.len().div_ceil(self.page_size).max(1);
-        let page = self.view.url.number(&self.page_parameter()).unwrap_or(1).clamp(1, page_count);
-        let visible_rows = rows.iter().skip((page - 1) * self.page_size).take(self.page_size);
-
+        let VisibleRows { rows, page, page_count, total } = self.visible_rows(rows, search_text, &cells);
         html! {
             section.card id=(self.id) {
-                header { h2 { (self.title) } (self.search_form(rows.len())) }
+                header { h2 { (self.title) } (self.search_form(total)) }
                 @if rows.is_empty() { p.note { "No entries." } }
-                @else { (self.body(visible_rows.map(cells))) }
-                @if page_count > 1 { (self.pagination(page, page_count, rows.len())) }
+                @else { (self.body(rows.iter().map(cells))) }
+                @if page_count > 1 { (self.pagination(page, page_count, total)) }
             }
         }
     }

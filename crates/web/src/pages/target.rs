@@ -6,6 +6,7 @@ use super::cell::Cell;
 use super::parts::{badge, fact, link, list, or_dash, post, usage_bar};
 use super::{Page, View, storage, target_health};
 use crate::auth::{Role, User};
+use crate::history::FORGOTTEN_RETENTION_DAYS;
 use crate::metrics::ObjectKind;
 use crate::site::health::Impairment;
 use crate::site::report::Recovery;
@@ -80,7 +81,8 @@ pub(crate) fn forget(view: &View<'_>, user: &User) -> Option<Page> {
     let content = html! {
         div.card.stack {
             p { "Use this for a target that was removed permanently. The web UI stops reporting it as \
-                 missing and renames its history file. Nothing changes on the servers." }
+                 missing, and deletes its history after " (FORGOTTEN_RETENTION_DAYS) " days. Nothing changes on \
+                 the servers." }
             (post(user, view.url, html! { button.primary { "Forget " (target.name()) } }))
             (post(user, &Url::of("/forget", &target.file_system), html! {
                 button { "Forget all unmounted targets of " (target.file_system) }

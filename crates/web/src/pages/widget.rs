@@ -1,5 +1,7 @@
 //! Renders widgets, the time range selector and the widget builder page.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 
 use super::parts::{choice, get_form};
@@ -28,7 +30,7 @@ impl View<'_> {
         Grid::new(&time::range(self.url, self.site.recorded), points, self.site.recorded)
     }
 
-    /// Renders the widget that `address` describes, for the time range of the current page.
+    /// Renders the widget that `url` describes, for the time range of the current page.
     pub(super) fn widget(&self, url: &Url) -> Markup {
         let widget = match Widget::from_url(url) {
             Ok(widget) => widget,
@@ -59,7 +61,8 @@ impl View<'_> {
         let version = self.site.recorded / lifetime_seconds;
 
         let link = Url::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.url);
-        self.charts.get((widget.clone(), grid, link.clone(), version), || {
+        let key = (widget.clone(), grid, link.clone(), version);
+        self.charts.get(key, Duration::from_secs(lifetime_seconds), || {
             let chart = charts::draw(widget, &widget.groups(self.site, self.history, &grid), &grid, &link);
             let bytes = chart.0.len();
             (chart, bytes)

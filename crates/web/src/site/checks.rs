@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::report::ProbeStep;
@@ -12,7 +13,7 @@ use super::{ConnectionState, Server, Site};
 /// A probe's result is outdated if the target has not been probed for this long.
 const MAX_PROBE_AGE_SECONDS: u64 = 120;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum CheckKind {
     Targets,
@@ -39,7 +40,7 @@ impl CheckKind {
 }
 
 /// A `reason` is a clause in lower case. It describes the first gap that was found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(crate) enum CheckState {
     /// The data is current. Any fault in it is an alert.
@@ -50,7 +51,7 @@ pub(crate) enum CheckState {
     Unknown { reason: String },
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Check {
     pub kind: CheckKind,
     #[serde(flatten)]

@@ -43,6 +43,7 @@ fn unauthenticated_clients_can_only_reach_the_login() {
         "/alerts.csv",
         "/widget.csv",
         "/api/v1/site",
+        "/api/v1/openapi.json",
         "/x",
     ];
     for path in PAGES.map(|(_, path)| path).into_iter().chain(others) {

@@ -58,7 +58,14 @@ fn every_action_is_accepted_within_the_configured_role() {
         }
         let fid = &site.failed.fids()[0];
         assert_contains(&hsm(&format!("on=request&name={fid}&do=cancel")), &["\"selected\":0"]);
-        assert_contains(&page.get(&format!("/requests?name=testfs0&fid={fid}")), &["File too large"]);
+        assert_contains(
+            &page.get(&format!("/requests?name=testfs0&fid={fid}")),
+            &["File too large", "</samp>, owner "],
+        );
+        let viewer = page.user("add other --token --role viewer");
+        let for_viewer =
+            page.request(&format!("/requests?name=testfs0&fid={fid}"), &["--oauth2-bearer", &viewer]);
+        assert!(for_viewer.contains("File too large") && !for_viewer.contains("<samp>"), "{for_viewer}");
         page.wait_for_text("/requests?name=testfs0&action=ARCHIVE&archive_id=1", "tag=climate");
         // The daemon is configured with `web operate`, so it rejects admin actions.
         assert_contains(

@@ -242,8 +242,8 @@ fn the_manager_accepts_every_file_system_action() {
         "/configure/fs?name=fs",
         &[
             "retiring",
-            "lfs find MOUNT --ost fs-OST0001_UUID",
-            "fs retire-ost fs-OST0001 --remove --mount MOUNT",
+            &"lfs find MOUNT --ost fs-OST0001_UUID".replace(' ', "</span> <span>"),
+            &"fs retire-ost fs-OST0001 --remove --mount MOUNT".replace(' ', "</span> <span>"),
         ],
     );
 

@@ -53,6 +53,7 @@ fn rules_are_shown_and_controlled_through_a_takeover() {
     browser.wait_for_text("#rules", "Enable");
     browser.press("Enable large");
     assert_contains(&browser.text("#consequences"), &["size > 1GiB"]);
+    assert!(!browser.text("#consequences").contains("false"));
     active.reload(&policy(&first, "3MiB"));
     page.wait_for_text("/data", "size &gt; 3MiB");
     browser.fill("typed", "large");

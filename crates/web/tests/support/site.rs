@@ -33,7 +33,7 @@ pub const GROUPS: [&str; 4] = ["testfs0-MDT0000", "testfs0-MDT0001", "testfs0-OS
 /// While a server's root directory has this file, its observer does not run.
 const OBSERVER_STOPPED_FILE: &str = "observer-stopped";
 /// A name and a URL for each type of page.
-pub const PAGES: [(&str, &str); 25] = [
+pub const PAGES: [(&str, &str); 26] = [
     ("dashboard", "/"),
     ("file-system", "/fs?name=testfs0"),
     ("heat", "/heat"),
@@ -59,6 +59,7 @@ pub const PAGES: [(&str, &str); 25] = [
     ("events", "/events"),
     ("alerts", "/alerts"),
     ("incidents", "/incidents"),
+    ("planned", "/planned"),
 ];
 
 #[derive(Clone, Copy)]

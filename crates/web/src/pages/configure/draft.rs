@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::{Cluster, query_time_note, tabbed};
 use crate::auth::Role;
 use crate::collect::Query;
-use crate::pages::parts::{badge, lines};
+use crate::pages::parts::{badge, command, lines};
 use crate::pages::{Page, View};
 use crate::url::Url;
 
@@ -61,7 +61,7 @@ fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Markup {
     };
     html! {
         p {
-            "On the manager's host, run " code { (format!("ctool fs discover --devices {name}")) (option) }
+            "On the manager's host, run " (command(&format!("ctool fs discover --devices {name}{option}")))
             " to " (effect) "."
         }
         p {

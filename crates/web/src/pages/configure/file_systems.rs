@@ -12,7 +12,7 @@ use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system
 use crate::actions::ActionScope;
 use crate::collect::Query;
 use crate::pages::cell::Cell;
-use crate::pages::parts::{badge, fact, link, list, or_dash};
+use crate::pages::parts::{badge, command, fact, link, list, or_dash};
 use crate::pages::{Page, View};
 use crate::url::Url;
 
@@ -122,15 +122,15 @@ fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Markup {
     let (migrate_command, old_ending) = migration(ost);
     let migrate = html! {
         "Migrate its files. On a client that has the file system mounted at MOUNT, run: "
-        code { (migrate_command) }
+        (command(&migrate_command))
         div.note { "For Lustre versions before 2.17, end that command with " code { (old_ending) } "." }
     };
     let remove = html! {
         "Then remove the OST. This command fails if any file remains on it: "
-        code { "ctool fs retire-ost " (ost) " --remove --mount MOUNT" }
+        (command(&format!("ctool fs retire-ost {ost} --remove --mount MOUNT")))
         div.note {
             "If that client is not the manager's host, add "
-            code { "--server " (cluster.at) " --certificate FILE" } "."
+            (command(&format!("--server {} --certificate FILE", cluster.at))) "."
         }
     };
 

@@ -28,7 +28,7 @@ pub(crate) fn of(view: &View<'_>, record: &IncidentRecord) -> Markup {
         @if record.ended.is_none() { (current_state(view, record, target)) }
         @match (record.cause.fault, target) {
             (Fault::ServerDown, _) => (failovers::of_server(view, &record.cause.subject)),
-            (Fault::JobStorm | Fault::TargetSlow | Fault::TargetFull, Some(target)) => {
+            (Fault::JobStorm | Fault::TargetSlow | Fault::FileSystemSlow | Fault::TargetFull, Some(target)) => {
                 (view.top_of_target(target.name()))
             }
             _ => {}
@@ -83,13 +83,17 @@ fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
     let mut widgets = Vec::new();
     if let Some(target) = target {
         let (compared_with_peers, own) = match (target.kind, cause.fault) {
-            (ObjectKind::Ost, Fault::TargetFull) => ("space", "write"),
-            (ObjectKind::Ost, Fault::TargetSlow | Fault::Storage) => ("latency", "bandwidth"),
+            (ObjectKind::Ost, Fault::TargetFull | Fault::TargetImbalance) => ("space", "write"),
+            (
+                ObjectKind::Ost,
+                Fault::TargetSlow | Fault::FileSystemSlow | Fault::ProbeSlow | Fault::Storage,
+            ) => ("latency", "bandwidth"),
             (ObjectKind::Ost, _) => ("requests", "bandwidth"),
             (_, Fault::TargetFull | Fault::ChangelogBacklog) => ("mdt_space", "inodes"),
             _ => ("mdt_latency", "operations"),
         };
-        widgets.push(widget(compared_with_peers, "target", &target.file_system));
+        widgets
+            .push(widget(compared_with_peers, "target", &target.file_system).with("include", target.name()));
         widgets.push(widget(own, "site", target.name()));
     }
     if let Some(server) = &cause.server {

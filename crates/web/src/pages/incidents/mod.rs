@@ -4,7 +4,7 @@ mod evidence;
 
 use maud::{Markup, html};
 
-use super::alerts::{advice, alert_details, headline, logs_button, silence_form};
+use super::alerts::{advice, alert_details, alert_text, headline, logs_button, silence_form};
 use super::cell::Cell;
 use super::parts::badge;
 use super::{Page, View};
@@ -94,7 +94,10 @@ fn timeline(record: &IncidentRecord) -> Markup {
             h2 { "Timeline" }
             ol.timeline {
                 @for step in &record.timeline {
-                    li { span.name.note { (format_time(step.at)) } " " span { (step.text) } }
+                    li {
+                        span.name.note { (format_time(step.at)) } " "
+                        span { (alert_text(record.cause.subsystem, &step.text)) }
+                    }
                 }
             }
         }
@@ -121,11 +124,16 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     let Incident { record, alerts } = incident;
     let severity = severity_name(alerts.severity());
     let tone = if alerts.is_muted() { "plain" } else { severity };
-    // The text of a server outage already describes its effects.
-    let max_effects = if alerts.cause.kind == Fault::ServerDown { 0 } else { MAX_EFFECTS_IN_SUMMARY };
+    let state = if alerts.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
+    // The text of a server outage already describes its effects, but not what has gone wrong during a planned one.
+    let max_effects = if alerts.cause.kind == Fault::ServerDown && !alerts.cause.is_planned() {
+        0
+    } else {
+        MAX_EFFECTS_IN_SUMMARY
+    };
 
     html! {
-        p.cause { (badge(tone, severity)) (headline(&alerts.cause)) }
+        p.cause { (state) (headline(&alerts.cause)) }
         @for effect in alerts.effects.iter().take(max_effects) {
             p {
                 @if effect.kind == alerts.cause.kind { "Also " } @else { "Likely effect on " }
@@ -163,7 +171,8 @@ fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
 fn past_cause(record: &IncidentRecord) -> Markup {
     html! {
         (badge("plain", severity_name(record.severity)))
-        a href=(record.cause.page) { (record.cause.subject) } ": " (record.cause.text)
+        a href=(record.cause.page) { (record.cause.subject) } ": "
+        (alert_text(record.cause.subsystem, &record.cause.text))
     }
 }
 

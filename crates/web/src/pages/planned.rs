@@ -1,0 +1,97 @@
+//! The Planned work page, on which users schedule periods without notifications.
+
+use maud::{Markup, html};
+
+use super::cell::Cell;
+use super::parts::{badge, post};
+use super::{Page, View};
+use crate::auth::{Role, User};
+use crate::planned::{ScheduleError, ScheduledWork};
+use crate::time::{format_time, now};
+use crate::url::Url;
+
+pub(crate) const PATH: &str = "/planned";
+pub(crate) const REQUIRED_ROLE: Role = Role::Operator;
+
+/// Renders the schedule and the form that adds to it. If that form was rejected with `error`, `entered` has its
+/// fields.
+pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<ScheduleError>) -> Page {
+    let mut schedule: Vec<_> = view.schedule.not_ended(now()).collect();
+    schedule.sort_by_key(|work| work.from);
+    let table = view.table("Schedule", &["Work on", "Start", "End", "User", "Note", ""]).render(
+        schedule,
+        |work| format!("{} {} {}", work.objects_text(), work.by, work.note),
+        |work| cells(user, work),
+    );
+
+    let content = html! {
+        @if let Some(error) = error { p.card.critical role="alert" { "No changes were made: " (error) "." } }
+        (table)
+        @if user.role >= REQUIRED_ROLE { (post(user, &Url::new(PATH), fields(entered))) }
+        p.note {
+            "Moves, standbys and maintenance in the HA manager or in Pacemaker need no entry here, unless \
+             clients must wait for more than 15 minutes."
+        }
+    };
+    Page::new("Planned work", content)
+}
+
+fn cells(user: &User, work: &ScheduledWork) -> Vec<Cell> {
+    let has_begun = work.from <= now();
+    let button = html! {
+        input type="hidden" name="id" value=(work.id);
+        button name="do" value="end" { @if has_begun { "End now" } @else { "Cancel" } }
+    };
+    vec![
+        Cell::text(html! { @if has_begun { (badge("warning", "in progress")) } (work.objects_text()) }),
+        Cell::time(work.from),
+        Cell::time(work.until),
+        Cell::name(&work.by),
+        Cell::plain(&work.note),
+        Cell::actions(html! { @if user.role >= REQUIRED_ROLE { (post(user, &Url::new(PATH), button)) } }),
+    ]
+}
+
+fn fields(entered: &Url) -> Markup {
+    html! {
+        div.card.stack {
+            h2 { "Schedule work" }
+            p {
+                "During the work, the alerts of these objects are shown as planned and send no notification. \
+                 An alert that is still open at the end does."
+            }
+            label {
+                "File systems, servers or targets, or * for the whole site "
+                input name="objects" value=(entered.get("objects")) placeholder="oss[1-4]" autocapitalize="none"
+                    required;
+            }
+            label {
+                "Start (empty for now) "
+                input name="start" value=(entered.get("start")) placeholder="YYYY-MM-DD hh:mm";
+            }
+            label {
+                "Duration, such as 90m or 4h "
+                input name="duration" value=(entered.get("duration")) autocapitalize="none" required;
+            }
+            label { "Note for other users " input name="note" value=(entered.get("note")) maxlength="250"; }
+            button.primary name="do" value="add" { "Schedule" }
+        }
+    }
+}
+
+/// Renders a line for each scheduled work that is in progress, so that nobody waits for a notification that
+/// will not come.
+pub(crate) fn in_progress(view: &View<'_>) -> Markup {
+    let now = now();
+    html! {
+        ul.card.alerts #planned aria-label="Planned work" {
+            @for work in view.schedule.not_ended(now).filter(|work| work.from <= now) {
+                li {
+                    (badge("plain", "planned"))
+                    a href=(PATH) { "No notifications" } " for " (work.objects_text())
+                    " until " (format_time(work.until)) ": " (work.description())
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Describes what a policy rule would do once it is enabled.
+
+use coordinatool_policy_core::documents::RunEnd;
+use coordinatool_policy_core::status::RuleStatus;
+
+use crate::time::format_time;
+use crate::units::bytes;
+
+/// Describes the rule. The result changes with its definition, so that a user approves only the version that
+/// was shown.
+pub(crate) fn effects(rule: &RuleStatus) -> Vec<String> {
+    vec![
+        format!("The rule will {}.", rule.description),
+        format!(
+            "It returns to dry-run mode if this definition changes: {}",
+            without_empty_clauses(&rule.state.definition)
+        ),
+    ]
+}
+
+/// Leaves out the exclusions that exclude nothing. Approvals are stored with the definition, so its format
+/// never changes.
+fn without_empty_clauses(definition: &str) -> String {
+    let clauses = definition.lines().filter(|line| *line != "exclude false");
+    clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line)).collect::<Vec<_>>().join("; ")
+}
+
+/// Describes the amount that the rule's latest dry run has selected.
+pub(crate) fn amount(rule: &RuleStatus) -> String {
+    let run = match &rule.state.last {
+        Some(run) if run.end == Some(RunEnd::DryRun) => run,
+        Some(run) if run.end == Some(RunEnd::BelowWatermark) => {
+            return "At its last run, the usage was below the watermark, so the rule had nothing to take."
+                .to_owned();
+        }
+        _ => {
+            return "The amount is unknown, because the rule has not completed a dry run. To count its files, \
+                    run the rule before you enable it."
+                .to_owned();
+        }
+    };
+
+    let files = run.selected.files;
+    let mut text = format!(
+        "The dry run of {} would have taken {files} {} with {}.",
+        format_time(run.started.0.try_into().unwrap_or(0)),
+        if files == 1 { "file" } else { "files" },
+        bytes(run.selected.bytes as f64),
+    );
+
+    // A changed rule keeps the result of its previous definition until its next run has ended.
+    if rule.state.current.is_some() || rule.state.blocked.is_some() {
+        text += " A newer run has not ended yet. If the rule has changed since, wait for that run.";
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_policy_core::documents::{Mode, RuleState, RunReport};
+    use coordinatool_policy_core::file::Amount;
+
+    use super::*;
+
+    #[test]
+    fn exclusions_are_shown_only_if_they_exclude_something() {
+        for (definition, expected) in [
+            ("release\nwhen size > 1 unless false\nexclude false", "release; when size > 1"),
+            (
+                "remove\nwhen true unless uid == 0\nexclude uid == 1",
+                "remove; when true unless uid == 0; exclude uid == 1",
+            ),
+        ] {
+            assert_eq!(without_empty_clauses(definition), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_complete_dry_run_gives_an_amount() {
+        for (end, has_amount) in [(RunEnd::DryRun, true), (RunEnd::Interrupted, false)] {
+            let selected = Amount { files: 1234, bytes: 3 << 30 };
+            let last = Some(RunReport { end: Some(end), selected, ..RunReport::default() });
+            let rule = RuleStatus {
+                name: "cold".into(),
+                action: "release".into(),
+                description: String::new(),
+                destructive: true,
+                mode: Mode::DryRun,
+                state: RuleState { last, ..RuleState::default() },
+            };
+            assert_eq!(amount(&rule).contains("1234 files with 3 GiB"), has_amount);
+        }
+    }
+}
