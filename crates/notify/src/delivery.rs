@@ -39,8 +39,8 @@ pub(crate) enum DeliveryError {
 pub(crate) async fn deliver(way: NotifyWay, notification: Notification) -> Result<(), DeliveryError> {
     match way {
         NotifyWay::Mail { to, from, sendmail } => {
-            // `-t` takes the recipients from the header, and `-i` keeps a line with only a dot from ending the
-            // mail.
+            // `-t` takes the recipients from the header, and `-i` keeps a line with only a dot from ending
+            // the mail.
             run(&sendmail, &["-t", "-i"], text::mail(&notification, &to, from.as_deref())).await
         }
         NotifyWay::Webhook { url, authorization } => {

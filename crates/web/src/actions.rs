@@ -30,10 +30,10 @@ pub(crate) enum ActionScope {
     Host,
     Cluster,
     FileSystem,
-    /// A file system parameter. The action's `part` is the parameter name.
+    /// A file system parameter. The action's `item` is the parameter name.
     Parameter,
     Target,
-    /// A storage component of a host. The action's `part` is `PLUGIN_PREFIX/ID`.
+    /// A storage component of a host. The action's `item` is `PLUGIN_PREFIX/ID`.
     Component,
     /// All servers of a cluster.
     Site,
@@ -211,35 +211,38 @@ pub(crate) fn url(at: &str, scope: ActionScope, name: &str, verb: &str) -> Url {
     Url::new("/order").with("at", at).with("on", scope.name()).with("name", name).with("do", verb)
 }
 
-/// Returns the URL of the action that is equivalent to a command that the manager at the address `at` has
-/// suggested, and the role that it requires. Returns `None` if the web UI has no such action.
+/// Returns the URL of the action that is equivalent to a command that the manager at `address` has suggested,
+/// and the role that it requires. Returns `None` if the web UI has no such action.
 pub(crate) fn equivalent_of(
-    at: &str,
+    address: &str,
     status: &DetailedStatus,
     command: &SuggestedCommand,
 ) -> Option<(Url, Role)> {
     use SuggestedCommand::*;
 
-    let (scope, name, verb, value) = match command {
-        Activate { host } => (Host, host.as_str(), "activate", ""),
-        Fence { host, force: false } => (Host, host.as_str(), "fence", ""),
-        Fence { host, force: true } => (Host, host.as_str(), "fence", "force"),
-        ConfirmOff { host } => (Host, host.as_str(), "confirm_off", ""),
-        Reset { host } => (Host, host.as_str(), "reset", ""),
-        PowerOn { host } => (Host, host.as_str(), "power", "on"),
-        PowerStatus { host } => (Host, host.as_str(), "power", "status"),
-        Clear { target } => (scope_of(status, target), target.as_str(), "clear", ""),
-        Move { group, to } => (Group, group.as_str(), "move", to.as_str()),
-        Takeover => (Cluster, "", "takeover", ""),
-        Reload => (Cluster, "", "reload", ""),
-        CreateFileSystem { file_system } => (FileSystem, file_system.as_str(), "create", ""),
-        ExtendFileSystem { file_system } => (FileSystem, file_system.as_str(), "extend", ""),
-        ChangeNids { file_system } => (FileSystem, file_system.as_str(), "nids", ""),
+    let on_host = |host: &HostId, verb| url(address, Host, host.as_str(), verb);
+    let on_file_system = |name: &str, verb| url(address, FileSystem, name, verb);
+    let on_cluster = |verb| url(address, Cluster, "", verb);
+    let action = match command {
+        Activate { host } => on_host(host, "activate"),
+        Fence { host, force: false } => on_host(host, "fence"),
+        Fence { host, force: true } => on_host(host, "fence").with("value", "force"),
+        ConfirmOff { host } => on_host(host, "confirm_off"),
+        Reset { host } => on_host(host, "reset"),
+        PowerOn { host } => on_host(host, "power").with("value", "on"),
+        PowerStatus { host } => on_host(host, "power").with("value", "status"),
+        Clear { target } => url(address, scope_of(status, target), target, "clear"),
+        Move { group, to } => url(address, Group, group.as_str(), "move").with("value", to),
+        Takeover => on_cluster("takeover"),
+        Reload => on_cluster("reload"),
+        CreateFileSystem { file_system } => on_file_system(file_system, "create"),
+        ExtendFileSystem { file_system } => on_file_system(file_system, "extend"),
+        ChangeNids { file_system } => on_file_system(file_system, "nids"),
         _ => return None,
     };
 
-    let verb = verbs(scope, Administrator).find(|known| known.name == verb)?;
-    Some((url(at, scope, name, verb.name).with("value", value), verb.required_role))
+    let (verb, _) = verb_in_url(&action)?;
+    Some((action, verb.required_role))
 }
 
 /// Returns whether `name` is a host, a group or a resource of the cluster.
@@ -312,7 +315,8 @@ fn fixed_choices(verb: &Verb) -> Vec<Choice> {
 }
 
 /// Returns the hosts to which a group can move, or `None` if the cluster has no such group.
-fn move_choices(cluster: &DetailedStatus, group: &str) -> Option<Vec<Choice>> {
+fn move_choices(site: &Site, manager_address: &str, group: &str) -> Option<Vec<Choice>> {
+    let cluster = site.managers.get(manager_address)?.status.as_ref()?;
     let group = cluster.groups.iter().find(|known| known.id.as_str() == group)?;
     let current_host = group.location.as_ref().map(HostId::as_str);
 
@@ -331,37 +335,43 @@ fn switchover_choices(site: &Site, at: &str) -> Option<Vec<Choice>> {
     Some(choices)
 }
 
-/// Returns the value in the URL, or else the default. A value that is not among the `choices` is added to
-/// them, so that the confirmation page shows what will be sent.
-fn select_value(url: &Url, choices: &mut Vec<Choice>) -> String {
-    let value = url.get("value");
-    if value.is_empty() {
-        return choices.first().map(|default| default.value.clone()).unwrap_or_default();
-    }
-    if choices.iter().all(|choice| choice.value != value) {
-        choices.push(Choice::plain(value));
-    }
-    value.to_owned()
+/// Returns the value in the URL, or else that of the first choice. It is empty if there is neither.
+fn chosen_value(url: &Url, choices: &[Choice]) -> String {
+    url.get_or("value", choices.first().map_or("", |default| &default.value)).to_owned()
+}
+
+/// Returns the name of the cluster or file system that the service at `address` is responsible for.
+fn name_of_system_at<'a>(site: &'a Site, address: &str, scope: ActionScope) -> Option<&'a str> {
+    Some(match scope {
+        Policy | Rule => &site.engines.get(address)?.status.as_ref()?.engine.fsname,
+        _ if scope.is_ha() => &site.managers.get(address)?.status.as_ref()?.cluster,
+        _ => &site.daemons.get(address)?.status.as_ref()?.fsname,
+    })
+}
+
+fn find_rule<'a>(site: &'a Site, engine_address: &str, name: &str) -> Option<&'a RuleStatus> {
+    site.engines.get(engine_address)?.status.as_ref()?.rules.iter().find(|rule| rule.name == name)
 }
 
 #[derive(Debug)]
 pub(crate) struct Action {
     /// The address of the manager or daemon.
-    pub at: String,
+    pub address: String,
     pub scope: ActionScope,
     pub name: String,
     /// The parameter name or storage component. Empty for all other scopes.
-    pub part: String,
+    pub item: String,
     pub verb: &'static Verb,
     pub value: String,
     /// The selectable values. The first is the default.
     pub choices: Vec<Choice>,
-    /// The user has chosen to skip the check that [`Self::caution`] describes.
+    /// The user has chosen to skip the check that [`Self::forceable_check`] describes.
     pub is_forced: bool,
-    /// The user has chosen to [stop](Self::stops) the file system even if HSM requests are still running.
-    pub is_urgent: bool,
+    /// The user has chosen to [stop](Self::stops_file_systems) the file system even if HSM requests are still
+    /// running.
+    pub skips_hsm_drain: bool,
     /// The name of the cluster (HA actions) or of the file system (HSM actions).
-    pub owner: String,
+    pub system_name: String,
     /// The disks of a new file system. `None` if `create` uses an existing draft, and for other verbs.
     pub disks: Option<Vec<DiskChoice>>,
     /// Present if the scope is a rule.
@@ -369,61 +379,55 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    /// Parses an action from its URL. Returns `None` if the verb is unknown, or if its manager or daemon has
-    /// never responded.
+    /// Parses an action from its URL. Returns `None` if the verb is unknown, if its service has never
+    /// responded, or if the rule, the group to move or the storage component does not exist.
     ///
-    /// Also returns `None` if the rule, the group to move or the storage component does not exist. Neither
-    /// the user's role nor the value is checked here.
+    /// The caller checks the user's role, and the service checks the value.
     pub(crate) fn from_url(url: &Url, site: &Site) -> Option<Self> {
         let (verb, scope) = verb_in_url(url)?;
-        let at = url.get("at");
-        let cluster = site.managers.get(at).and_then(|manager| manager.status.as_ref());
-        let policy = site.engines.get(at).and_then(|engine| engine.status.as_ref());
-        let owner = match scope {
-            Policy | Rule => &policy?.engine.fsname,
-            _ if scope.is_ha() => &cluster?.cluster,
-            _ => &site.daemons.get(at)?.status.as_ref()?.fsname,
-        };
+        let address = url.get("at");
+        let system_name = name_of_system_at(site, address, scope)?;
 
         // Ignore the name in the URL for site-wide actions, so that a crafted link cannot disguise one as an
         // action on a harmless object.
         let is_site_wide = matches!(scope, Cluster | ActionScope::Site | Daemon | Policy);
-        let name = if is_site_wide { owner.as_str() } else { url.get("name") };
-        let part = if matches!(scope, Parameter | Component) { url.get("part") } else { "" };
-        let rule = match scope {
-            Rule => Some(policy?.rules.iter().find(|rule| rule.name == name)?.clone()),
-            _ => None,
-        };
+        let name = if is_site_wide { system_name } else { url.get("name") };
+        let item = if matches!(scope, Parameter | Component) { url.get("part") } else { "" };
+        let rule = if scope == Rule { Some(find_rule(site, address, name)?.clone()) } else { None };
 
         let mut choices = match verb.name {
-            "move" => move_choices(cluster?, name)?,
-            "switchover" => switchover_choices(site, at)?,
+            "move" => move_choices(site, address, name)?,
+            "switchover" => switchover_choices(site, address)?,
             "storage" => {
-                plugin_actions(site, name, part)?.iter().map(|action| Choice::plain(action)).collect()
+                plugin_actions(site, name, item)?.iter().map(|action| Choice::plain(action)).collect()
             }
             _ => fixed_choices(verb),
         };
-        let value = select_value(url, &mut choices);
-        let has_disks = verb.name == "create" && !url.get("disks").is_empty();
+        let value = chosen_value(url, &choices);
+        // A link can have a value that is not offered. The confirmation page must show what will be sent.
+        if !value.is_empty() && choices.iter().all(|choice| choice.value != value) {
+            choices.push(Choice::plain(&value));
+        }
 
+        // Only the form for a new file system sets `disks`.
+        let has_disks = verb.name == "create" && !url.get("disks").is_empty();
         Some(Self {
-            at: at.to_owned(),
+            address: address.to_owned(),
             scope,
             name: name.to_owned(),
-            part: part.to_owned(),
+            item: item.to_owned(),
             verb,
             value,
             choices,
             is_forced: url.get("force") == "yes",
-            is_urgent: url.get("urgent") == "yes",
-            owner: owner.clone(),
+            skips_hsm_drain: url.get("urgent") == "yes",
+            system_name: system_name.to_owned(),
             disks: if has_disks { Some(DiskChoice::all_in(url)) } else { None },
             rule,
         })
     }
 
-    /// Returns whether the action stops entire file systems.
-    pub(crate) fn stops(&self) -> bool {
+    pub(crate) fn stops_file_systems(&self) -> bool {
         matches!(
             (self.scope, self.verb.name),
             (FileSystem, "stop" | "nids") | (ActionScope::Site, "shutdown")
@@ -431,15 +435,15 @@ impl Action {
     }
 
     /// Returns whether the action ends by starting entire file systems.
-    pub(crate) fn starts(&self) -> bool {
+    pub(crate) fn starts_file_systems(&self) -> bool {
         matches!((self.scope, self.verb.name), (FileSystem | ActionScope::Site, "start" | "nids"))
     }
 
-    /// Returns the label of the non-forced option, which states the check that the manager applies. Used for
-    /// actions where force is a separate choice from `value`.
-    pub(crate) fn caution(&self) -> Option<&'static str> {
+    /// Returns the check of the manager that the user can override with Force, as the label of the safe
+    /// option. `fence` and `deactivate` have that choice as their `value` instead.
+    pub(crate) fn forceable_check(&self) -> Option<&'static str> {
         match (self.scope, self.verb.name) {
-            _ if self.stops() => Some("Only if no clients are mounted"),
+            _ if self.stops_file_systems() => Some("Only if no clients are mounted"),
             (Parameter, "set") => Some("Only if the name and value are valid"),
             _ => None,
         }
@@ -459,25 +463,25 @@ impl Action {
         }
         match self.scope {
             Host | FileSystem | Parameter | Target | Component | Rule => Some(&self.name),
-            _ => Some(&self.owner),
+            _ => Some(&self.system_name),
         }
     }
 
     /// Returns a description of the affected object, for display.
     pub(crate) fn object(&self) -> String {
         match self.scope {
-            Parameter => format!("{} of {}", self.part, self.name),
-            Component => format!("{} on {}", self.part, self.name),
+            Parameter => format!("{} of {}", self.item, self.name),
+            Component => format!("{} on {}", self.item, self.name),
             Command => format!("command {}", self.name),
-            Policy => format!("policy of {}", self.owner),
-            Rule => format!("rule {} of {}", self.name, self.owner),
+            Policy => format!("policy of {}", self.system_name),
+            Rule => format!("rule {} of {}", self.name, self.system_name),
             _ => self.name.clone(),
         }
     }
 
     /// Returns the URL of the page that shows the affected object.
     pub(crate) fn page(&self) -> Url {
-        let configure = |path, name| Url::new(path).with("at", &self.at).with("name", name);
+        let configure = |path, name| Url::new(path).with("at", &self.address).with("name", name);
         match self.scope {
             Group | Resource | Host | Cluster => Url::new("/ha"),
             FileSystem => configure("/configure/fs", &*self.name),
@@ -485,9 +489,9 @@ impl Action {
             Target => configure("/configure/fs", self.name.rsplit_once('-').map_or("", |(system, _)| system)),
             Component => Url::new("/storage"),
             ActionScope::Site => configure("/configure/servers", ""),
-            Command => Url::of_command(&self.at, &self.name),
-            Mover | Archive | Failed | Request | Daemon => Url::of("/hsm", &self.owner),
-            Policy | Rule => Url::of("/data", &self.owner),
+            Command => Url::of_command(&self.address, &self.name),
+            Mover | Archive | Failed | Request | Daemon => Url::of("/hsm", &self.system_name),
+            Policy | Rule => Url::of("/data", &self.system_name),
         }
     }
 
@@ -496,7 +500,7 @@ impl Action {
     pub(crate) fn page_after(&self, response: &Value) -> Url {
         let has_jobs = matches!(self.scope, FileSystem | Parameter | Target | Component | ActionScope::Site);
         match response["command"].as_u64() {
-            Some(id) if has_jobs => Url::of_command(&self.at, id),
+            Some(id) if has_jobs => Url::of_command(&self.address, id),
             _ => self.page(),
         }
     }
@@ -528,7 +532,7 @@ impl Action {
     /// Returns the body of the API request.
     fn api_body(&self, reason: &str) -> Value {
         let mut body = self.api_arguments();
-        if self.caution().is_some() {
+        if self.forceable_check().is_some() {
             body["force"] = self.is_forced.into();
         }
         if self.scope.is_ha() && !reason.is_empty() {
@@ -544,20 +548,25 @@ impl Action {
         let number = value.parse::<u64>().map_or_else(|_| json!(value), Value::from);
 
         match (self.scope, self.verb.name) {
+            // These scopes have no object in the path, so the body names it.
             (Resource, _) => json!({"target": self.name}),
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
-            (Parameter, "set") => json!({"name": self.part, "value": value}),
+            (Parameter, "set") => json!({"name": self.item, "value": value}),
             // The other verb of a parameter is `unset`.
-            (Parameter, _) => json!({"name": self.part, "value": null}),
+            (Parameter, _) => json!({"name": self.item, "value": null}),
             (Component, _) => {
-                let (plugin, component) = self.part.split_once('/').unwrap_or_default();
+                let (plugin, component) = self.item.split_once('/').unwrap_or_default();
                 json!({"plugin": plugin, "component": component, "action": value})
             }
+
+            // Without disks, the manager uses the draft in its configuration.
             (_, "create") if self.disks.is_some() => json!({"disks": self.disks}),
+            // The engine rejects the request if the rule no longer has this definition.
             (Rule, "enable") => json!({"definition": self.rule.as_ref().map(|rule| &rule.state.definition)}),
             (_, "nids") => json!({"writeconf": value == "writeconf"}),
             (_, "check") => json!({"repair": value == "repair"}),
+            // Without a destination, the service chooses one.
             (_, "move" | "switchover") if !value.is_empty() => json!({"to": value}),
             (_, "maintenance") => json!({"seconds": number}),
             (_, "fence" | "deactivate") => json!({"force": value == "force"}),
@@ -595,7 +604,8 @@ impl Action {
         let mut body = self.api_body(reason);
         body["dry_run"] = true.into();
         let confirmation = self.confirmation_name().unwrap_or("");
-        let response = apis.connection(&self.at)?.post(&self.api_path(), &body, user, confirmation).await?;
+        let response =
+            apis.connection(&self.address)?.post(&self.api_path(), &body, user, confirmation).await?;
 
         let mut lines = Vec::new();
         for field in ["warnings", "difference", "consequences"] {
@@ -613,7 +623,7 @@ impl Action {
         typed: &str,
         reason: &str,
     ) -> io::Result<Value> {
-        apis.connection(&self.at)?.post(&self.api_path(), &self.api_body(reason), user, typed).await
+        apis.connection(&self.address)?.post(&self.api_path(), &self.api_body(reason), user, typed).await
     }
 }
 

@@ -135,6 +135,7 @@ impl Config {
     /// Returns all errors, one per line, each with its file name and line number.
     pub fn parse(path: &Path, content: &[u8]) -> Result<Self, ConfigError> {
         let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
+
         let mut problems = Vec::new();
         for line in lines(&decode(content)) {
             let result = match line.kind {
@@ -155,6 +156,7 @@ impl Config {
         if config.https_key.is_some() && config.https_certificate.is_none() {
             return Err(ConfigError::KeyWithoutCertificate(path.to_owned()));
         }
+        // A site can do without observers if it has a manager, a daemon or a policy engine.
         if config.observe.is_empty() && !config.has_apis() {
             return Err(ConfigError::NoServers(path.to_owned()));
         }
@@ -165,7 +167,8 @@ impl Config {
         !(self.ha.is_empty() && self.hsm.is_empty() && self.policy.is_empty())
     }
 
-    /// Applies one line of the file at `path`. A key that takes a list can be repeated.
+    /// Applies one line of the file at `path`. A key that takes a list can be repeated. Relative file names
+    /// are resolved against the directory of `path`.
     fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), LineError> {
         match key {
             // What to monitor.

@@ -105,7 +105,8 @@ impl Urgency {
 struct Announcement {
     alert: DetailedAlert,
     extras: AlertExtras,
-    /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is news.
+    /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is
+    /// news.
     urgency: Urgency,
     /// The incidents that it stands for now. They can merge and split, and remain one announcement.
     incidents: BTreeSet<IncidentId>,
@@ -184,8 +185,8 @@ impl Announcer {
         incident.alerts.is_new() && earlier.all(|earlier| Urgency::of(incident) < earlier.urgency)
     }
 
-    /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of only
-    /// critical alerts, an incident therefore ends when it becomes a warning.
+    /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of
+    /// only critical alerts, an incident therefore ends when it becomes a warning.
     fn alerts_for(&self, lowest_severity: Severity) -> Vec<(&DetailedAlert, &AlertExtras)> {
         let wanted = self
             .announcements

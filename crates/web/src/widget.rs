@@ -13,6 +13,9 @@ use crate::url::Url;
 /// The URL parameters that define a widget.
 pub(crate) const PARAMETERS: &[&str] = &["figure", "chart", "by", "only", "include"];
 
+/// The name of the only group of a widget that is not broken down.
+pub(crate) const WHOLE_SITE: &str = "all";
+
 /// A value of the `figure` URL parameter: one metric, or a set of related metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct MetricSet {
@@ -46,7 +49,7 @@ impl MetricSet {
     }
 
     /// Returns the metrics in the set. There is at least one, and all have the same unit.
-    pub(crate) fn each(&self) -> &'static [Metric] {
+    pub(crate) fn members(&self) -> &'static [Metric] {
         &self.kind.metrics()[self.columns.clone()]
     }
 }
@@ -103,7 +106,7 @@ pub(crate) struct Group {
     pub name: String,
     /// The position among all objects of this type in the site, which selects the color in every chart.
     /// `None` for the entire site.
-    pub position: Option<usize>,
+    pub position_in_site: Option<usize>,
     /// One series per metric, with one value per grid point.
     pub values: Vec<Vec<f32>>,
     /// The grid points at which the values are sums over only some of the targets.
@@ -215,8 +218,12 @@ impl Widget {
         let mut groups = Vec::new();
         for (name, members) in self.members_by_group(site) {
             let object = if self.by == Grouping::Site { self.only.as_str() } else { name };
-            let position = names_by_type.iter().find_map(|names| names.binary_search(&object).ok());
-            groups.push(Group { name: name.to_owned(), position, ..self.aggregate(&members, history, grid) });
+            let position_in_site = names_by_type.iter().find_map(|names| names.binary_search(&object).ok());
+            groups.push(Group {
+                name: name.to_owned(),
+                position_in_site,
+                ..self.aggregate(&members, history, grid)
+            });
         }
         groups.sort_by_cached_key(|group| NaturalKey::of(&group.name));
         groups
@@ -230,7 +237,7 @@ impl Widget {
                 Grouping::FileSystem => file_system,
                 Grouping::Server => server,
                 Grouping::Target => name,
-                Grouping::Site => "all",
+                Grouping::Site => WHOLE_SITE,
             };
             let is_selected = self.only.is_empty() || [name, file_system, server].contains(&&*self.only);
             if is_selected && !group.is_empty() {
@@ -240,34 +247,34 @@ impl Widget {
         members
     }
 
-    /// Combines the histories of `members` into a group that has no name yet.
+    /// Combines the histories of `members`, which are targets, servers or HSM daemons. The caller sets the
+    /// name and the position of the group.
     fn aggregate(&self, members: &BTreeSet<&str>, history: &History, grid: &Grid) -> Group {
-        let metrics = self.metrics.each();
+        // All metrics of a set are aggregated in the same way, and are recorded together.
+        let metrics = self.metrics.members();
         let aggregation = metrics[0].aggregation;
 
-        // One accumulator for each metric and point.
-        let mut accumulators = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
+        let mut by_metric = vec![vec![Accumulator::default(); grid.points]; metrics.len()];
         for member in members {
-            let all_series = history.read(self.metrics.kind, member, self.metrics.columns.clone(), grid);
-            for (accumulator, value) in
-                accumulators.iter_mut().flatten().zip(all_series.into_iter().flatten())
-            {
-                accumulator.add(value);
+            let of_member = history.read(self.metrics.kind, member, self.metrics.columns.clone(), grid);
+            for (accumulators, values) in by_metric.iter_mut().zip(of_member) {
+                accumulators.iter_mut().zip(values).for_each(|(accumulator, value)| accumulator.add(value));
             }
         }
 
-        // A sum that lacks some of its members would look like a drop in load, so the chart marks it.
+        // A sum that lacks some of its targets would look like a drop in load, so the chart marks it. The
+        // mark speaks of targets, which the HSM metrics do not have.
         let mut partial_points = Vec::new();
         if aggregation == Aggregation::Sum && self.metrics.kind != ObjectKind::Hsm {
-            for (point, accumulator) in accumulators[0].iter().enumerate() {
-                if accumulator.count() > 0 && accumulator.count() < members.len() {
+            for (point, accumulator) in by_metric[0].iter().enumerate() {
+                if (1..members.len()).contains(&accumulator.count()) {
                     partial_points.push(point);
                 }
             }
         }
 
         let values =
-            accumulators.iter().map(|series| series.iter().map(|point| point.get(aggregation)).collect());
+            by_metric.iter().map(|series| series.iter().map(|point| point.get(aggregation)).collect());
         Group { values: values.collect(), partial_points, ..Group::default() }
     }
 }

@@ -124,9 +124,10 @@ impl ActivityHistory {
         let mut periods = Vec::new();
         for start in QUARTERS.starts(retained) {
             let end = start + QUARTERS.seconds;
-            // The ring of minutes covers only the last day.
+            // The ring of minutes covers only the last day, and the current minute replaces its oldest one.
             let has_minutes = start + DAY > now + MINUTE;
-            // The margin leaves out the latest quarter, whose average may lack its last minutes.
+            // A long range would have too many minutes, so it uses the average of each quarter inside it. The
+            // margin leaves out the latest quarter, whose average may lack its last minutes.
             let is_inside_range = range.start <= start && end + AVERAGING_SECONDS <= range.end;
 
             if !has_minutes || (is_long_range && is_inside_range) {

@@ -29,7 +29,7 @@ pub(crate) fn record(site: &Site, before: &Site, history: &ActivityHistory, now:
 /// Returns the rankings of the minute at `start` that new readings have changed.
 ///
 /// A reading is new if `site` has it and `before`, the site at the previous recording, does not. A window is
-/// the load between two readings of one server.
+/// the load between two readings of one server, and its weight is the share of the minute that it stands for.
 fn changed_rankings<'a>(
     site: &'a Site,
     before: &Site,
@@ -37,8 +37,8 @@ fn changed_rankings<'a>(
     start: u64,
 ) -> impl Iterator<Item = (Place<'a>, Ranking)> {
     let minute = start..start + MINUTE;
-    let mut parts = BTreeMap::<Place<'a>, Vec<_>>::new();
-    let mut changed = BTreeSet::new();
+    let mut weighted_rankings = BTreeMap::<Place<'a>, Vec<_>>::new();
+    let mut changed_places = BTreeSet::new();
     for (name, server) in &site.servers {
         let windows = server.activity(kind).during(kind, &minute, server.is_fresh(kind.source()));
         let recorded_until = end_of_latest_window(before, name, kind);
@@ -47,23 +47,23 @@ fn changed_rankings<'a>(
         for (window, weight) in windows {
             // The sum of a file system also needs the servers without a new reading.
             for (name, ranking) in &window.file_systems {
-                parts.entry(Place::FileSystem(name)).or_default().push((ranking, weight));
+                weighted_rankings.entry(Place::FileSystem(name)).or_default().push((ranking, weight));
             }
             if !has_new_reading {
                 continue;
             }
 
-            changed.extend(window.file_systems.keys().map(|name| Place::FileSystem(name)));
+            changed_places.extend(window.file_systems.keys().map(|name| Place::FileSystem(name)));
             for (name, ranking) in &window.targets {
-                parts.entry(Place::Target(name)).or_default().push((ranking, weight));
-                changed.insert(Place::Target(name));
+                weighted_rankings.entry(Place::Target(name)).or_default().push((ranking, weight));
+                changed_places.insert(Place::Target(name));
             }
         }
     }
 
-    changed
-        .into_iter()
-        .filter_map(move |place| Some((place, Ranking::sum(parts.remove(&place)?, Selection::All)?)))
+    changed_places.into_iter().filter_map(move |place| {
+        Some((place, Ranking::sum(weighted_rankings.remove(&place)?, Selection::All)?))
+    })
 }
 
 /// Returns the time up to which a server has reported rates, or 0 if its latest reading had none.

@@ -171,7 +171,7 @@ impl Accounts {
         has_proxy: bool,
     ) -> io::Result<Result<(), Rejection>> {
         let _lock = self.lock()?;
-        match change.apply(name, &self.all()?, has_proxy) {
+        match change.resulting_account(name, &self.all()?, has_proxy) {
             Ok(new) => self.replace(name, new.as_ref()).map(Ok),
             Err(rejection) => Ok(Err(rejection)),
         }

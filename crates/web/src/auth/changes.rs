@@ -34,7 +34,7 @@ impl Change {
     ///
     /// Nothing is stored here. Rejects a change that takes away the last administrator who can log in with a
     /// browser.
-    pub(super) fn apply(
+    pub(super) fn resulting_account(
         self,
         name: &str,
         accounts: &[Account],
@@ -50,6 +50,7 @@ impl Change {
                 new.role = role;
                 Some(new)
             }
+            // `new` is a whole account. It would undo any change that was made after `old` was read.
             (Self::SetSecret { old, new }, Some(current)) if old == *current => Some(new),
             (Self::SetSecret { .. }, Some(_)) => return Err(Rejection::Outdated),
             (Self::Remove, Some(_)) => None,
@@ -101,7 +102,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                change.apply(name, &all, has_proxy).map(|new| new.map(|new| new.role)),
+                change.resulting_account(name, &all, has_proxy).map(|new| new.map(|new| new.role)),
                 wanted,
                 "{name}"
             );

@@ -98,7 +98,7 @@ struct LoginAttempt {
 
 impl LoginLimits {
     /// Records a login attempt before the password is checked. Returns false if a rate limit is exceeded.
-    pub(crate) fn admit(&mut self, address: Option<IpAddr>, name: &str, now: u64) -> bool {
+    pub(crate) fn try_count_attempt(&mut self, address: Option<IpAddr>, name: &str, now: u64) -> bool {
         self.attempts.retain(|attempt| now.abs_diff(attempt.at) < ATTEMPT_WINDOW_SECONDS);
 
         let name_digest = digest(name);
@@ -117,7 +117,7 @@ impl LoginLimits {
         true
     }
 
-    pub(crate) fn succeeded(&mut self, address: Option<IpAddr>, name: &str) {
+    pub(crate) fn forget_attempts(&mut self, address: Option<IpAddr>, name: &str) {
         let name_digest = digest(name);
         self.attempts.retain(|attempt| attempt.address != address || attempt.name_digest != name_digest);
     }
@@ -145,9 +145,12 @@ mod tests {
     fn login_attempts_are_limited_without_locking_an_account_out() {
         let mut limits = LoginLimits::default();
         let from = |host: u8| Some(IpAddr::from([10, 0, 0, host]));
-        assert_eq!((0..99).filter(|_| limits.admit(from(1), "anna", 0)).count(), 5);
-        assert_eq!((0..99).filter(|name| limits.admit(from(1), &name.to_string(), 0)).count(), 15);
-        assert_eq!((2..99).filter(|host| limits.admit(from(*host), "anna", 0)).count(), 45);
-        assert!(limits.admit(from(1), "anna", 60));
+        assert_eq!((0..99).filter(|_| limits.try_count_attempt(from(1), "anna", 0)).count(), 5);
+        assert_eq!(
+            (0..99).filter(|name| limits.try_count_attempt(from(1), &name.to_string(), 0)).count(),
+            15
+        );
+        assert_eq!((2..99).filter(|host| limits.try_count_attempt(from(*host), "anna", 0)).count(), 45);
+        assert!(limits.try_count_attempt(from(1), "anna", 60));
     }
 }

@@ -5,7 +5,7 @@ use maud::{Markup, Render, html};
 use png::{ColorType, Compression, Encoder};
 use serde_json::json;
 
-use super::{percent, time_axis, times};
+use super::{grid_for_script, percent, time_axis};
 use crate::history::Grid;
 use crate::metrics::{Aggregation, Metric};
 use crate::site::target::split_name;
@@ -38,15 +38,17 @@ pub(crate) enum Columns<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Map<'a> {
+pub(crate) struct HeatMap<'a> {
     pub rows: &'a [Row<'a>],
     pub columns: Columns<'a>,
     pub levels: &'a [Level],
-    /// The URL that a row links to, and the URL parameter that receives the row's name.
-    pub link: (&'a Url, &'a str),
+    /// The page that each row links to.
+    pub row_page: &'a Url,
+    /// The URL parameter of that page that receives the row's name.
+    pub row_parameter: &'a str,
 }
 
-impl Render for Map<'_> {
+impl Render for HeatMap<'_> {
     /// Renders the cells as one stretched image, with the row names and with a time axis or column names.
     fn render(&self) -> Markup {
         let (grid, column_names) = match self.columns {
@@ -55,13 +57,12 @@ impl Render for Map<'_> {
         };
 
         // `live.js` needs this to describe the cell under the pointer, and to follow its link.
-        let (page, parameter) = self.link;
         let data = json!({
             "rows": self.rows.iter().map(|(name, _)| name).collect::<Vec<_>>(),
             "columns": column_names,
             "levels": self.levels,
-            "page": page.to_string(),
-            "parameter": parameter,
+            "page": self.row_page.to_string(),
+            "parameter": self.row_parameter,
         });
 
         let cells = image(self.rows, self.levels);
@@ -69,7 +70,7 @@ impl Render for Map<'_> {
             div.heat {
                 (self.row_labels())
                 svg width="100%" height=(self.height_pixels()) aria-hidden="true" data-map=(data)
-                    data-times=[grid.map(times)] {
+                    data-times=[grid.map(grid_for_script)] {
                     image width="100%" height="100%" preserveAspectRatio="none" href=[cells] {}
                 }
                 @if let Some(grid) = grid { (time_axis(grid)) } @else { (column_labels(column_names)) }
@@ -78,7 +79,7 @@ impl Render for Map<'_> {
     }
 }
 
-impl Map<'_> {
+impl HeatMap<'_> {
     fn has_space_for_all_labels(&self) -> bool {
         self.rows.len() <= MAX_LABELS
     }
@@ -96,11 +97,10 @@ impl Map<'_> {
         let label_spacing = ROW_HEIGHT_PIXELS * if self.has_space_for_all_labels() { 1 } else { 3 };
         let rows_per_label = (label_spacing * self.rows.len()).div_ceil(height.max(1)).max(1);
 
-        let (page, parameter) = self.link;
         html! {
             svg.names height=(height) {
                 @for (index, (name, _)) in self.rows.iter().enumerate().step_by(rows_per_label) {
-                    a href=(page.with(parameter, name)) {
+                    a href=(self.row_page.with(self.row_parameter, name)) {
                         text y=(index * height / self.rows.len() + 13) { (name) " " }
                     }
                 }
@@ -192,33 +192,55 @@ pub(crate) fn over_time(groups: &[Group], unit: Unit, grid: &Grid, page: &Url) -
     let scale = Scale::of(&values, unit);
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
-    let map = Map { rows: &rows, columns: Columns::Times(grid), levels: &levels, link: (page, "name") };
+    let map = HeatMap {
+        rows: &rows,
+        columns: Columns::Times(grid),
+        levels: &levels,
+        row_page: page,
+        row_parameter: "name",
+    };
 
-    // Also compare the last twelfth of the range, because a recent change disappears in the overall average.
-    let first_recent_point = grid.points - grid.points.div_ceil(12);
-    let mut outlier_rows = Vec::new();
-    let mut notes = Vec::new();
-    for (first_point, when) in [(0, ""), (first_recent_point, " in the most recent data")] {
-        let means = means_from(first_point, groups, &values);
-        for (index, median) in outliers(&means) {
-            if !outlier_rows.contains(&rows[index]) {
-                outlier_rows.push(rows[index].clone());
-                notes.push((means[index], when, median));
-            }
-        }
-    }
-
+    let outliers = outliers_over_time(groups, &values, grid);
+    let outlier_rows: Vec<_> = outliers.iter().map(|outlier| rows[outlier.row].clone()).collect();
     html! {
-        @for ((name, mean), when, median) in notes {
+        @for Outlier { row, mean, median, is_only_recent } in outliers {
+            @let name = &groups[row].name;
             p.outlier {
-                a href=(page.with("name", name)) { (name) } " is an outlier" (when) ": "
+                a href=(page.with("name", name)) { (name) } " is an outlier"
+                @if is_only_recent { " in the most recent data" } ": "
                 b { (unit.show(mean)) } ", compared with a median of " (unit.show(median))
             }
         }
         (scale.legend(&levels))
-        @if rows.len() > MAX_LABELS && !outlier_rows.is_empty() { (Map { rows: &outlier_rows, ..map }) }
+        @if rows.len() > MAX_LABELS && !outlier_rows.is_empty() { (HeatMap { rows: &outlier_rows, ..map }) }
         div.rows { (map) }
     }
+}
+
+/// A row of a heat map whose mean is far from the median of its peers.
+struct Outlier {
+    row: usize,
+    mean: f32,
+    median: f32,
+    is_only_recent: bool,
+}
+
+/// Finds the outliers of the whole time range, and then those of its last twelfth, because a recent change
+/// disappears in the overall average.
+fn outliers_over_time(groups: &[Group], values: &[Vec<f32>], grid: &Grid) -> Vec<Outlier> {
+    let first_recent_point = grid.points - grid.points.div_ceil(12);
+
+    let mut found: Vec<Outlier> = Vec::new();
+    for first_point in [0, first_recent_point] {
+        let means = means_from(first_point, groups, values);
+        for (row, median) in outliers(&means) {
+            if found.iter().all(|known| known.row != row) {
+                let (_, mean) = means[row];
+                found.push(Outlier { row, mean, median, is_only_recent: first_point > 0 });
+            }
+        }
+    }
+    found
 }
 
 /// Returns the name of each group with the mean of its `values` from `first_point` on.
@@ -237,7 +259,13 @@ pub(crate) fn of_means(groups: &[Group], metrics: &[Metric], page: &Url) -> Mark
     let rows = scale.rows(groups, &values);
     let levels = scale.levels();
     let names: Vec<_> = metrics.iter().map(|metric| metric.name).collect();
-    let map = Map { rows: &rows, columns: Columns::Names(&names), levels: &levels, link: (page, "name") };
+    let map = HeatMap {
+        rows: &rows,
+        columns: Columns::Names(&names),
+        levels: &levels,
+        row_page: page,
+        row_parameter: "name",
+    };
     html! {
         (scale.legend(&levels))
         div.rows { (map) }

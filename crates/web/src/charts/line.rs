@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use maud::{Markup, html};
 
-use super::{Series, time_axis, times};
+use super::{Series, grid_for_script, time_axis};
 use crate::history::Grid;
 use crate::metrics::Aggregation;
 use crate::units::Unit;
@@ -25,24 +25,27 @@ pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -
     if style == Style::StackedAreas {
         stack(&mut heights);
     }
+
+    // Rounding gives 100 % for every share, but stacked shares can exceed that.
     let max = Aggregation::Max.of(heights.iter().flatten().copied());
-    let top = unit.round_up(max).max(max);
+    let axis_max = unit.round_up(max).max(max);
 
     html! {
         div.lines {
-            svg width="100%" height="150" aria-hidden="true" data-times=(times(grid)) {
+            svg width="100%" height="150" aria-hidden="true" data-times=(grid_for_script(grid)) {
                 @for y in ["0", "50%", "100%"] { line x2="100%" y1=(y) y2=(y) {} }
+                // Each point is one unit wide, and is drawn in the middle of its step.
                 svg viewBox={ "-.5 0 " (grid.points) " " (HEIGHT) } preserveAspectRatio="none" {
                     // The first series is drawn last, so that no other covers it.
                     @for (index, heights) in heights.iter().enumerate().rev() {
                         @let classes = css_classes(all, index);
                         @if style == Style::StackedAreas {
-                            path class={ "area " (classes) } d=(path(heights, top, Shape::Area)) {}
+                            path class={ "area " (classes) } d=(path(heights, axis_max, Shape::Area)) {}
                         }
-                        path class=(classes) d=(path(heights, top, Shape::Line)) {}
+                        path class=(classes) d=(path(heights, axis_max, Shape::Line)) {}
                     }
                 }
-                (value_axis(unit, top))
+                (value_axis(unit, axis_max))
             }
             (time_axis(grid))
             (legend(all, unit))
@@ -50,10 +53,10 @@ pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -
     }
 }
 
-fn value_axis(unit: Unit, top: f32) -> Markup {
+fn value_axis(unit: Unit, axis_max: f32) -> Markup {
     html! {
-        text.value x="-5" y="0" dy="4" { (unit.show(top)) " " }
-        text.value x="-5" y="50%" dy="4" { (unit.show(top / 2.0)) " " }
+        text.value x="-5" y="0" dy="4" { (unit.show(axis_max)) " " }
+        text.value x="-5" y="50%" dy="4" { (unit.show(axis_max / 2.0)) " " }
         text.value x="-5" y="100%" dy="4" { "0 " }
     }
 }
@@ -103,13 +106,13 @@ enum Shape {
 
 /// Returns the SVG path through `values`. The path is interrupted at each NaN, and an isolated value becomes
 /// a dot.
-fn path(values: &[f32], top: f32, shape: Shape) -> String {
+fn path(values: &[f32], axis_max: f32, shape: Shape) -> String {
     let mut path = String::new();
     let mut start = 0;
     for run in values.split(|value| value.is_nan()) {
         for (x, value) in (start..).zip(run) {
             let command = if x == start { 'M' } else { 'L' };
-            let y = (HEIGHT * (1.0 - value / top)) as i32;
+            let y = (HEIGHT * (1.0 - value / axis_max)) as i32;
             // Writing to a `String` cannot fail.
             let _ = write!(path, "{command}{x} {y}");
         }

@@ -52,11 +52,8 @@ fn can_show_in(record: &IncidentRecord, metrics: &MetricSet) -> bool {
             cause.server.as_ref().is_some_and(|server| is_same_host(server, &cause.subject))
         }
         kind @ (ObjectKind::Mdt | ObjectKind::Ost) => {
-            let is_about_space = matches!(
-                cause.fault,
-                Fault::TargetFull | Fault::TargetImbalance | Fault::QuotaExceeded | Fault::ChangelogBacklog
-            );
-            let is_chart_of_space = metrics.each().iter().any(|metric| metric.is_fill_level);
+            let is_about_space = matches!(cause.fault, Fault::TargetFull | Fault::ChangelogBacklog);
+            let is_chart_of_space = metrics.members().iter().any(|metric| metric.is_fill_level);
             is_about_space == is_chart_of_space && involves_target_of(kind, record)
         }
     }

@@ -15,7 +15,7 @@ use crate::metrics::{Aggregation, Metric};
 use crate::time::{self, DAY, HOUR};
 use crate::units::Unit;
 use crate::url::Url;
-use crate::widget::{Chart, Group, Widget};
+use crate::widget::{Chart, Group, WHOLE_SITE, Widget};
 
 /// Maximum number of series in one chart, which is the number of colors in the style sheet.
 const MAX_SERIES: usize = 10;
@@ -38,7 +38,7 @@ struct Series<'a> {
     color: usize,
     values: &'a [f32],
     /// The value by which series are ranked, and which a bar shows.
-    summary: f32,
+    rank_value: f32,
 }
 
 impl Series<'_> {
@@ -55,7 +55,7 @@ pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -
         return html! { p.empty { "No data for this time range." } };
     }
 
-    let metrics = widget.metrics.each();
+    let metrics = widget.metrics.members();
     let unit = metrics[0].unit;
     let chart = match widget.chart {
         Chart::Heat => heat::over_time(groups, unit, grid, page),
@@ -73,7 +73,7 @@ pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -
 fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let mut all = series(widget, groups);
     if all.len() > MAX_SERIES || widget.chart == Chart::Bars {
-        all.sort_by(|one, other| other.summary.total_cmp(&one.summary));
+        all.sort_by(|one, other| other.rank_value.total_cmp(&one.rank_value));
         all.sort_by_key(|series| series.group != widget.include);
     }
     all
@@ -111,7 +111,7 @@ fn areas(mut ranked: Vec<Series<'_>>, unit: Unit, grid: &Grid) -> Markup {
         group: "",
         color: GRAY,
         values: &sums,
-        summary: 0.0,
+        rank_value: 0.0,
     };
     let shown: Vec<_> = ranked.into_iter().chain([others]).collect();
     line::chart(&shown, unit, grid, Style::StackedAreas)
@@ -125,35 +125,48 @@ fn latest_values(all: &[Series<'_>], unit: Unit) -> Markup {
 
 /// Returns the series that have at least one value.
 fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
-    let metrics = widget.metrics.each();
+    let metrics = widget.metrics.members();
     // Dashes can distinguish two metrics of an object, such as read and write. More metrics need the colors.
     let is_colored_by_group = metrics.len() == 1 || (metrics.len() == 2 && groups.len() > 1);
 
     let mut all = Vec::new();
     for group in groups {
         for (index, (metric, values)) in metrics.iter().zip(&group.values).enumerate() {
-            // The name mentions only what differs between the series.
-            let name = match (groups.len(), metrics.len()) {
-                (1, 1) if group.name == "all" => String::new(),
-                (_, 1) => group.name.clone(),
-                (1, _) => metric.title.to_lowercase(),
-                _ => format!("{} {}", group.name, metric.title.to_lowercase()),
+            let name = series_name(group, metric, groups.len(), metrics.len());
+            // There is one color for each of `MAX_SERIES`. It follows from the position of the group in the
+            // site, or of the metric in its kind, so that it is the same in every chart.
+            let position = match group.position_in_site {
+                Some(position) if is_colored_by_group => position,
+                _ => widget.metrics.columns.start + index,
             };
-            let color = match group.position {
-                Some(position) if is_colored_by_group => position % MAX_SERIES,
-                _ => (widget.metrics.columns.start + index) % MAX_SERIES,
-            };
-            all.push(Series { name, group: &group.name, color, values, summary: summary(metric, values) });
+            let color = position % MAX_SERIES;
+            all.push(Series {
+                name,
+                group: &group.name,
+                color,
+                values,
+                rank_value: rank_value(metric, values),
+            });
         }
     }
 
-    all.retain(|series| !series.summary.is_nan());
+    all.retain(|series| !series.rank_value.is_nan());
     all
+}
+
+/// The name mentions only what differs between the series of a chart.
+fn series_name(group: &Group, metric: &Metric, group_count: usize, metric_count: usize) -> String {
+    match (group_count, metric_count) {
+        (1, 1) if group.name == WHOLE_SITE => String::new(),
+        (_, 1) => group.name.clone(),
+        (1, _) => metric.title.to_lowercase(),
+        _ => format!("{} {}", group.name, metric.title.to_lowercase()),
+    }
 }
 
 /// Returns the latest value of a fill level, so that a target that has just filled up ranks first. Returns
 /// the mean of other metrics.
-fn summary(metric: &Metric, values: &[f32]) -> f32 {
+fn rank_value(metric: &Metric, values: &[f32]) -> f32 {
     if metric.is_fill_level {
         values.iter().copied().rfind(|value| !value.is_nan()).unwrap_or(f32::NAN)
     } else {
@@ -172,20 +185,20 @@ pub(crate) fn stacked(named: &[(String, Vec<f32>)], unit: Unit, grid: &Grid) -> 
         name: name.clone(),
         group: "",
         values,
-        summary: 0.0,
+        rank_value: 0.0,
     });
     line::chart(&all.collect::<Vec<_>>(), unit, grid, Style::StackedAreas)
 }
 
 fn bars(all: &[Series<'_>], unit: Unit, page: &Url) -> Markup {
-    let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.summary)));
+    let top = unit.round_up(Aggregation::Max.of(all.iter().map(|series| series.rank_value)));
     html! {
         table.bars {
             @for series in all {
                 tr {
                     th { a href=(page.with("name", series.group)) { (series.name) } }
-                    td { progress value=(series.summary) max=(top) aria-hidden="true" {} }
-                    td.number { (unit.show(series.summary)) }
+                    td { progress value=(series.rank_value) max=(top) aria-hidden="true" {} }
+                    td.number { (unit.show(series.rank_value)) }
                 }
             }
         }
@@ -198,7 +211,7 @@ pub(crate) fn percent(part: f32) -> String {
 
 /// Encodes a grid for `live.js`: start time, step length in seconds, number of steps, and this host's UTC
 /// offset.
-fn times(grid: &Grid) -> String {
+fn grid_for_script(grid: &Grid) -> String {
     format!("{} {} {} {}", grid.from, grid.step, grid.points, time::offset(grid.to()))
 }
 

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Redirect};
 use super::guard::UserRequest;
 use super::listen::Peer;
 use super::live::static_page;
-use super::{ErrorPage, HandlerResult, login, work};
+use super::{ErrorPage, HandlerResult, login, run_blocking};
 use crate::auth::{Account, Change, LoginMethod, Role};
 use crate::events::{Event, Subsystem};
 use crate::pages::accounts as pages;
@@ -77,7 +77,8 @@ pub(crate) async fn manage(request: UserRequest) -> HandlerResult {
         ));
     }
     let (result, request) =
-        work(request.app.hashing.clone(), move || Ok((apply_form(&request), request))).await?;
+        run_blocking(request.app.hashing_permits.clone(), move || Ok((apply_form(&request), request)))
+            .await?;
     match result {
         Ok(Some(token)) => {
             let page = pages::new_token(account_name(&request), &token);
@@ -181,12 +182,14 @@ fn save(request: &UserRequest, name: &str, change: Change, description: String) 
 /// Handles `POST /password`. The browser gets a new session, and all earlier sessions of the account end.
 pub(crate) async fn change_password(Extension(peer): Extension<Peer>, request: UserRequest) -> HandlerResult {
     // The form could be used to guess the current password, so it shares the limits of the login form.
-    if !request.app.logins.lock().admit(peer.0, &request.user.name, now()) {
+    if !request.app.login_limits.lock().try_count_attempt(peer.address(), &request.user.name, now()) {
         let reason = "too many attempts; try again in one minute".to_owned();
         return show_error(request, FormError::Rejected(StatusCode::TOO_MANY_REQUESTS, reason)).await;
     }
-    let (result, request) =
-        work(request.app.hashing.clone(), move || Ok((set_own_password(&request, &peer), request))).await?;
+    let (result, request) = run_blocking(request.app.hashing_permits.clone(), move || {
+        Ok((set_own_password(&request, &peer), request))
+    })
+    .await?;
     match result {
         Ok(account) => login::start_session(&request.app, account, "/password?changed=yes"),
         Err(error) => show_error(request, error).await,
@@ -202,7 +205,7 @@ fn set_own_password(request: &UserRequest, peer: &Peer) -> Result<Account, FormE
             "the current password is incorrect".to_owned(),
         ));
     };
-    request.app.logins.lock().succeeded(peer.0, name);
+    request.app.login_limits.lock().forget_attempts(peer.address(), name);
     let mut new = old.clone();
     set_secret(&mut new, LoginMethod::Password, &request.form)?;
     save(request, name, Change::SetSecret { old, new: new.clone() }, "password changed".to_owned())?;

@@ -57,8 +57,8 @@ impl SubmitError {
     /// action was not carried out.
     fn of_request(action: &Action, error: io::Error) -> Self {
         if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::ConnectionRefused) {
-            Self::OutcomeUnknown { at: action.at.clone(), source: error }
-        } else if action.stops() {
+            Self::OutcomeUnknown { at: action.address.clone(), source: error }
+        } else if action.stops_file_systems() {
             Self::StopRejected(error)
         } else {
             Self::Rejected(error)
@@ -120,50 +120,58 @@ pub(crate) async fn submit(request: UserRequest) -> HandlerResult {
     }
 }
 
-/// Carries out a confirmed action, and returns the response of the API.
-///
-/// The caller has checked the user's role. Before a stop of file systems, this suspends the dispatch of HSM
-/// requests. That hold stays in place if the stop then fails.
+/// Carries out a confirmed action, and returns the response of the API. The caller has checked the user's
+/// role.
 async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serde_json::Value, SubmitError> {
-    let typed = request.form.get("typed").trim();
+    let typed_name = request.form.get("typed").trim();
     let reason = request.form.get("reason").trim();
     if let Some(expected) = action.confirmation_name()
-        && expected != typed
+        && expected != typed_name
     {
         return Err(SubmitError::NotConfirmed { expected: expected.to_owned() });
     }
-    repeat_dry_run(request, action, reason).await?;
+    check_preview_is_current(request, action, reason).await?;
 
-    // Drain the HSM requests before a stop. An urgent stop also holds the work, but does not wait for it.
-    let coordinators = AffectedDaemons::of(request, action).await.map_err(SubmitError::Rejected)?;
-    if action.stops() {
-        let obstacles = coordinators.hold().await;
-        if !obstacles.is_empty() && !action.is_urgent {
+    // A stop would break running HSM requests, so the daemons first get a hold, which keeps them from
+    // dispatching more. It stays if requests are still running, so that a later attempt finds none.
+    let hsm_daemons = AffectedDaemons::of(request, action).await.map_err(SubmitError::Rejected)?;
+    if action.stops_file_systems() {
+        let obstacles = hsm_daemons.set_holds().await;
+        if !obstacles.is_empty() && !action.skips_hsm_drain {
             return Err(SubmitError::NotDrained { obstacles });
         }
     }
 
-    let result = action.submit(&request.app.apis, &request.user.name, typed, reason).await;
+    let result = action.submit(&request.app.apis, &request.user.name, typed_name, reason).await;
     let response = result.map_err(|error| SubmitError::of_request(action, error))?;
-    if let Some(command) = response["command"].as_u64() {
-        coordinators.resume_after(action, command);
-    }
 
-    // Record only HSM and policy actions. A manager records HA actions in its own history.
+    // An HA manager carries out the action in the background, and returns the id of that command.
+    if let Some(command_id) = response["command"].as_u64() {
+        hsm_daemons.end_holds_after(action, command_id);
+    }
+    // An HA manager also records the action in its own history. Daemons and policy engines have none.
     if !action.scope.is_ha() {
-        let text = format!("{} {reason}", action.value).trim().to_owned();
-        let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
-        request.app.state.add_events([event.by(&request.user.name)]);
+        record_event(request, action, reason);
     }
     Ok(response)
 }
 
+fn record_event(request: &UserRequest, action: &Action, reason: &str) {
+    let text = format!("{} {reason}", action.value).trim().to_owned();
+    let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
+    request.app.state.add_events([event.by(&request.user.name)]);
+}
+
 /// Checks that the action still has the previewed effects, because the form may have been open for hours.
-async fn repeat_dry_run(request: &UserRequest, action: &Action, reason: &str) -> Result<(), SubmitError> {
+async fn check_preview_is_current(
+    request: &UserRequest,
+    action: &Action,
+    reason: &str,
+) -> Result<(), SubmitError> {
     // A stop is checked even without a preview, because HSM work must not be held for an action that the
     // manager would reject.
     let previewed = request.form.get("seen").trim();
-    if previewed.is_empty() && !action.stops() {
+    if previewed.is_empty() && !action.stops_file_systems() {
         return Ok(());
     }
 

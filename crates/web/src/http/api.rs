@@ -139,7 +139,7 @@ impl<'a> TargetStatus<'a> {
 
 /// Handles `GET /api/v1/site`.
 pub(crate) async fn site(request: UserRequest) -> HandlerResult {
-    request.work(|request, _| Ok(success(SiteStatus::new(&request.snapshot)))).await
+    request.respond_blocking(|request, _| Ok(success(SiteStatus::new(&request.snapshot)))).await
 }
 
 /// Handles `GET /api/v1/openapi.json`.
@@ -147,7 +147,8 @@ pub(crate) async fn document(_: UserRequest) -> Json<Value> {
     Json(openapi_document())
 }
 
-/// Adapts the document that all services have in common: the web UI takes a token, and its errors are not JSON.
+/// Adapts the document that all services have in common: the web UI takes a token, and its errors are not
+/// JSON.
 fn openapi_document() -> Value {
     let Json(mut document) = document::document("coordinatool web UI", OPERATIONS);
     document["info"]["description"] =

@@ -49,14 +49,15 @@ fn outcome(snapshot: &Snapshot, at: &str, id: u64) -> Option<Outcome> {
 }
 
 /// Describes what an action would do to the hold of one coordinator.
-fn effects_on_coordinator(action: &Action, status: &ApiStatus) -> Vec<String> {
+fn effects_on_daemon(action: &Action, status: &ApiStatus) -> Vec<String> {
     let name = &status.fsname;
     let mut lines = Vec::new();
-    if action.stops() {
+    if action.stops_file_systems() {
         let hold = if status.is_held_for_stop() { "is already held" } else { "will be held first" };
         lines.push(format!("the HSM work of {name} {hold}; running requests: {}", status.running.sum()));
     }
-    if action.starts() && (action.stops() || status.release_after_stop().is_some()) {
+    if action.starts_file_systems() && (action.stops_file_systems() || status.release_after_stop().is_some())
+    {
         lines.push(format!("the hold on the HSM work of {name} will end when the command succeeds"));
     }
     lines
@@ -64,12 +65,13 @@ fn effects_on_coordinator(action: &Action, status: &ApiStatus) -> Vec<String> {
 
 impl AffectedDaemons {
     pub(crate) async fn of(request: &UserRequest, action: &Action) -> io::Result<Self> {
-        let file_systems = if request.snapshot.site.daemons.is_empty() || !(action.stops() || action.starts())
+        let file_systems = if request.snapshot.site.daemons.is_empty()
+            || !(action.stops_file_systems() || action.starts_file_systems())
         {
             Vec::new()
         } else if action.scope == ActionScope::Site {
             let all: Vec<FileSystemStatus> =
-                request.app.apis.connection(&action.at)?.get("/api/v1/ha/file-systems").await?;
+                request.app.apis.connection(&action.address)?.get("/api/v1/ha/file-systems").await?;
             all.into_iter().filter(|system| system.configured).map(|system| system.name).collect()
         } else {
             vec![action.name.clone()]
@@ -132,12 +134,12 @@ impl AffectedDaemons {
         let mut lines = Vec::new();
         for (at, status) in self.statuses().await {
             match status {
-                Ok(status) => lines.extend(effects_on_coordinator(action, &status)),
+                Ok(status) => lines.extend(effects_on_daemon(action, &status)),
                 Err(why) => lines.push(format!("the HSM daemon at {at} is not responding: {why}")),
             }
         }
 
-        if lines.is_empty() && action.stops() {
+        if lines.is_empty() && action.stops_file_systems() {
             lines.push(format!(
                 "the web UI itself will drain no HSM requests: web.conf lists no HSM coordinator for {}",
                 action.name
@@ -148,11 +150,11 @@ impl AffectedDaemons {
 
     /// Holds the work of the coordinators. Returns one message for each that is not drained, so an empty
     /// result means that the stop can proceed.
-    pub(crate) async fn hold(&self) -> Vec<String> {
+    pub(crate) async fn set_holds(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
         for (at, status) in self.statuses().await {
             let held = match status {
-                Ok(status) => self.hold_coordinator(&at, &status).await,
+                Ok(status) => self.set_hold(&at, &status).await,
                 Err(error) => Err(error),
             };
             match held {
@@ -168,7 +170,7 @@ impl AffectedDaemons {
     }
 
     /// Sets the hold of one coordinator, and returns its status after that.
-    async fn hold_coordinator(&self, at: &str, status: &ApiStatus) -> io::Result<ApiStatus> {
+    async fn set_hold(&self, at: &str, status: &ApiStatus) -> io::Result<ApiStatus> {
         if !status.is_held_for_stop() {
             self.change_hold(at, &status.fsname, status.hold_for_stop(), "held before a file system stop")
                 .await?;
@@ -179,24 +181,26 @@ impl AffectedDaemons {
 
     /// Ends the holds when the action's command `id` has started the file systems, or has failed to stop
     /// them.
-    pub(crate) fn resume_after(self, action: &Action, id: u64) {
-        let starts = action.starts();
-        let stops = action.stops();
+    pub(crate) fn end_holds_after(self, action: &Action, id: u64) {
+        let starts = action.starts_file_systems();
+        let stops = action.stops_file_systems();
         if !starts && !stops {
             return;
         }
 
-        let manager = action.at.clone();
+        let manager = action.address.clone();
         tokio::spawn(async move {
             match self.wait_for_command(&manager, id).await {
-                Some(Outcome::Succeeded) if starts => self.resume("resumed after a file system start").await,
-                Some(Outcome::Failed) if stops => self.resume("resumed after a failed command").await,
+                Some(Outcome::Succeeded) if starts => {
+                    self.end_holds("resumed after a file system start").await
+                }
+                Some(Outcome::Failed) if stops => self.end_holds("resumed after a failed command").await,
                 _ => {}
             }
         });
     }
 
-    async fn resume(&self, description: &str) {
+    async fn end_holds(&self, description: &str) {
         for (at, status) in self.statuses().await {
             if let Ok(status) = status
                 && let Some(request) = status.release_after_stop()

@@ -32,7 +32,7 @@ fn record_and_redirect(request: &UserRequest, event: Event, page: &Url) -> Handl
 pub(crate) async fn alert(request: UserRequest) -> HandlerResult {
     request.require(Role::Operator)?;
     request
-        .work(|request, view| {
+        .respond_blocking(|request, view| {
             let alert = view
                 .alerts
                 .iter()
@@ -47,7 +47,7 @@ pub(crate) async fn alert(request: UserRequest) -> HandlerResult {
 pub(crate) async fn incident(request: UserRequest) -> HandlerResult {
     request.require(Role::Operator)?;
     request
-        .work(|request, view| {
+        .respond_blocking(|request, view| {
             let incident =
                 request.url.number("id").and_then(|id| view.incidents.open_with_id(IncidentId(id)));
             let alerts = &incident.ok_or_else(ErrorPage::not_found)?.alerts;
@@ -97,7 +97,7 @@ pub(crate) async fn planned_work_form(request: UserRequest) -> HandlerResult {
 pub(crate) async fn planned_work(request: UserRequest) -> HandlerResult {
     request.require(planned::REQUIRED_ROLE)?;
     request
-        .work(|request, view| match change_schedule(request, view.site)? {
+        .respond_blocking(|request, view| match change_schedule(request, view.site)? {
             Ok(event) => record_and_redirect(request, event, &Url::new(planned::PATH)),
             Err(error) if request.user.is_script() => Err(ErrorPage::invalid(error)),
             Err(error) => {
@@ -133,7 +133,7 @@ pub(crate) async fn dashboard(request: UserRequest) -> HandlerResult {
     // The default dashboard is everybody's start page.
     let sets_default = request.url.get("do") == "default";
     request.require(if sets_default { Role::Administrator } else { Role::Operator })?;
-    request.work(|request, _| edit_dashboard(request)).await
+    request.respond_blocking(|request, _| edit_dashboard(request)).await
 }
 
 fn edit_dashboard(request: &UserRequest) -> HandlerResult {
@@ -158,11 +158,11 @@ fn edit_dashboard(request: &UserRequest) -> HandlerResult {
     record_and_redirect(request, event, &next_page)
 }
 
-/// Handles `POST /forget?name=`. Forgets a permanently removed target, or all targets of a file system that are
-/// not known to be mounted.
+/// Handles `POST /forget?name=`. Forgets a permanently removed target, or all targets of a file system that
+/// are not known to be mounted.
 pub(crate) async fn forget(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
-    request.work(forget_targets).await
+    request.respond_blocking(forget_targets).await
 }
 
 fn forget_targets(request: &UserRequest, view: &View<'_>) -> HandlerResult {

@@ -15,7 +15,7 @@ use crate::widget::{Group, Widget};
 
 pub(crate) async fn events(request: UserRequest) -> HandlerResult {
     request
-        .work(|_, view| {
+        .respond_blocking(|_, view| {
             let rows = pages::events::filtered(view).into_iter().map(|event| {
                 [&time(event.at), event.subsystem.name(), &event.subject, &event.what, &event.text, &event.by]
                     .map(cell)
@@ -27,7 +27,7 @@ pub(crate) async fn events(request: UserRequest) -> HandlerResult {
 
 pub(crate) async fn alerts(request: UserRequest) -> HandlerResult {
     request
-        .work(|_, view| {
+        .respond_blocking(|_, view| {
             let rows = pages::alerts::filtered(view).map(|alert| {
                 let by = alert.silence.as_ref().map_or("", |silence| &silence.by);
                 let command = alert.command().unwrap_or_default();
@@ -50,14 +50,14 @@ pub(crate) async fn alerts(request: UserRequest) -> HandlerResult {
 /// Exports a widget's data with one row per time step and one column per group and metric.
 pub(crate) async fn widget(request: UserRequest) -> HandlerResult {
     request
-        .work(|_, view| {
+        .respond_blocking(|_, view| {
             let widget = Widget::from_url(view.url).map_err(ErrorPage::invalid)?;
             let grid = view.grid(&widget);
             let groups = widget.groups(view.site, view.history, &grid);
 
             let mut titles = vec![cell("time")];
             for group in &groups {
-                for metric in widget.metrics.each() {
+                for metric in widget.metrics.members() {
                     titles.push(cell(&format!("{} {}", group.name, metric.name)));
                 }
             }

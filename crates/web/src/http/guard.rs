@@ -108,27 +108,21 @@ pub(crate) struct UserRequest {
 }
 
 impl FromRequest<Arc<App>> for UserRequest {
-    type Rejection = HandlerResult;
+    type Rejection = Response;
 
-    /// Authenticates the user, reads the form body, and checks the CSRF token unless the method is safe. The
-    /// role is not checked here. A rejection is `Ok` with the login redirect or status 401, or `Err` with an
-    /// error page.
-    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, HandlerResult> {
+    /// Authenticates the user, reads the form body, and checks the CSRF token. Each handler checks the role.
+    async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Response> {
         let (head, body) = request.into_parts();
-        let user = identify(app, &head)
-            .map_err(|error| Err(error.into()))?
-            .ok_or_else(|| Ok(reject_unauthenticated(&head)))?;
+        let user = match identify(app, &head) {
+            Ok(Some(user)) => user,
+            Ok(None) => return Err(reject_unauthenticated(&head)),
+            Err(error) => return Err(ErrorPage::from(error).into_response()),
+        };
 
-        // A browser adds its credentials to any request, so a change also needs the CSRF token.
-        let form = form(body).await.map_err(Err)?;
-        // A user with a bearer token has no `form_token`, and needs none.
-        if !head.method.is_safe()
-            && user.form_token.as_ref().is_some_and(|token| digest(token) != digest(form.get("token")))
-        {
-            return Err(Err(ErrorPage::forbidden(
-                "This form belongs to a different login session, so no changes were made. Reload \
-                     the page and try again.",
-            )));
+        let form = form(body).await.map_err(IntoResponse::into_response)?;
+        let changes_state = !head.method.is_safe();
+        if changes_state {
+            check_csrf_token(&user, &form).map_err(IntoResponse::into_response)?;
         }
 
         Ok(Self {
@@ -141,6 +135,21 @@ impl FromRequest<Arc<App>> for UserRequest {
             replies: Vec::new(),
         })
     }
+}
+
+/// A browser adds its credentials to any request, also to one that another site has caused. Only our own
+/// forms have the token.
+fn check_csrf_token(user: &User, form: &Url) -> Result<(), ErrorPage> {
+    // A script has no token. It sends its credentials only deliberately.
+    let Some(expected) = &user.form_token else { return Ok(()) };
+
+    if digest(expected) != digest(form.get("token")) {
+        return Err(ErrorPage::forbidden(
+            "This form belongs to a different login session, so no changes were made. Reload the page and \
+             try again.",
+        ));
+    }
+    Ok(())
 }
 
 impl UserRequest {
@@ -156,11 +165,14 @@ impl UserRequest {
     }
 
     /// Runs `work` on the blocking thread pool, with a [`View`] of the data that pages are rendered from.
-    pub(crate) async fn work(
+    pub(crate) async fn respond_blocking(
         self,
         work: impl FnOnce(&Self, &View<'_>) -> HandlerResult + Send + 'static,
     ) -> HandlerResult {
-        super::work(self.app.rendering.clone(), move || self.with_view(|view| work(&self, view))).await
+        super::run_blocking(self.app.rendering_permits.clone(), move || {
+            self.with_view(|view| work(&self, view))
+        })
+        .await
     }
 
     pub(crate) fn with_view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> T {
@@ -186,7 +198,7 @@ impl UserRequest {
 fn identify(app: &App, head: &Parts) -> io::Result<Option<User>> {
     // Any client can send this header, so it counts only on the proxy socket.
     let proxy_user = header(&head.headers, "remote-user");
-    if matches!(head.extensions.get(), Some(Peer(None))) && !proxy_user.is_empty() {
+    if matches!(head.extensions.get(), Some(Peer::Proxy)) && !proxy_user.is_empty() {
         let account = app.accounts.named(proxy_user)?;
         let account = account.or_else(|| Account::new(proxy_user, app.proxy_role?).ok());
         let form_token = app.sessions.lock().form_token(proxy_user);

@@ -2,12 +2,12 @@
 //! rejected, so passwords never cross the network unencrypted.
 
 use std::fs::{self, Permissions};
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use axum::Router;
 use coordinatool_system::accept::{self, AddressLimit, Listener};
@@ -41,9 +41,31 @@ const TLS_HANDSHAKE_BYTE: u8 = 22;
 const HTTPS_REQUIRED_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nThe web UI requires HTTPS. Use a URL that begins with https://\n";
 
-/// The client's IP address, or `None` for a request through the proxy socket.
+/// The other end of a connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Peer(pub Option<IpAddr>);
+pub(crate) enum Peer {
+    /// The reverse proxy, on the Unix socket.
+    Proxy,
+    Client(IpAddr),
+}
+
+impl Peer {
+    pub(crate) fn address(self) -> Option<IpAddr> {
+        match self {
+            Self::Proxy => None,
+            Self::Client(address) => Some(address),
+        }
+    }
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Proxy => f.write_str("the proxy"),
+            Self::Client(address) => address.fmt(f),
+        }
+    }
+}
 
 #[derive(Debug, Clone, Copy)]
 enum Protocol {
@@ -123,7 +145,7 @@ async fn serve_proxy(listener: UnixListener, router: Router) {
     let mut connections = connections(listener);
     loop {
         let (stream, ..) = connections.accept().await;
-        tokio::spawn(serve_http(stream, Protocol::Http1, Peer(None), router.clone()));
+        tokio::spawn(serve_http(stream, Protocol::Http1, Peer::Proxy, router.clone()));
     }
 }
 
@@ -137,14 +159,14 @@ async fn serve_browsers(
 ) {
     let mut connections = connections(listener).max_connections(MAX_CONNECTIONS);
     let mut per_address = AddressLimit::new(MAX_CONNECTIONS_PER_ADDRESS);
-    let mut loaded_at = Instant::now();
+    let mut certificate_loaded_at = Instant::now();
     loop {
-        let (stream, from, slot) = connections.accept().await;
-        let Some(address_slot) = per_address.admit(from.ip()) else { continue };
+        let (stream, from, total_permit) = connections.accept().await;
+        let Some(address_permit) = per_address.admit(from.ip()) else { continue };
 
         // A renewed certificate takes effect without a restart.
-        if loaded_at.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
-            loaded_at = Instant::now();
+        if certificate_loaded_at.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
+            certificate_loaded_at = Instant::now();
             match certificate.load() {
                 Ok(reloaded) => tls = reloaded,
                 Err(error) => {
@@ -156,11 +178,11 @@ async fn serve_browsers(
         let tls = tls.clone();
         let router = router.clone();
         tokio::spawn(async move {
-            if let Err(error) = serve_tls(stream, tls, Peer(Some(from.ip())), router).await {
+            if let Err(error) = serve_tls(stream, tls, Peer::Client(from.ip()), router).await {
                 tracing::debug!("connection from {from} failed: {error}");
             }
             // The connection counts towards both limits until here.
-            drop((slot, address_slot));
+            drop((total_permit, address_permit));
         });
     }
 }
@@ -184,7 +206,7 @@ async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: 
 }
 
 /// Serves HTTP on one connection, from a browser or from the proxy. After `MAX_CONNECTION_AGE`, the
-/// connection is shut down gracefully.
+/// connection is shut down gracefully, so that idle clients cannot use up the limits on connections.
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     protocol: Protocol,

@@ -55,7 +55,7 @@ pub(crate) async fn page(request: UserRequest, queries_for: QueriesFn, render: R
 async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn) -> HandlerResult {
     request.replies = replies(&request, queries, RenderReason::Visit).await;
     request
-        .work(move |request, view| {
+        .respond_blocking(move |request, view| {
             // Read the revision first, because log lines can arrive during rendering.
             let revision = revision(request);
             let page = render(view).ok_or_else(ErrorPage::not_found)?;
@@ -67,8 +67,8 @@ async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn
 /// Responds with the new content as soon as it differs from `shown_revision`, or with no content if it does
 /// not change in time.
 ///
-/// The browser chooses the time, up to `MAX_WAIT_SECONDS`. The content is always compressed with gzip, and is
-/// shared by all users with the same role.
+/// The browser chooses the time, up to `MAX_WAIT_SECONDS`. The content is shared by all users with the same
+/// role. It is always compressed, because only `live.js` asks for it and it contains no CSRF token.
 async fn update(
     mut request: UserRequest,
     queries: &[Query],
@@ -77,6 +77,8 @@ async fn update(
 ) -> HandlerResult {
     let wait_seconds = header(&request.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(wait_seconds);
+
+    // The deadline ends the waiting. The timeout also covers a query to a manager that hangs.
     let change = wait_for_change(&mut request, queries, shown_revision, deadline);
     let has_changed = timeout(UPDATE_TIMEOUT, change).await.unwrap_or(false);
     if !has_changed {
@@ -85,7 +87,7 @@ async fn update(
 
     let revision = revision(&request);
     request
-        .work(move |request, view| {
+        .respond_blocking(move |request, view| {
             let key = (request.url.clone(), view.role, revision);
             let update = request.app.updates.get(key, UPDATE_LIFETIME, || {
                 let compressed = render(view).and_then(|page| gzip(&layout::update(view, &page, revision)));
@@ -160,10 +162,10 @@ fn spawn_query(
     query: &Query,
     reason: RenderReason,
 ) -> Option<JoinHandle<Option<QueryReply>>> {
-    let App { apis, replies, state, .. } = &*request.app;
+    let App { apis, query_cache, state, .. } = &*request.app;
     let (at, _) = request.snapshot.site.manager(&request.url)?;
     let manager = (at.to_owned(), apis.connection(at).ok()?);
-    Some(tokio::spawn(replies.clone().get(manager, state.subscribe(), query.clone(), reason)))
+    Some(tokio::spawn(query_cache.clone().get(manager, state.subscribe(), query.clone(), reason)))
 }
 
 /// Serves a page with a form that changes state. The page has no live updates, so it does not change while
@@ -192,7 +194,7 @@ pub(crate) async fn static_page(
     make: impl FnOnce(&View<'_>, &User) -> Option<Page> + Send + 'static,
 ) -> HandlerResult {
     request
-        .work(|request, view| {
+        .respond_blocking(|request, view| {
             let page = make(view, &request.user).ok_or_else(ErrorPage::not_found)?;
             Ok(Html(layout::full_page(view, &request.user, &page, None)).into_response())
         })

@@ -11,7 +11,7 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 
 use super::guard::{self, COOKIE_NAME, UserRequest};
 use super::listen::Peer;
-use super::{App, HandlerResult, work};
+use super::{App, HandlerResult, run_blocking};
 use crate::auth::Account;
 use crate::pages::layout::login;
 use crate::time::now;
@@ -22,33 +22,33 @@ pub(crate) async fn form(uri: Uri) -> Html<String> {
 }
 
 /// Handles `POST /login`: checks the password, starts a session, and redirects to `next` if that is a local
-/// page. The limit on attempts applies before the password is checked. `from` is `None` for a request through
-/// the proxy.
+/// page.
 pub(crate) async fn log_in(
     State(app): State<Arc<App>>,
-    Extension(Peer(from)): Extension<Peer>,
+    Extension(peer): Extension<Peer>,
     uri: Uri,
     body: Body,
 ) -> HandlerResult {
     let url = guard::url(&uri);
     let form = guard::form(body).await?;
     let name = form.get("name").trim().to_owned();
-    if !app.logins.lock().admit(from, &name, now()) {
+
+    // The attempt counts before the password is checked, so that parallel guesses cannot exceed the limit.
+    if !app.login_limits.lock().try_count_attempt(peer.address(), &name, now()) {
         let problem = "Too many login attempts. Try again in one minute.";
         return Ok(rejected_login(StatusCode::TOO_MANY_REQUESTS, &url, problem));
     }
 
     // Password hashing is deliberately slow, so it runs on the blocking thread pool.
-    work(app.hashing.clone(), move || {
-        let client = from.map_or("the proxy".to_owned(), |from| from.to_string());
+    run_blocking(app.hashing_permits.clone(), move || {
         let Some(account) = app.accounts.with_password(&name, form.get("password"))? else {
             // Do not log the account name: users sometimes type their password into that field.
-            tracing::warn!("failed login from {client}");
+            tracing::warn!("failed login from {peer}");
             return Ok(rejected_login(StatusCode::FORBIDDEN, &url, "Incorrect user name or password."));
         };
 
-        tracing::info!("user {name} logged in from {client}");
-        app.logins.lock().succeeded(from, &name);
+        tracing::info!("user {name} logged in from {peer}");
+        app.login_limits.lock().forget_attempts(peer.address(), &name);
         start_session(&app, account, &local_redirect_target(url.get("next")))
     })
     .await

@@ -52,24 +52,24 @@ pub(crate) struct App {
     state: Arc<SharedState>,
     history: Arc<History>,
     apis: Apis,
-    replies: Arc<QueryCache>,
+    query_cache: Arc<QueryCache>,
     accounts: Accounts,
     has_proxy: bool,
     proxy_role: Option<Role>,
     sessions: Mutex<Sessions>,
-    logins: Mutex<LoginLimits>,
+    login_limits: Mutex<LoginLimits>,
     dashboards: Mutex<Arc<Dashboards>>,
     dashboards_path: PathBuf,
     charts: pages::Charts,
     /// Cache of compressed live updates, by URL, role and revision.
     updates: Cache<(Url, Role, u64), Option<Bytes>>,
     /// Limits how many pages are rendered concurrently.
-    rendering: Arc<Semaphore>,
-    /// Limits concurrent password checks. It is separate from `rendering`, so that unauthenticated clients
-    /// cannot block page rendering.
-    hashing: Arc<Semaphore>,
+    rendering_permits: Arc<Semaphore>,
+    /// Limits concurrent password checks. It is separate from `rendering_permits`, so that unauthenticated
+    /// clients cannot block page rendering.
+    hashing_permits: Arc<Semaphore>,
     /// Limits concurrent runs of `lfs path2fid`.
-    path_lookups: Arc<Semaphore>,
+    path_lookup_permits: Arc<Semaphore>,
 }
 
 impl App {
@@ -94,19 +94,19 @@ impl App {
             state,
             history,
             apis,
-            replies: Arc::default(),
+            query_cache: Arc::default(),
             accounts,
             has_proxy: config.proxy_socket.is_some(),
             proxy_role: config.proxy_role,
             sessions: Sessions::new()?.into(),
-            logins: Mutex::default(),
+            login_limits: Mutex::default(),
             dashboards: Mutex::new(files::load(&dashboards_path)?),
             dashboards_path,
             charts: Cache::new(),
             updates: Cache::new(),
-            rendering: Semaphore::new(MAX_CONCURRENT_RENDERINGS).into(),
-            hashing: Semaphore::new(MAX_CONCURRENT_PASSWORD_CHECKS).into(),
-            path_lookups: Semaphore::new(MAX_CONCURRENT_PATH_LOOKUPS).into(),
+            rendering_permits: Semaphore::new(MAX_CONCURRENT_RENDERINGS).into(),
+            hashing_permits: Semaphore::new(MAX_CONCURRENT_PASSWORD_CHECKS).into(),
+            path_lookup_permits: Semaphore::new(MAX_CONCURRENT_PATH_LOOKUPS).into(),
         })
     }
 
@@ -281,13 +281,13 @@ impl IntoResponse for ErrorPage {
     }
 }
 
-/// Runs CPU-heavy or blocking work on the blocking thread pool after acquiring a permit from `slots`. The
+/// Runs CPU-heavy or blocking work on the blocking thread pool after acquiring a permit from `permits`. The
 /// permit is held until the work finishes, even if the browser disconnects.
-async fn work<T: Send + 'static>(
-    slots: Arc<Semaphore>,
+async fn run_blocking<T: Send + 'static>(
+    permits: Arc<Semaphore>,
     work: impl FnOnce() -> Result<T, ErrorPage> + Send + 'static,
 ) -> Result<T, ErrorPage> {
-    let permit = slots.acquire_owned().await;
+    let permit = permits.acquire_owned().await;
     let task = tokio::task::spawn_blocking(move || {
         let result = work();
         drop(permit);

@@ -8,7 +8,7 @@ use coordinatool_system::program::{self, Keep};
 
 use super::guard::UserRequest;
 use super::live::static_page;
-use super::{HandlerResult, work};
+use super::{HandlerResult, run_blocking};
 use crate::activity::scope::known_actors;
 use crate::auth::Role;
 use crate::search::LookupError;
@@ -19,7 +19,7 @@ const MAX_LFS_OUTPUT_BYTES: usize = 8192;
 
 /// Handles `GET /search?find=`. If the query is the full name of exactly one object, redirects to its page.
 pub(crate) async fn page(request: UserRequest) -> HandlerResult {
-    let (mut hits, request) = work(request.app.rendering.clone(), move || {
+    let (mut hits, request) = run_blocking(request.app.rendering_permits.clone(), move || {
         let actors = known_actors(&request.snapshot.site, &request.app.history.activity);
         Ok((search::by_name(&request.snapshot.site, actors, query(&request)), request))
     })
@@ -30,16 +30,17 @@ pub(crate) async fn page(request: UserRequest) -> HandlerResult {
         return Ok(Redirect::to(&only.page.to_string()).into_response());
     }
 
-    let file = match parse_fid(&query) {
+    let fid_lookup = match parse_fid(&query) {
         Ok(fid) => Some(Ok(fid)),
         Err(error) if query.starts_with("[0x") => Some(Err(error)),
         Err(_) if query.starts_with('/') && hits.is_empty() => Some(fid_of_path(&request, &query).await),
         Err(_) => None,
     };
-    if let Some(Ok(fid)) = file {
+    if let Some(Ok(fid)) = fid_lookup {
         hits.extend(search::by_fid(&request.snapshot.site, fid));
     }
-    static_page(request, move |view, _| Some(pages::search::page(view, &query, &hits, file.as_ref()))).await
+    static_page(request, move |view, _| Some(pages::search::page(view, &query, &hits, fid_lookup.as_ref())))
+        .await
 }
 
 fn query(request: &UserRequest) -> &str {
@@ -52,7 +53,7 @@ async fn fid_of_path(request: &UserRequest, path: &str) -> Result<FidText, Looku
     if request.user.role < Role::Operator {
         return Err(LookupError::Forbidden(Role::Operator));
     }
-    let _permit = request.app.path_lookups.try_acquire().map_err(|_| LookupError::Busy)?;
+    let _permit = request.app.path_lookup_permits.try_acquire().map_err(|_| LookupError::Busy)?;
 
     let mut command = program::command("lfs");
     command.args(["path2fid", path]);

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::post;
+use super::parts::post_form;
 use super::{Page, View};
 use crate::auth::{Account, LoginMethod, MIN_PASSWORD_CHARS, Role, User};
 use crate::natural_order::NaturalKey;
@@ -24,7 +24,7 @@ pub(crate) fn all(
         |account| format!("{} {} {}", account.name, account.role, account.login_method().name()),
         |account| account_cells(account, user),
     );
-    let form = post(user, &Url::new("/accounts"), new_account_fields(entered, has_proxy));
+    let form = post_form(user, &Url::new("/accounts"), new_account_fields(entered, has_proxy));
     Page::new("Accounts", html! { div.grid.wide { div { (table) } (form) } })
 }
 
@@ -39,7 +39,7 @@ fn account_cells(account: &Account, user: &User) -> Vec<Cell> {
 }
 
 /// Renders the fields of the form that adds an account. The name, the role and the login method are filled in
-/// from `entered`, the fields of a rejected form. The password is not.
+/// from `entered`, the fields of a rejected form. The password is not, so that it never appears in a page.
 fn new_account_fields(entered: &Url, has_proxy: bool) -> Markup {
     let mut methods = vec![(LoginMethod::Password, "Password"), (LoginMethod::Token, "Token, for a script")];
     if has_proxy {
@@ -83,7 +83,7 @@ pub(crate) fn one(user: &User, account: &Account, proxy_role: Option<Role>) -> P
 }
 
 fn account_form(user: &User, account: &Account, fields: Markup) -> Markup {
-    post(user, &Url::of("/account", &account.name), html! { div.card.stack { (fields) } })
+    post_form(user, &Url::of("/account", &account.name), html! { div.card.stack { (fields) } })
 }
 
 /// Renders the form that replaces the account's password or token.
@@ -141,7 +141,7 @@ pub(crate) fn password(view: &View<'_>, user: &User) -> Page {
         } @else if view.url.get("changed") == "yes" {
             p.card role="status" { "Your password was changed, and your other login sessions have ended." }
         } @else {
-            (post(user, &Url::new("/password"), html! {
+            (post_form(user, &Url::new("/password"), html! {
                 div.card.stack {
                     label {
                         "Current password "

@@ -5,7 +5,7 @@ use std::io;
 use maud::{Markup, html};
 
 use super::configure::new_file_system;
-use super::parts::{choice, message, post};
+use super::parts::{message, post_form, selector_links};
 use super::{Page, View};
 use crate::actions::{Action, verbs};
 use crate::auth::User;
@@ -30,6 +30,7 @@ pub(crate) fn page(
     reason: &str,
     problem: Option<String>,
 ) -> Page {
+    let creates_file_system = action.disks.is_some();
     let fields = html! {
         div.card.stack {
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
@@ -48,10 +49,10 @@ pub(crate) fn page(
     let content = html! {
         div.row {
             // No other verb applies to a file system that does not exist yet.
-            @if action.disks.is_none() { (other_verbs(view, user, action)) }
-            p.note { "in " (action.owner) }
+            @if !creates_file_system { (other_verbs(view, user, action)) }
+            p.note { "in " (action.system_name) }
         }
-        (post(user, view.url, fields))
+        (post_form(user, view.url, fields))
     };
     Page::new(format!("{}: {}", action.verb.title, action.object()), content)
 }
@@ -59,21 +60,26 @@ pub(crate) fn page(
 /// Renders links to the other actions on the same object. They do not inherit the options of this one.
 fn other_verbs(view: &View<'_>, user: &User, action: &Action) -> Markup {
     let url = view.url.without(&["value", "force", "urgent"]);
-    choice(&url, "do", action.verb.name, verbs(action.scope, user.role).map(|verb| (verb.name, verb.title)))
+    selector_links(
+        &url,
+        "do",
+        action.verb.name,
+        verbs(action.scope, user.role).map(|verb| (verb.name, verb.title)),
+    )
 }
 
 fn options(view: &View<'_>, action: &Action) -> Markup {
     let values = action.choices.iter().map(|choice| (choice.value.as_str(), choice.label.as_str()));
     let force = if action.is_forced { "yes" } else { "" };
-    let urgent = if action.is_urgent { "yes" } else { "" };
+    let urgent = if action.skips_hsm_drain { "yes" } else { "" };
     let urgencies = [("", "Only if no HSM requests are running"), ("yes", "Stop immediately")];
     html! {
-        @if !action.choices.is_empty() { (choice(view.url, "value", &action.value, values)) }
-        @if let Some(caution) = action.caution() {
-            (choice(view.url, "force", force, [("", caution), ("yes", "Force")]))
+        @if !action.choices.is_empty() { (selector_links(view.url, "value", &action.value, values)) }
+        @if let Some(forceable_check) = action.forceable_check() {
+            (selector_links(view.url, "force", force, [("", forceable_check), ("yes", "Force")]))
         }
-        @if action.stops() && !view.site.daemons.is_empty() {
-            (choice(view.url, "urgent", urgent, urgencies))
+        @if action.stops_file_systems() && !view.site.daemons.is_empty() {
+            (selector_links(view.url, "urgent", urgent, urgencies))
         }
     }
 }
@@ -84,7 +90,9 @@ fn effects(preview: &Preview) -> Markup {
             h2 { "Expected effects" }
             ol #consequences { @for line in &preview.consequences { li { (line) } } }
         }
-        @if let Some(fingerprint) = &preview.fingerprint { input type="hidden" name="seen" value=(fingerprint); }
+        @if let Some(fingerprint) = &preview.fingerprint {
+            input type="hidden" name="seen" value=(fingerprint);
+        }
     }
 }
 
@@ -99,7 +107,7 @@ fn confirmation(view: &View<'_>, action: &Action, reason: &str) -> Markup {
         }
         p.row {
             button.primary.danger[action.confirmation_name().is_some()] { "Confirm" } " "
-            @if action.stops() { a.button href=(view.url) { "Refresh preview" } " " }
+            @if action.stops_file_systems() { a.button href=(view.url) { "Refresh preview" } " " }
             (back_button(view, action))
         }
     }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{fact, link};
-use super::rankings::{Timing, chart, rate_cells, rate_columns};
+use super::rankings::{RatePeriod, chart, rate_cells, rate_columns};
 use super::{Page, View};
 use crate::activity::ranking::{Details, Ranking, Rates, Row, Selection};
 use crate::activity::scope::{ActivityScope, PastRankings};
@@ -26,22 +26,27 @@ pub(crate) fn page(view: &View<'_>, kind: ActorKind) -> Option<Page> {
 
     // By default, show the current rates, or the averages if the actor is idle now.
     let scope = ActivityScope::new(view.site, "");
-    let past = view.past(&scope, kind, Selection::Only(&actor.id));
+    let past = view.past_rankings(&scope, kind, Selection::Only(&actor.id));
     let current = scope.current(kind, Selection::Only(&actor.id)).unwrap_or_default();
-    let timing = view.timing(if current.rows.is_empty() { Timing::Average } else { Timing::Current });
-    let ranking = if timing == Timing::Current { current } else { past.average().unwrap_or_default() };
+    let period = view.chosen_rate_period(if current.rows.is_empty() {
+        RatePeriod::Average
+    } else {
+        RatePeriod::Current
+    });
+    let ranking = if period == RatePeriod::Current { current } else { past.average().unwrap_or_default() };
+    // The ranking was limited to this actor, so it has at most one row.
     let row = ranking.rows.first();
 
     let own_page = actor.page();
     let content = html! {
         (view.alerts_about(|alert| alert.page == own_page))
-        div.row { (view.range_choice()) (view.timing_choice(&scope, timing)) }
+        div.row { (view.range_choice()) (view.rate_period_choice(&scope, period)) }
         @if let Some(row) = row { (summary(view, row, ranking.total)) } @else { (idle_note(&actor)) }
         div.grid.wide {
             (charts(view, &past))
             @if let Some(row) = row { (operations_table(view, row)) }
-            (targets_table(view, &scope, &actor, row, timing))
-            @if kind == ActorKind::User { (jobs_table(view, &scope, &actor, timing)) }
+            (targets_table(view, &scope, &actor, row, period))
+            @if kind == ActorKind::User { (jobs_table(view, &scope, &actor, period)) }
         }
         p.note {
             "Only the busiest jobs, users and clients are recorded, so a small load can appear as zero."
@@ -126,7 +131,7 @@ fn rate_of_other_operations(row: &Row, names: &[&str]) -> f32 {
 }
 
 fn operations_table(view: &View<'_>, row: &Row) -> Markup {
-    view.table("Operations", &["Operation", "#Rate", "#Share"]).short().render(
+    view.table("Operations", &["Operation", "#Rate", "#Share"]).with_short_pages().render(
         &details(row).operations,
         |(name, _)| name.to_string(),
         |(name, rate)| {
@@ -145,17 +150,17 @@ fn targets_table(
     scope: &ActivityScope<'_>,
     actor: &Actor,
     row: Option<&Row>,
-    timing: Timing,
+    period: RatePeriod,
 ) -> Markup {
-    let mut loads = match (timing, row) {
-        (Timing::Current, _) => current_loads(scope, actor),
-        (Timing::Average, Some(row)) => average_loads(view, actor, row),
-        (Timing::Average, None) => Vec::new(),
+    let mut loads = match (period, row) {
+        (RatePeriod::Current, _) => current_loads(scope, actor),
+        (RatePeriod::Average, Some(row)) => average_loads(view, actor, row),
+        (RatePeriod::Average, None) => Vec::new(),
     };
     let overall = row.map(|row| row.rates).unwrap_or_default();
     loads.sort_by(|a, b| b.of_actor.largest_share(overall).total_cmp(&a.of_actor.largest_share(overall)));
 
-    view.table("Busiest targets", &rate_columns("Target")).short().render(
+    view.table("Busiest targets", &rate_columns("Target")).with_short_pages().render(
         loads,
         |load| load.target.to_owned(),
         |load| rate_cells(link("/target", load.target), load.of_actor, load.total),
@@ -180,7 +185,11 @@ fn current_loads<'a>(scope: &ActivityScope<'a>, actor: &Actor) -> Vec<TargetLoad
 fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<TargetLoad<'a>> {
     let mut loads = Vec::new();
     for (target, listed_rates) in &details(row).targets {
-        let past = view.past(&ActivityScope::new(view.site, target), actor.kind, Selection::Only(&actor.id));
+        let past = view.past_rankings(
+            &ActivityScope::new(view.site, target),
+            actor.kind,
+            Selection::Only(&actor.id),
+        );
         let Ranking { total, rows } = past.average().unwrap_or_default();
 
         // Each of the two histories omits the minutes in which its list was too short, so use the higher one.
@@ -193,8 +202,8 @@ fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<Target
     loads
 }
 
-fn jobs_table(view: &View<'_>, scope: &ActivityScope<'_>, user: &Actor, timing: Timing) -> Markup {
-    let mut jobs = view.ranking(scope, ActorKind::Job, timing);
+fn jobs_table(view: &View<'_>, scope: &ActivityScope<'_>, user: &Actor, period: RatePeriod) -> Markup {
+    let mut jobs = view.ranking(scope, ActorKind::Job, period);
     if let Some(jobs) = &mut jobs {
         jobs.rows.retain(|job| job.user.is_some_and(|uid| user.id.parse() == Ok(uid)));
     }

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::events::subsystem_choice;
-use super::parts::{self, badge, message, post};
+use super::parts::{self, badge, message, post_form};
 use super::{Page, View};
 use crate::alerts::{Alert, Silence, SuggestedAction, severity_name};
 use crate::auth::{Role, User};
@@ -92,7 +92,7 @@ pub(crate) fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_sil
             }
         }
     };
-    post(user, view.url, fields)
+    post_form(user, view.url, fields)
 }
 
 /// Returns the URL of a server's log lines around the time `at`.
@@ -119,8 +119,8 @@ pub(crate) fn headline(alert: &Alert) -> Markup {
     }
 }
 
-/// Renders the text of an alert. Those about Lustre quote job ids and kernel messages, which are shown as they
-/// are.
+/// Renders the text of an alert. Those about Lustre quote job ids and kernel messages, which are shown as
+/// they are.
 pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
     if subsystem == Subsystem::Lustre {
         html! { (text) }
@@ -159,7 +159,8 @@ fn planned_note(Planned { description, until, has_overrun }: &Planned) -> Markup
     html! {
         div.note {
             @if *has_overrun {
-                span.warning { "Planned work should have ended at " (format_time(*until)) } ": " (description) "."
+                span.warning { "Planned work should have ended at " (format_time(*until)) }
+                ": " (description) "."
             } @else {
                 "Planned: " (description) ". No notification is sent before " (format_time(*until)) "."
             }

@@ -19,7 +19,7 @@ pub(crate) struct Cell {
 enum Style {
     Header,
     Plain,
-    Name,
+    Unbroken,
     Text,
     IndentedText,
     Number,
@@ -50,8 +50,8 @@ impl Cell {
     }
 
     /// A cell without line breaks.
-    pub(crate) fn name(content: impl Render) -> Self {
-        Self::new(Style::Name, content)
+    pub(crate) fn unbroken(content: impl Render) -> Self {
+        Self::new(Style::Unbroken, content)
     }
 
     /// A wide cell for sentences.
@@ -111,7 +111,7 @@ impl Cell {
     /// A Unix time.
     pub(crate) fn time(at: impl Into<Option<u64>>) -> Self {
         let at = at.into();
-        Self::name(or_dash(at.map(format_time))).sorted_by(at.map(|at| at as f64))
+        Self::unbroken(or_dash(at.map(format_time))).sorted_by(at.map(|at| at as f64))
     }
 
     /// A fraction from 0 to 1, as a bar and a percentage.
@@ -147,7 +147,7 @@ impl Render for Cell {
         match self.style {
             Style::Header => html! { th { (content) } },
             Style::Plain => html! { td { (content) } },
-            Style::Name => html! { td.name { (content) } },
+            Style::Unbroken => html! { td.name { (content) } },
             Style::Text => html! { td.text { (content) } },
             Style::IndentedText => html! { td.text.step { (content) } },
             Style::Number => html! { td.number { (content) } },

@@ -28,8 +28,9 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
 /// Renders the commands of all managers: running commands first, then the others, newest first.
 pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
     let clusters = view.site.clusters();
-    let mut rows: Vec<_> =
-        clusters.flat_map(|(at, status)| status.commands.iter().map(move |command| (at, command))).collect();
+    let mut rows: Vec<_> = clusters
+        .flat_map(|(address, status)| status.commands.iter().map(move |command| (address, command)))
+        .collect();
     rows.sort_by_key(|(_, command)| {
         std::cmp::Reverse((matches!(command.progress, Progress::Running { .. }), command.at))
     });
@@ -37,10 +38,10 @@ pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
     table.render(
         rows,
         |(_, command)| format!("{} {}", command.what, command.by),
-        |(at, command)| {
+        |(address, command)| {
             vec![
                 Cell::time(seconds(command.at)),
-                Cell::header(html! { a href=(Url::of_command(at, command.id)) { (command.what) } }),
+                Cell::header(html! { a href=(Url::of_command(address, command.id)) { (command.what) } }),
                 Cell::plain(&command.by),
                 Cell::plain(or_dash(command.reason.as_ref())),
                 Cell::text(progress(&command.progress)),
@@ -67,7 +68,7 @@ pub(crate) fn queries(url: &Url) -> Vec<Query> {
 
 /// Renders the page of one command.
 pub(crate) fn one(view: &View<'_>) -> Option<Page> {
-    let (at, manager) = view.site.manager(view.url)?;
+    let (address, manager) = view.site.manager(view.url)?;
     let id = view.url.number("id")?;
     let status: JobsStatus = match view.parsed_reply(&Query::Jobs(id)) {
         Ok(status) => status,
@@ -75,6 +76,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     };
 
     let JobsStatus { command, control, jobs } = &status;
+    // A cancelled command keeps running until its steps have been killed.
     let is_cancelling =
         *control == Control::Cancelled && matches!(command.progress, Progress::Running { .. });
     let content = html! {
@@ -86,13 +88,14 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
                     (progress(&command.progress))
                 }
                 div {
-                    (view.action_buttons(at, ActionScope::Command, &id.to_string(), available_verbs(&status)))
+                    @let verbs = available_verbs(&status);
+                    (view.action_buttons(address, ActionScope::Command, &id.to_string(), verbs))
                 }
             }
         }
         (facts(&status))
-        @if !jobs.is_empty() { (tree(view, jobs)) }
-        @if let Some(number) = view.url.number("step") { (output(view, &status, number)) }
+        @if !jobs.is_empty() { (jobs_table(view, jobs)) }
+        @if let Some(number) = view.url.number("step") { (step_output(view, &status, number)) }
     };
     Some(Page::new(format!("Command {id}: {}", command.what), content))
 }
@@ -125,7 +128,7 @@ fn available_verbs(status: &JobsStatus) -> &'static [&'static str] {
 
 /// Renders one row per job, each followed by the rows of its steps. Failed jobs come first; otherwise jobs
 /// are sorted by stage.
-fn tree(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
+fn jobs_table(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
     let mut jobs: Vec<_> = jobs.iter().collect();
     jobs.sort_by_key(|job| (job.state != JobState::Failed, job.stage));
     let rows = jobs
@@ -186,7 +189,7 @@ fn step_row(view: &View<'_>, step: &Step) -> Vec<Cell> {
     ]
 }
 
-fn output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
+fn step_output(view: &View<'_>, status: &JobsStatus, number: u32) -> Markup {
     #[derive(Deserialize)]
     struct Printed {
         output: String,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::file_system::{space, sum};
-use super::parts::{badge, choice, fact, link, list, post};
+use super::parts::{badge, fact, link, list, post_form, selector_links};
 use super::{Page, View, data, incidents, planned};
 use crate::alerts::severity_name;
 use crate::auth::{Role, User};
@@ -28,12 +28,12 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         div.row {
             (view.range_choice())
             div.row.end {
-                (choice(view.url, "dashboard", name, all_dashboards))
+                (selector_links(view.url, "dashboard", name, all_dashboards))
                 a.button href="/widget" { "New widget" } " "
                 @if view.role >= Role::Operator { a.button href=(Url::of("/dashboard", name)) { "Edit" } }
             }
         }
-        (view.load_in_range(""))
+        (view.causes_of_load(""))
         div.grid {
             @for widget in widgets.filter(|widget| !is_hidden(view, widget)) { (view.widget(&widget)) }
         }
@@ -125,7 +125,8 @@ fn health(view: &View<'_>, name: &str, checks: &[Check]) -> Markup {
     }
     let severity = severity_name(worst.alerts.severity());
     html! {
-        @if worst.alerts.is_planned() { (badge("warning", "planned work")) } @else { (badge(severity, severity)) }
+        @if worst.alerts.is_planned() { (badge("warning", "planned work")) }
+        @else { (badge(severity, severity)) }
         a href=(list_page) { (open.len()) @if open.len() == 1 { " incident" } @else { " incidents" } }
     }
 }
@@ -205,7 +206,7 @@ impl Editor<'_> {
     /// Renders a form with one button. `widget` is empty if the verb applies to the whole dashboard.
     fn form(&self, verb: &str, widget: &str, button: Markup) -> Markup {
         let url = self.view.url.with("do", verb).with("widget", widget);
-        post(self.user, &url, button)
+        post_form(self.user, &url, button)
     }
 }
 
@@ -213,9 +214,9 @@ fn add_widget_page(view: &View<'_>, user: &User) -> Page {
     let content = html! {
         div.card.row {
             @for name in view.dashboards.all.keys() {
-                (post(user, &view.url.with("name", name), html! { button { "Add to " (name) } }))
+                (post_form(user, &view.url.with("name", name), html! { button { "Add to " (name) } }))
             }
-            (post(user, view.url, html! {
+            (post_form(user, view.url, html! {
                 label { "or add to a new dashboard named " input name="name" required; }
                 " " button { "Create" }
             }))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{badge, choice};
+use super::parts::{badge, selector_links};
 use super::{Page, View};
 use crate::events::{self, Event, Subsystem};
 use crate::time::{self, RANGE_PARAMETERS};
@@ -34,7 +34,7 @@ fn text(event: &Arc<Event>) -> String {
 
 pub(crate) fn subsystem_choice(view: &View<'_>) -> Markup {
     let parts = Subsystem::ALL.map(|subsystem| (subsystem.name(), subsystem.label()));
-    choice(view.url, "part", view.url.get("part"), [("", "All subsystems")].into_iter().chain(parts))
+    selector_links(view.url, "part", view.url.get("part"), [("", "All subsystems")].into_iter().chain(parts))
 }
 
 fn span_choice(view: &View<'_>) -> Markup {
@@ -46,7 +46,7 @@ fn span_choice(view: &View<'_>) -> Markup {
     if !is_fixed && spans.iter().all(|(span, _)| *span != chosen) {
         spans.push((chosen, &title));
     }
-    choice(&view.url.without(RANGE_PARAMETERS), "span", chosen, spans)
+    selector_links(&view.url.without(RANGE_PARAMETERS), "span", chosen, spans)
 }
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
@@ -75,6 +75,6 @@ fn event_cells(event: &Event) -> Vec<Cell> {
         Cell::plain(event.subsystem.label()),
         Cell::header(&event.subject),
         Cell::text(html! { (badge(tone, &event.what)) (event.text) }),
-        Cell::name(&event.by),
+        Cell::unbroken(&event.by),
     ]
 }

@@ -53,13 +53,15 @@ fn filtered_table(view: &View<'_>, is_selected: impl Fn(&Failover<'_>) -> bool) 
         recoveries.entry(&event.subject).or_default().push(event.at);
     }
 
-    view.table("Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"]).short().render(
-        rows,
-        |(_, failover)| format!("{} {} {}", failover.group, failover.from, failover.to),
-        |(manager, failover)| {
-            row(failover, recovery(view, manager, failover, &recoveries)).unwrap_or_default()
-        },
-    )
+    view.table("Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"])
+        .with_short_pages()
+        .render(
+            rows,
+            |(_, failover)| format!("{} {} {}", failover.group, failover.from, failover.to),
+            |(manager, failover)| {
+                row(failover, recovery(view, manager, failover, &recoveries)).unwrap_or_default()
+            },
+        )
 }
 
 /// Returns the phase in which clients reconnected to the group's targets, if an observer has reported it.
@@ -96,8 +98,8 @@ fn row(failover: &Failover<'_>, recovery: Option<Phase>) -> Option<Vec<Cell>> {
     Some(vec![
         Cell::time(seconds(began)),
         Cell::header(failover.group),
-        Cell::name(format!("{} → {}", failover.from, failover.to)),
-        Cell::name(describe_cause(failover, cause)),
+        Cell::unbroken(format!("{} → {}", failover.from, failover.to)),
+        Cell::unbroken(describe_cause(failover, cause)),
         Cell::quantity(Unit::Microseconds, timeline.nanoseconds / 1000.0),
         Cell::text(timeline.render()),
     ])

@@ -26,12 +26,12 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let has_pacemaker = !view.site.pacemakers().is_empty();
     let content = html! {
         (view.alerts_about(|alert| alert.subsystem == Subsystem::Ha))
-        @for (at, status) in &clusters { (summary(view, at, status)) }
+        @for (address, status) in &clusters { (summary(view, address, status)) }
         @if !clusters.is_empty() {
             (groups(view, &clusters))
             (hosts(view, &clusters))
             (failovers::table(view))
-            (commands::table(view, view.table("Commands", &commands::COLUMNS).short()))
+            (commands::table(view, view.table("Commands", &commands::COLUMNS).with_short_pages()))
             (resources(view, &clusters))
         }
         @if has_pacemaker { (pacemaker(view)) } @else if view.site.managers.is_empty() {
@@ -47,7 +47,7 @@ fn state_name(state: impl serde::Serialize) -> String {
     serde_json::json!(state).as_str().unwrap_or("").replace('_', " ")
 }
 
-fn maintenance(until: Option<i64>) -> Markup {
+fn maintenance_badge(until: Option<i64>) -> Markup {
     html! {
         @if let Some(until) = until {
             (badge("warning", format!("maintenance until {}", format_time(seconds(until)))))
@@ -59,26 +59,30 @@ fn is_away_from_home(group: &GroupStatus) -> bool {
     group.location.as_ref().is_some_and(|host| *host != group.home)
 }
 
-/// Renders the card of the cluster whose manager is at the address `at`: the counts of groups and hosts, the
+/// Renders the card of the cluster whose manager is at `address`: the counts of groups and hosts, the
 /// managers' roles, and the latest command if it is recent.
-fn summary(view: &View<'_>, at: &str, status: &DetailedStatus) -> Markup {
+fn summary(view: &View<'_>, address: &str, status: &DetailedStatus) -> Markup {
     let running = status.groups.iter().filter(|group| group.phase == Phase::Running).count();
     let away = status.groups.iter().filter(|group| is_away_from_home(group)).count();
     let connected = status.hosts.iter().filter(|host| host.state == HostState::Connected).count();
+    // The newest command is the first.
     let recent_command =
         status.commands.first().filter(|command| seconds(command.at) + RECENT_COMMAND_SECONDS > now());
-    let buttons = view.action_buttons(at, ActionScope::Cluster, &status.cluster, &["maintenance", "reload"]);
+    // The manager is in observe mode, or another manager has taken over.
+    let only_monitors = !status.managed || status.superseded;
+    let buttons =
+        view.action_buttons(address, ActionScope::Cluster, &status.cluster, &["maintenance", "reload"]);
 
     html! {
         section.card {
             header {
-                h2 { (status.cluster) " " small { (at) } }
+                h2 { (status.cluster) " " small { (address) } }
                 div { (buttons) }
             }
-            (stale_warning(&view.site.managers[at].connection))
+            (stale_warning(&view.site.managers[address].connection))
             p {
-                @if !status.managed || status.superseded { (badge("warning", "monitoring only")) }
-                (maintenance(status.maintenance_until))
+                @if only_monitors { (badge("warning", "monitoring only")) }
+                (maintenance_badge(status.maintenance_until))
                 (running) " of " (status.groups.len()) " groups are running, "
                 (away) " not on their home host. "
                 (connected) " of " (status.hosts.len()) " hosts are connected."
@@ -108,8 +112,8 @@ fn manager_roles(status: &DetailedStatus) -> Markup {
 /// Renders the resource groups. Groups that are not running or not on their home host come first.
 fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows = Vec::new();
-    for (at, status) in clusters {
-        rows.extend(status.groups.iter().map(|group| (*at, group)));
+    for (address, status) in clusters {
+        rows.extend(status.groups.iter().map(|group| (*address, group)));
     }
     rows.sort_by_cached_key(|(_, group)| {
         (group.phase == Phase::Running, !is_away_from_home(group), NaturalKey::of(group.id.as_str()))
@@ -121,17 +125,18 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
             let host = group.location.as_ref().unwrap_or(&group.home);
             format!("{} {} {} {host}", group.id, state_name(group.phase), group.home)
         },
-        |(at, group)| group_cells(view, at, group),
+        |(address, group)| group_cells(view, address, group),
     )
 }
 
 /// Returns the cells of one resource group, with the two actions that suit its phase. An unmanaged group
 /// offers only `manage`.
-fn group_cells(view: &View<'_>, at: &str, group: &GroupStatus) -> Vec<Cell> {
+fn group_cells(view: &View<'_>, address: &str, group: &GroupStatus) -> Vec<Cell> {
     let (tone, verbs) = match group.phase {
         Phase::Running => ("ok", ["move", "stop"]),
         Phase::Planned | Phase::Starting | Phase::Stopping | Phase::Partial => ("warning", ["start", "stop"]),
         Phase::Stopped if group.stopped_by_operator => ("plain", ["start", "move"]),
+        // The group is down although it should run. Recorded failures may keep it from starting.
         _ => ("critical", ["start", "clear"]),
     };
     let verbs: &[&str] = if group.managed { &verbs } else { &["manage"] };
@@ -139,25 +144,25 @@ fn group_cells(view: &View<'_>, at: &str, group: &GroupStatus) -> Vec<Cell> {
     vec![
         Cell::header(group.id.as_str()),
         Cell::plain(html! {
-            (badge(tone, state_name(group.phase))) (maintenance(group.maintenance_until))
+            (badge(tone, state_name(group.phase))) (maintenance_badge(group.maintenance_until))
             @if !group.managed { (badge("warning", "unmanaged")) }
             @for reason in &group.waits_for { div.note { (message(reason)) } }
         }),
-        Cell::name(html! {
+        Cell::unbroken(html! {
             (or_dash(group.location.as_ref().map(HostId::as_str)))
             @if is_away_from_home(group) { " " (badge("warning", "not on home host")) }
         }),
-        Cell::name(group.home.as_str()),
+        Cell::unbroken(group.home.as_str()),
         Cell::plain(list(group.failover.iter().map(HostId::as_str))),
-        Cell::actions(view.action_buttons(at, ActionScope::Group, group.id.as_str(), verbs)),
+        Cell::actions(view.action_buttons(address, ActionScope::Group, group.id.as_str(), verbs)),
     ]
 }
 
 /// Renders the hosts. Those that are not connected come first.
 fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows = Vec::new();
-    for (at, status) in clusters {
-        rows.extend(status.hosts.iter().map(|host| (*at, *status, host)));
+    for (address, status) in clusters {
+        rows.extend(status.hosts.iter().map(|host| (*address, *status, host)));
     }
     rows.sort_by_cached_key(|(_, _, host)| {
         (host.state == HostState::Connected, NaturalKey::of(host.id.as_str()))
@@ -166,11 +171,11 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).render(
         rows,
         |(_, _, host)| format!("{} {}", host.id, state_name(host.state)),
-        |(at, status, host)| host_cells(view, at, status, host),
+        |(address, status, host)| host_cells(view, address, status, host),
     )
 }
 
-fn host_cells(view: &View<'_>, at: &str, status: &DetailedStatus, host: &HostStatus) -> Vec<Cell> {
+fn host_cells(view: &View<'_>, address: &str, status: &DetailedStatus, host: &HostStatus) -> Vec<Cell> {
     let has_groups_elsewhere =
         status.groups.iter().any(|group| group.home == host.id && is_away_from_home(group));
     let verbs = match host.state {
@@ -189,7 +194,7 @@ fn host_cells(view: &View<'_>, at: &str, status: &DetailedStatus, host: &HostSta
         Cell::plain(or_dash(host.power.as_ref().map(|power| &power.said))),
         Cell::plain(&host.fencing),
         Cell::count(status.groups.iter().filter(|group| group.location.as_ref() == Some(&host.id)).count()),
-        Cell::actions(view.action_buttons(at, ActionScope::Host, host.id.as_str(), &verbs)),
+        Cell::actions(view.action_buttons(address, ActionScope::Host, host.id.as_str(), &verbs)),
     ]
 }
 
@@ -200,7 +205,7 @@ pub(crate) fn host_state(host: &HostStatus) -> Markup {
         _ => "critical",
     };
     html! {
-        (badge(tone, state_name(host.state))) (maintenance(host.maintenance_until))
+        (badge(tone, state_name(host.state))) (maintenance_badge(host.maintenance_until))
         @if !host.active { (badge("warning", "deactivated")) }
         @if host.fenced { (badge("warning", "fenced")) }
         @if host.state != HostState::Connected { div.note { (host.detail) } }
@@ -211,32 +216,34 @@ pub(crate) fn host_state(host: &HostStatus) -> Markup {
 /// secrets.
 fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     let mut rows = Vec::new();
-    for (at, status) in clusters {
+    for (address, status) in clusters {
         for group in &status.groups {
-            rows.extend(group.resources.iter().map(|resource| (*at, group.id.as_str(), resource)));
+            rows.extend(group.resources.iter().map(|resource| (*address, group.id.as_str(), resource)));
         }
     }
     rows.sort_by_key(|(_, _, resource)| resource.failures.is_empty());
 
-    view.table("Resources", &["Resource", "Group", "Agent", "State", "Last failure", ""]).short().render(
-        rows,
-        |(_, group, resource)| format!("{group} {} {}", resource.id, resource.kind),
-        |(at, group, resource)| resource_cells(view, at, group, resource),
-    )
+    view.table("Resources", &["Resource", "Group", "Agent", "State", "Last failure", ""])
+        .with_short_pages()
+        .render(
+            rows,
+            |(_, group, resource)| format!("{group} {} {}", resource.id, resource.kind),
+            |(address, group, resource)| resource_cells(view, address, group, resource),
+        )
 }
 
-fn resource_cells(view: &View<'_>, at: &str, group: &str, resource: &ResourceStatus) -> Vec<Cell> {
+fn resource_cells(view: &View<'_>, address: &str, group: &str, resource: &ResourceStatus) -> Vec<Cell> {
     let active = resource.on.iter().filter(|(_, seen)| seen.state != SeenState::Stopped);
     let last_failure =
         resource.failures.last().map(|last| format!("{} on {}: {}", last.action, last.host, last.what));
     let verb = if resource.stopped_by_operator { "start" } else { "stop" };
     vec![
         Cell::header(resource.id.as_str()),
-        Cell::name(group),
+        Cell::unbroken(group),
         Cell::plain(resource.kind.to_string()),
-        Cell::name(list(active.map(|(host, seen)| format!("{} on {host}", state_name(seen.state))))),
+        Cell::unbroken(list(active.map(|(host, seen)| format!("{} on {host}", state_name(seen.state))))),
         Cell::plain(or_dash(last_failure)),
-        Cell::actions(view.action_buttons(at, ActionScope::Resource, resource.id.as_str(), &[verb])),
+        Cell::actions(view.action_buttons(address, ActionScope::Resource, resource.id.as_str(), &[verb])),
     ]
 }
 
@@ -246,7 +253,7 @@ fn pacemaker(view: &View<'_>) -> Markup {
 
     let mut nodes: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.hosts).collect();
     nodes.sort_by_cached_key(|node| (node.online, NaturalKey::of(&node.name)));
-    let nodes = view.table("Pacemaker nodes", &["Node", "State"]).short().render(
+    let nodes = view.table("Pacemaker nodes", &["Node", "State"]).with_short_pages().render(
         nodes,
         |node| node.name.clone(),
         |node| pacemaker_node_cells(node),
@@ -255,7 +262,7 @@ fn pacemaker(view: &View<'_>) -> Markup {
     let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
     resources.sort_by_key(|resource| !resource.failed && !resource.hosts.is_empty());
     let columns = ["Resource", "Agent", "State", "Node"];
-    let resources = view.table("Resources managed by Pacemaker", &columns).short().render(
+    let resources = view.table("Resources managed by Pacemaker", &columns).with_short_pages().render(
         resources,
         |resource| format!("{} {}", resource.id, resource.hosts.join(" ")),
         |resource| pacemaker_resource_cells(resource),

@@ -4,9 +4,9 @@ use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::status::{GroupStatus, Phase};
 use maud::{Markup, html};
 
-use super::parts::choice;
+use super::parts::selector_links;
 use super::{Page, View};
-use crate::charts::heat::{Columns, Level, Map};
+use crate::charts::heat::{Columns, HeatMap, Level};
 use crate::natural_order::NaturalKey;
 use crate::site::manager::hosts;
 use crate::time::RANGE_PARAMETERS;
@@ -28,14 +28,14 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let chart = if metric == "each_operation" { "matrix" } else { "heat" };
     let maps = MAPS.into_iter().filter(|(name, _)| *name != "placement" || !view.site.managers.is_empty());
     let content = html! {
-        div.row { (choice(view.url, "figure", metric, maps)) }
+        div.row { (selector_links(view.url, "figure", metric, maps)) }
         @if metric == "placement" {
             @for (_, status) in view.site.clusters() {
                 (placement(status, &Url::new("/ha").with_parameters_from(RANGE_PARAMETERS, view.url)))
             }
         } @else {
             div.row { (view.file_system_choice()) (view.range_choice()) }
-            (view.load_in_range(view.url.get("only")))
+            (view.causes_of_load(view.url.get("only")))
             (view.widget(&view.url.with("figure", metric).with("chart", chart).with("by", "target")))
         }
     };
@@ -88,7 +88,13 @@ fn placement(status: &DetailedStatus, page: &Url) -> Markup {
     }
 
     let levels = PLACEMENT_LEVELS.map(|(color, meaning)| (color, meaning.to_owned()));
-    let map = Map { rows: &rows, columns: Columns::Names(&hosts), levels: &levels, link: (page, "groups") };
+    let map = HeatMap {
+        rows: &rows,
+        columns: Columns::Names(&hosts),
+        levels: &levels,
+        row_page: page,
+        row_parameter: "groups",
+    };
     html! { section.card { h2 { (status.cluster) } (legend(&levels)) (map) } }
 }
 

@@ -5,7 +5,7 @@ use coordinatool_hsm_text::{daemon_note, daemon_role, errno};
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{DASH, badge, choice, fact, get_form, list, or_dash, stale_warning};
+use super::parts::{DASH, badge, fact, get_form, list, or_dash, selector_links, stale_warning};
 use super::{Page, View};
 use crate::actions::{self, ActionScope};
 use crate::auth::Role;
@@ -29,10 +29,10 @@ const MOVER_COLUMNS: [&str; 11] = [
 /// The context for rendering the tables of one daemon.
 struct Hsm<'a> {
     view: &'a View<'a>,
-    at: &'a str,
+    address: &'a str,
     status: &'a ApiStatus,
     /// The URL of the page that lists the daemon's individual requests.
-    requests: Url,
+    requests_page: Url,
 }
 
 /// Renders the page of the file system in the URL, or else of the first one.
@@ -40,13 +40,13 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let alerts =
         view.alerts_about(|alert| alert.subsystem == Subsystem::Hsm && !alert.kind.is_of_policy_engine());
     let chosen = view.site.hsm().find(|(_, status)| status.fsname == view.url.get("name"));
-    let Some((at, status)) = chosen.or(view.site.hsm().next()) else {
+    let Some((address, status)) = chosen.or(view.site.hsm().next()) else {
         return Some(Page::new("HSM", html! { (alerts) (no_daemon_note()) }));
     };
 
     let name = &status.fsname;
-    let daemon = &view.site.daemons[at];
-    let hsm = Hsm { view, at, status, requests: Url::of("/requests", name) };
+    let daemon = &view.site.daemons[address];
+    let hsm = Hsm { view, address, status, requests_page: Url::of("/requests", name) };
     let content = html! {
         (alerts)
         (hsm.toolbar())
@@ -69,7 +69,7 @@ fn no_daemon_note() -> Markup {
 }
 
 fn totals(status: &ApiStatus) -> Markup {
-    let completion_rate = status.top.classes.iter().fold(0.0, |sum, class| sum + class.load.rate as f32);
+    let completion_rate = status.top.classes.iter().fold(0.0, |sum, queue| sum + queue.load.rate as f32);
     html! {
         dl.card.numbers {
             (fact("Queued", status.queued.sum()))
@@ -84,8 +84,8 @@ fn totals(status: &ApiStatus) -> Markup {
 /// Renders the queues and movers of a file system's daemon.
 pub(crate) fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
     html! {
-        @if let Some((at, status)) = view.site.hsm().find(|(_, status)| status.fsname == name) {
-            @let hsm = Hsm { view, at, status, requests: Url::of("/requests", name) };
+        @if let Some((address, status)) = view.site.hsm().find(|(_, status)| status.fsname == name) {
+            @let hsm = Hsm { view, address, status, requests_page: Url::of("/requests", name) };
             (hsm.queues()) (hsm.movers())
         }
     }
@@ -115,9 +115,9 @@ impl Hsm<'_> {
         };
         html! {
             div.row {
-                (choice(self.view.url, "name", name, file_systems))
-                (get_form(&self.requests, lookup_fields))
-                div.end { (self.view.action_buttons(self.at, ActionScope::Daemon, name, &["lock"])) }
+                (selector_links(self.view.url, "name", name, file_systems))
+                (get_form(&self.requests_page, lookup_fields))
+                div.end { (self.view.action_buttons(self.address, ActionScope::Daemon, name, &["lock"])) }
             }
         }
     }
@@ -145,7 +145,7 @@ impl Hsm<'_> {
     }
 
     fn switchover_button(&self, standby: &str) -> Markup {
-        let url = actions::url(self.at, ActionScope::Daemon, &self.status.fsname, "switchover")
+        let url = actions::url(self.address, ActionScope::Daemon, &self.status.fsname, "switchover")
             .with("value", standby);
         html! {
             @if self.view.role >= Role::Operator {
@@ -157,44 +157,50 @@ impl Hsm<'_> {
     fn queues(&self) -> Markup {
         self.view.table("Queues", &QUEUE_COLUMNS).render(
             &self.status.top.classes,
-            |class| format!("{} {}", class.action, class.archive_id),
-            |class| self.queue_cells(class),
+            |queue| format!("{} {}", queue.action, queue.archive_id),
+            |queue| self.queue_cells(queue),
         )
     }
 
-    fn queue_cells(&self, class: &ClassLoad) -> Vec<Cell> {
-        let requests = self.requests.with("action", &class.action).with("archive_id", class.archive_id);
-        let verbs: &[&str] = if class.paused.is_some() { &["resume"] } else { &[] };
-        let buttons =
-            self.view.action_buttons(self.at, ActionScope::Archive, &class.archive_id.to_string(), verbs);
+    fn queue_cells(&self, queue: &ClassLoad) -> Vec<Cell> {
+        let requests = self.requests_page.with("action", &queue.action).with("archive_id", queue.archive_id);
+        let verbs: &[&str] = if queue.paused.is_some() { &["resume"] } else { &[] };
+        let buttons = self.view.action_buttons(
+            self.address,
+            ActionScope::Archive,
+            &queue.archive_id.to_string(),
+            verbs,
+        );
 
         let mut cells = vec![
-            Cell::header(html! { a href=(requests) { (class.action.to_lowercase()) } }),
-            Cell::count(class.archive_id),
+            Cell::header(html! { a href=(requests) { (queue.action.to_lowercase()) } }),
+            Cell::count(queue.archive_id),
         ];
-        cells.extend(load_cells(&class.load));
-        cells.extend([Cell::text(self.waiting_reason(class)), Cell::actions(buttons)]);
+        cells.extend(load_cells(&queue.load));
+        cells.extend([Cell::text(self.waiting_reason(queue)), Cell::actions(buttons)]);
         cells
     }
 
     /// Renders the reason why a whole queue is waiting. The page of a single request shows the reasons
     /// specific to it.
     ///
-    /// The reason is inferred from the daemon's status, and only the first that applies is shown.
-    fn waiting_reason(&self, class: &ClassLoad) -> Markup {
-        if class.load.waiting == 0 {
+    /// A queue has the requests with one action and one archive id. The reason is inferred from the daemon's
+    /// status. The broadest obstacle is shown, because the others matter only once it is gone.
+    fn waiting_reason(&self, queue: &ClassLoad) -> Markup {
+        if queue.load.waiting == 0 {
             return html! { (DASH) };
         }
         if self.status.lock != Lock::Unlocked {
             return badge("warning", "the daemon is locked");
         }
-        if let Some(error) = class.paused {
+        if let Some(error) = queue.paused {
             return html! { (badge("critical", "paused")) (errno(error)) };
         }
 
+        // Command-line clients are listed as peers too. A mover without archive ids serves all of them.
         let connected = self.status.movers.iter().filter(|mover| mover.is_mover && mover.connected);
         let eligible: Vec<_> = connected
-            .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&class.archive_id))
+            .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&queue.archive_id))
             .collect();
         if eligible.is_empty() {
             return badge("critical", "no mover serves this archive");
@@ -203,9 +209,10 @@ impl Hsm<'_> {
             return badge("warning", "all eligible movers are drained or quarantined");
         }
 
+        // A request is stranded if it may run only on certain movers, and none of those is connected.
         let stranded = self.status.stranded.iter();
         let stranded_requests: u64 = stranded
-            .filter(|stranded| stranded.action == class.action && stranded.archive_id == class.archive_id)
+            .filter(|stranded| stranded.action == queue.action && stranded.archive_id == queue.archive_id)
             .map(|stranded| stranded.requests)
             .sum();
         if stranded_requests > 0 {
@@ -234,6 +241,7 @@ impl Hsm<'_> {
             // `release` ends the quarantine. It is unrelated to releasing a file.
             "quarantined" => ("critical", "release"),
             _ if mover.drained => ("warning", "undrain"),
+            // Disconnected, or on trial after a quarantine.
             "away" | "probation" => ("warning", "drain"),
             _ => ("ok", "drain"),
         };
@@ -241,7 +249,7 @@ impl Hsm<'_> {
         let throughput = report.map(|report| report.bytes_per_second as f64);
 
         vec![
-            Cell::header(html! { a href=(self.requests.with("mover", &mover.id)) { (mover.id) } }),
+            Cell::header(html! { a href=(self.requests_page.with("mover", &mover.id)) { (mover.id) } }),
             Cell::plain(badge(tone, mover.state())),
             Cell::plain(
                 html! { @if mover.archive_ids.is_empty() { "all" } @else { (list(&mover.archive_ids)) } },
@@ -253,14 +261,19 @@ impl Hsm<'_> {
             Cell::count(mover.failed),
             Cell::number(throughput, or_dash(throughput.map(|rate| format!("{}/s", bytes(rate))))),
             Cell::optional_count(report.map(|report| report.checksum_failures)),
-            Cell::actions(self.view.action_buttons(self.at, ActionScope::Mover, &mover.id, &[verb, "limit"])),
+            Cell::actions(self.view.action_buttons(
+                self.address,
+                ActionScope::Mover,
+                &mover.id,
+                &[verb, "limit"],
+            )),
         ]
     }
 
     /// Renders the failed requests, newest first.
     fn failed(&self, all: &[DeadLetter]) -> Markup {
         let columns = ["File", "Action", "Error", "Mover", "Hint", "Time", ""];
-        let table = self.view.table("Failed requests", &columns).short().render(
+        let table = self.view.table("Failed requests", &columns).with_short_pages().render(
             all.iter().rev(),
             |DeadLetter { fid, action, mover, errno: error, data, .. }| {
                 format!("{fid} {action} {mover} {} {}", errno(*error), data.text)
@@ -270,7 +283,7 @@ impl Hsm<'_> {
 
         // There are no buttons if the user's role permits neither verb.
         let buttons_for_all =
-            self.view.action_buttons(self.at, ActionScope::Failed, "all", &["retry", "forget"]);
+            self.view.action_buttons(self.address, ActionScope::Failed, "all", &["retry", "forget"]);
         html! {
             (table)
             p.row {
@@ -290,14 +303,14 @@ impl Hsm<'_> {
             @if let Some(at) = failed.retry { div.note { "Automatic retry at " (format_time(seconds(at))) } }
         };
         vec![
-            Cell::header(html! { a href=(self.requests.with("fid", failed.fid)) { (failed.fid) } }),
+            Cell::header(html! { a href=(self.requests_page.with("fid", failed.fid)) { (failed.fid) } }),
             Cell::plain(failed.action.to_lowercase()),
             Cell::text(error),
-            Cell::name(&failed.mover),
+            Cell::unbroken(&failed.mover),
             Cell::plain(&failed.data.text),
             Cell::time(seconds(failed.failed)),
             Cell::actions(self.view.action_buttons(
-                self.at,
+                self.address,
                 ActionScope::Failed,
                 &failed.fid.to_string(),
                 &["retry"],
@@ -306,23 +319,28 @@ impl Hsm<'_> {
     }
 
     fn mdts(&self) -> Markup {
-        self.view.table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"]).short().render(
-            &self.status.top.mdts,
-            |load| mdt_name(load.mdt),
-            |load| {
-                vec![
-                    Cell::header(mdt_name(load.mdt)),
-                    Cell::plain(load.action.to_lowercase()),
-                    Cell::name(list(load.states.iter().map(|(state, count)| format!("{count} {state}")))),
-                    Cell::count(load.at_mdt),
-                ]
-            },
-        )
+        self.view
+            .table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"])
+            .with_short_pages()
+            .render(
+                &self.status.top.mdts,
+                |load| mdt_name(load.mdt),
+                |load| {
+                    vec![
+                        Cell::header(mdt_name(load.mdt)),
+                        Cell::plain(load.action.to_lowercase()),
+                        Cell::unbroken(list(
+                            load.states.iter().map(|(state, count)| format!("{count} {state}")),
+                        )),
+                        Cell::count(load.at_mdt),
+                    ]
+                },
+            )
     }
 
     fn users(&self) -> Markup {
         let columns = ["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"];
-        self.view.table("Top users", &columns).short().render(
+        self.view.table("Top users", &columns).with_short_pages().render(
             &self.status.top.owners,
             |owner| owner.name.clone(),
             |owner| {

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{choice, link};
-use super::rankings::{Measure, OPERATIONS, THROUGHPUT, Timing, chart};
+use super::parts::{link, selector_links};
+use super::rankings::{Measure, OPERATIONS, RatePeriod, THROUGHPUT, chart};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::activity::ranking::{Ranking, Selection};
@@ -23,8 +23,8 @@ const ORDERS: [(&str, &str); 3] =
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let only = view.url.get("only");
     let scope = ActivityScope::new(view.site, only);
-    let timing = view.timing(Timing::Current);
-    let past = view.past(&scope, ActorKind::Job, Selection::WithoutDetails);
+    let period = view.chosen_rate_period(RatePeriod::Current);
+    let past = view.past_rankings(&scope, ActorKind::Job, Selection::WithoutDetails);
     let storms = view.alerts_about(|alert| {
         alert.kind == Fault::JobStorm && scope.targets.iter().any(|target| target.name() == alert.subject)
     });
@@ -34,11 +34,11 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         div.row { (view.file_system_choice()) (view.range_choice()) }
         div.grid.wide { @for measure in [OPERATIONS, THROUGHPUT] { (chart_by_job(view, &past, &measure)) } }
         div.row {
-            (choice(view.url, "sort", view.url.get("sort"), ORDERS))
-            (view.timing_choice(&scope, timing))
+            (selector_links(view.url, "sort", view.url.get("sort"), ORDERS))
+            (view.rate_period_choice(&scope, period))
         }
         div.grid.wide {
-            @for kind in ActorKind::ALL { (view.ranking_table(kind, view.ranking(&scope, kind, timing))) }
+            @for kind in ActorKind::ALL { (view.ranking_table(kind, view.ranking(&scope, kind, period))) }
             (evictions(view, &scope))
         }
         p.note {
@@ -83,16 +83,18 @@ fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
     let mut rows: Vec<_> = scope.targets.iter().filter(|target| target.facts.evictions > Some(0)).collect();
     rows.sort_by_key(|target| std::cmp::Reverse((last.get(target.name()), target.facts.evictions)));
 
-    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"]).short().render(
-        rows,
-        |target| target.name().to_owned(),
-        |target| {
-            vec![
-                Cell::header(link("/target", target.name())),
-                Cell::plain(link("/server", &target.server)),
-                Cell::optional_count(target.facts.evictions),
-                Cell::time(last.get(target.name()).copied()),
-            ]
-        },
-    )
+    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"])
+        .with_short_pages()
+        .render(
+            rows,
+            |target| target.name().to_owned(),
+            |target| {
+                vec![
+                    Cell::header(link("/target", target.name())),
+                    Cell::plain(link("/server", &target.server)),
+                    Cell::optional_count(target.facts.evictions),
+                    Cell::time(last.get(target.name()).copied()),
+                ]
+            },
+        )
 }

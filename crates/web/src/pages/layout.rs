@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 
-use super::parts::post;
+use super::parts::post_form;
 use super::{Page, View, keep_range, navigation, search};
 use crate::auth::User;
 use crate::time;
@@ -15,7 +15,7 @@ pub(crate) fn full_page(view: &View<'_>, user: &User, page: &Page, revision: Opt
         p #offline role="alert" {}
         (shared(view, page, revision))
         footer {
-            (post(user, &Url::new("/logout"), html! {
+            (post_form(user, &Url::new("/logout"), html! {
                 (user.name) ", " (user.role) " "
                 @if user.has_password { a.button href="/password" { "Change password" } " " }
                 button { "Log out" }

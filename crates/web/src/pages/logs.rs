@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, get_form, link, list};
+use super::parts::{badge, get_form, link, list, selector_links};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::auth::Role;
@@ -159,17 +159,18 @@ fn controls(view: &View<'_>) -> Markup {
         }
         button { "Filter" }
     };
-    // While the URL has a start or an end, none of the spans is marked.
-    let any_time = url.without(&["from", "to", "before"]);
-    let span = if any_time == *url { url.get("span") } else { "custom" };
+
+    // While the URL has a start or an end, no span is marked as chosen. "custom" matches none of them.
+    let without_ends = url.without(&["from", "to", "before"]);
+    let span = if without_ends == *url { url.get("span") } else { "custom" };
 
     html! {
         (get_form(&url.without(&["before", "server", "target", "text"]), fields))
         div.row {
-            (choice(url, "severity", url.get("severity"), SEVERITIES))
-            (choice(&any_time, "span", span, SPANS))
+            (selector_links(url, "severity", url.get("severity"), SEVERITIES))
+            (selector_links(&without_ends, "span", span, SPANS))
             (view.range_form())
-            (choice(url, "repeats", url.get("repeats"), REPEATS))
+            (selector_links(url, "repeats", url.get("repeats"), REPEATS))
         }
     }
 }

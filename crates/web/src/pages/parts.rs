@@ -77,7 +77,7 @@ pub(crate) fn list(items: impl IntoIterator<Item = impl Render>) -> Markup {
 
 /// Renders a selector: one link per `(value, label)` pair, each pointing to `url` with `parameter` set to
 /// that value.
-pub(crate) fn choice<'a>(
+pub(crate) fn selector_links<'a>(
     url: &Url,
     parameter: &str,
     chosen: &str,
@@ -96,7 +96,7 @@ pub(crate) fn choice<'a>(
 }
 
 /// Renders a POST form that includes the user's CSRF token.
-pub(crate) fn post(user: &User, url: &Url, fields: Markup) -> Markup {
+pub(crate) fn post_form(user: &User, url: &Url, fields: Markup) -> Markup {
     html! {
         form method="post" action=(url) {
             input type="hidden" name="token" value=[&user.form_token];
@@ -146,10 +146,16 @@ pub(crate) fn lines(text: &str) -> Markup {
 impl View<'_> {
     /// Renders buttons for the `wanted` verbs that the user's role permits. Each confirmation page links to
     /// the object's other verbs.
-    pub(super) fn action_buttons(&self, at: &str, scope: ActionScope, name: &str, wanted: &[&str]) -> Markup {
+    pub(super) fn action_buttons(
+        &self,
+        address: &str,
+        scope: ActionScope,
+        name: &str,
+        wanted: &[&str],
+    ) -> Markup {
         html! {
             @for verb in actions::verbs(scope, self.role).filter(|verb| wanted.contains(&verb.name)) {
-                @let url = actions::url(at, scope, name, verb.name);
+                @let url = actions::url(address, scope, name, verb.name);
                 a.button href=(url) aria-label={ (verb.title) " " (name) } { (verb.title) "…" } " "
             }
         }
@@ -158,7 +164,7 @@ impl View<'_> {
     /// Renders a selector for one file system or all, which sets the URL parameter `only`.
     pub(super) fn file_system_choice(&self) -> Markup {
         let names = self.site.file_systems().into_keys().map(|name| (name, name));
-        choice(self.url, "only", self.url.get("only"), [("", "All")].into_iter().chain(names))
+        selector_links(self.url, "only", self.url.get("only"), [("", "All")].into_iter().chain(names))
     }
 }
 

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{badge, post};
+use super::parts::{badge, post_form};
 use super::{Page, View};
 use crate::auth::{Role, User};
 use crate::planned::{ScheduleError, ScheduledWork};
@@ -13,8 +13,8 @@ use crate::url::Url;
 pub(crate) const PATH: &str = "/planned";
 pub(crate) const REQUIRED_ROLE: Role = Role::Operator;
 
-/// Renders the schedule and the form that adds to it. If that form was rejected with `error`, `entered` has its
-/// fields.
+/// Renders the schedule and the form that adds to it. If that form was rejected with `error`, `entered` has
+/// its fields.
 pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<ScheduleError>) -> Page {
     let mut schedule: Vec<_> = view.schedule.not_ended(now()).collect();
     schedule.sort_by_key(|work| work.from);
@@ -27,7 +27,7 @@ pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<Sc
     let content = html! {
         @if let Some(error) = error { p.card.critical role="alert" { "No changes were made: " (error) "." } }
         (table)
-        @if user.role >= REQUIRED_ROLE { (post(user, &Url::new(PATH), fields(entered))) }
+        @if user.role >= REQUIRED_ROLE { (post_form(user, &Url::new(PATH), fields(entered))) }
         p.note {
             "Moves, standbys and maintenance in the HA manager or in Pacemaker need no entry here, unless \
              clients must wait for more than 15 minutes."
@@ -46,9 +46,11 @@ fn cells(user: &User, work: &ScheduledWork) -> Vec<Cell> {
         Cell::text(html! { @if has_begun { (badge("warning", "in progress")) } (work.objects_text()) }),
         Cell::time(work.from),
         Cell::time(work.until),
-        Cell::name(&work.by),
+        Cell::unbroken(&work.by),
         Cell::plain(&work.note),
-        Cell::actions(html! { @if user.role >= REQUIRED_ROLE { (post(user, &Url::new(PATH), button)) } }),
+        Cell::actions(
+            html! { @if user.role >= REQUIRED_ROLE { (post_form(user, &Url::new(PATH), button)) } },
+        ),
     ]
 }
 
@@ -62,8 +64,8 @@ fn fields(entered: &Url) -> Markup {
             }
             label {
                 "File systems, servers or targets, or * for the whole site "
-                input name="objects" value=(entered.get("objects")) placeholder="oss[1-4]" autocapitalize="none"
-                    required;
+                input name="objects" value=(entered.get("objects")) placeholder="oss[1-4]"
+                    autocapitalize="none" required;
             }
             label {
                 "Start (empty for now) "

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{DASH, badge, choice};
+use super::parts::{DASH, badge, selector_links};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::metrics::ObjectKind;
@@ -39,8 +39,8 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let summary = summarize(view.site, file_system, kind);
     let content = html! {
         div.row {
-            (choice(view.url, "only", file_system, file_systems.keys().map(|name| (*name, *name))))
-            (choice(view.url, "type", kind, KINDS))
+            (selector_links(view.url, "only", file_system, file_systems.keys().map(|name| (*name, *name))))
+            (selector_links(view.url, "type", kind, KINDS))
         }
         (gaps(&summary, targets.len()))
         (table(view, &summary, kind, title))
@@ -53,6 +53,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 }
 
 /// Renders the owners that are over a limit, followed by the others. Both are sorted by their used space.
+/// `kind` is `user`, `group` or `project`, and an account is the usage of one such owner.
 fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup {
     let now = now();
     let mut accounts: Vec<_> = summary.accounts.iter().collect();
@@ -68,17 +69,38 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
         accounts,
         |account| owner(view, kind, account),
         |account| {
+            let state = if summary.are_limits_known {
+                state(account, now)
+            } else {
+                html! { (DASH) }
+            };
             let mut cells = vec![
                 Cell::header(owner(view, kind, account)),
-                if summary.are_limits_known { Cell::plain(state(account, now)) } else { Cell::plain(DASH) },
-                Cell::usage(account.space.share().into_iter().chain(account.files.share()).reduce(f64::max)),
+                Cell::plain(state),
+                Cell::usage(fullest_share(account)),
             ];
-            cells.extend(usage_and_limits(account.space).map(|kib| Cell::size(kib.map(|kib| kib * 1024.0))));
-            let files = if has_mdt { usage_and_limits(account.files) } else { [None; 3] };
-            cells.extend(files.map(|files| Cell::optional_quantity(Unit::Count, files)));
+            cells.extend(space_cells(account.space));
+            cells.extend(if has_mdt {
+                file_cells(account.files)
+            } else {
+                [None; 3].map(|unknown| Cell::number(unknown, DASH))
+            });
             cells
         },
     )
+}
+
+/// Returns the used share of the limit that the owner is closest to, on space or on files.
+fn fullest_share(account: &Account) -> Option<f64> {
+    account.space.share().into_iter().chain(account.files.share()).reduce(f64::max)
+}
+
+fn space_cells(kibibytes: Quota) -> [Cell; 3] {
+    usage_and_limits(kibibytes).map(|value| Cell::size(value.map(|value| value * 1024.0)))
+}
+
+fn file_cells(files: Quota) -> [Cell; 3] {
+    usage_and_limits(files).map(|value| Cell::optional_quantity(Unit::Count, value))
 }
 
 fn owner(view: &View<'_>, kind: &str, account: &Account) -> String {

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::View;
 use super::cell::Cell;
-use super::parts::{badge, choice, link, list};
+use super::parts::{badge, link, list, selector_links};
 use crate::activity::history::{MINUTE, RETENTION_SECONDS};
 use crate::activity::ranking::{Ranking, Rates, Selection};
 use crate::activity::scope::{ActivityScope, PastRankings};
@@ -19,7 +19,7 @@ use crate::widget::Widget;
 const MAX_TABLE_ROWS: usize = 500;
 const MAX_SUMMARY_ROWS: usize = 3;
 const MAX_CHART_POINTS: u64 = 180;
-const TIMINGS: [(&str, &str); 2] =
+const RATE_PERIODS: [(&str, &str); 2] =
     [("current", "Current rates"), ("average", "Averages over the time range")];
 
 /// A quantity by which actors are ranked.
@@ -36,7 +36,7 @@ pub(crate) const THROUGHPUT: Measure =
 
 /// The time that the tables of a page describe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Timing {
+pub(crate) enum RatePeriod {
     Current,
     Average,
 }
@@ -72,7 +72,9 @@ pub(crate) fn chart(
     html! {
         section.card.widget {
             h2 { (title) }
-            @if let Ok(widget) = Widget::from_url(&total) { (charts::marks::draw(view.incidents, &widget, grid)) }
+            @if let Ok(widget) = Widget::from_url(&total) {
+                (charts::marks::draw(view.incidents, &widget, grid))
+            }
             (charts::stacked(series, unit, grid))
         }
     }
@@ -110,27 +112,27 @@ fn busiest(rankings: &[(ActorKind, Option<Ranking>)], measure: &Measure) -> Vec<
 }
 
 impl View<'_> {
-    /// Returns the timing that the URL selects. A range with fixed ends implies its average.
-    pub(super) fn timing(&self, default: Timing) -> Timing {
+    /// Returns the period that the URL selects. A range with fixed ends implies its average.
+    pub(super) fn chosen_rate_period(&self, default: RatePeriod) -> RatePeriod {
         match self.url.get("rates") {
-            _ if time::is_fixed(self.url) => Timing::Average,
-            "average" => Timing::Average,
-            "current" => Timing::Current,
+            _ if time::is_fixed(self.url) => RatePeriod::Average,
+            "average" => RatePeriod::Average,
+            "current" => RatePeriod::Current,
             _ => default,
         }
     }
 
-    /// Renders the selector for the timing, and a warning if current rates are incomplete.
-    pub(super) fn timing_choice(&self, scope: &ActivityScope<'_>, timing: Timing) -> Markup {
+    /// Renders the selector for the period, and a warning if current rates are incomplete.
+    pub(super) fn rate_period_choice(&self, scope: &ActivityScope<'_>, period: RatePeriod) -> Markup {
         let missing = scope.missing_servers();
-        let chosen = if timing == Timing::Current { "current" } else { "average" };
+        let chosen = if period == RatePeriod::Current { "current" } else { "average" };
         html! {
             @if time::is_fixed(self.url) {
                 p.note { "Averages over the selected time range." }
             } @else {
-                (choice(self.url, "rates", chosen, TIMINGS))
+                (selector_links(self.url, "rates", chosen, RATE_PERIODS))
             }
-            @if timing == Timing::Current && !missing.is_empty() {
+            @if period == RatePeriod::Current && !missing.is_empty() {
                 p {
                     (badge("warning", "partial"))
                     "No current data from " (list(missing.iter().map(|name| link("/server", name)))) "."
@@ -139,7 +141,7 @@ impl View<'_> {
         }
     }
 
-    pub(super) fn past(
+    pub(super) fn past_rankings(
         &self,
         scope: &ActivityScope<'_>,
         kind: ActorKind,
@@ -152,11 +154,11 @@ impl View<'_> {
         &self,
         scope: &ActivityScope<'_>,
         kind: ActorKind,
-        timing: Timing,
+        period: RatePeriod,
     ) -> Option<Ranking> {
-        match timing {
-            Timing::Current => scope.current(kind, Selection::WithoutDetails),
-            Timing::Average => self.past(scope, kind, Selection::WithoutDetails).average(),
+        match period {
+            RatePeriod::Current => scope.current(kind, Selection::WithoutDetails),
+            RatePeriod::Average => self.past_rankings(scope, kind, Selection::WithoutDetails).average(),
         }
     }
 
@@ -188,7 +190,7 @@ impl View<'_> {
         // Search before shortening the list, so that a search also finds the less busy actors.
         let rows = ranking.rows.iter().map(|row| (kind.actor(&row.id), row.rates));
         let matching = rows.filter(|(actor, _)| self.matches_search(&id, || self.site.names.label(actor)));
-        self.table(&title, &rate_columns(kind.title())).short().render(
+        self.table(&title, &rate_columns(kind.title())).with_short_pages().render(
             matching.take(MAX_TABLE_ROWS),
             |(actor, _)| self.site.names.label(actor),
             |(actor, rates)| rate_cells(self.actor_link(actor), *rates, ranking.total),
@@ -198,12 +200,12 @@ impl View<'_> {
     /// Renders the top jobs and clients for the page of a target.
     pub(super) fn top_of_target(&self, name: &str) -> Markup {
         let scope = ActivityScope::new(self.site, name);
-        let timing = self.timing(Timing::Current);
+        let period = self.chosen_rate_period(RatePeriod::Current);
         html! {
-            div.row { (self.timing_choice(&scope, timing)) (self.rankings_link(name)) }
+            div.row { (self.rate_period_choice(&scope, period)) (self.rankings_link(name)) }
             div.grid.wide {
                 @for kind in [ActorKind::Job, ActorKind::Client] {
-                    (self.ranking_table(kind, self.ranking(&scope, kind, timing)))
+                    (self.ranking_table(kind, self.ranking(&scope, kind, period)))
                 }
             }
         }
@@ -214,15 +216,16 @@ impl View<'_> {
         html! { a href=(url) { "All jobs, users and clients" } }
     }
 
-    /// Renders the actors that caused the load on `only` in the range that was selected in a chart. Renders
-    /// nothing if no range is selected.
-    pub(super) fn load_in_range(&self, only: &str) -> Markup {
+    /// Renders the jobs, users and clients that caused the load in the time range that was selected in a
+    /// chart. Renders nothing if no range is selected. `only` is a file system, server or target, or empty
+    /// for the site.
+    pub(super) fn causes_of_load(&self, only: &str) -> Markup {
         if !time::is_fixed(self.url) {
             return html! {};
         }
         let range = time::range(self.url, self.site.recorded);
         let scope = ActivityScope::new(self.site, only);
-        let rankings = ActorKind::ALL.map(|kind| (kind, self.ranking(&scope, kind, Timing::Average)));
+        let rankings = ActorKind::ALL.map(|kind| (kind, self.ranking(&scope, kind, RatePeriod::Average)));
 
         html! {
             section.card.causes {
@@ -243,6 +246,7 @@ impl View<'_> {
                         (self.summary(&rankings, &OPERATIONS))
                         (self.summary(&rankings, &THROUGHPUT))
                     }
+                    // The observers read the statistics of jobs and clients once a minute.
                     @if range.end + MINUTE > self.site.recorded {
                         p.note { "Load that started within the last minute may not be attributed yet." }
                     }

@@ -28,8 +28,8 @@ fn search_text(request: &&Request) -> String {
     format!("{} {} {}", request.fid, request.state, request.data.text)
 }
 
-/// Returns the files on the page of the list that the URL selects. Only their names are looked up, because each
-/// lookup loads an MDT.
+/// Returns the files on the page of the list that the URL selects. Only their names are looked up, because
+/// each lookup loads an MDT.
 pub(crate) fn visible_files(view: &View<'_>, requests: &[Request]) -> Vec<FidText> {
     let visible =
         table(view).visible_rows(requests, search_text, |request| request_cells(view, request, &[]));
@@ -77,7 +77,7 @@ fn request_cells(view: &View<'_>, request: &Request, names: &[FileName]) -> Vec<
         Cell::plain(request.action.to_lowercase()),
         Cell::count(request.archive_id),
         Cell::plain(request.state.to_string()),
-        Cell::name(or_dash(request.mover.as_ref())),
+        Cell::unbroken(or_dash(request.mover.as_ref())),
         Cell::duration(request.age_ms / 1000),
         Cell::text(&request.data.text),
     ]

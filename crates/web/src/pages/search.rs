@@ -22,21 +22,22 @@ pub(crate) fn form(view: &View<'_>) -> Markup {
     }
 }
 
-/// Renders the results. If the query names a file, `file` is its FID or the reason why the FID is unknown.
+/// Renders the results. If the query names a file, `fid_lookup` is its FID or the reason why the FID is
+/// unknown.
 pub(crate) fn page(
     view: &View<'_>,
     query: &str,
     hits: &[Hit],
-    file: Option<&Result<FidText, LookupError>>,
+    fid_lookup: Option<&Result<FidText, LookupError>>,
 ) -> Page {
     // Without its brackets, a FID matches however a message has printed it.
-    let search_text = match file {
+    let search_text = match fid_lookup {
         Some(Ok(fid)) => fid.to_string().trim_matches(['[', ']']).to_owned(),
         _ => query.to_owned(),
     };
 
     let content = html! {
-        @match file {
+        @match fid_lookup {
             Some(Ok(fid)) => p.card { "FID " code { (fid) } },
             Some(Err(why)) => p.card {
                 "Cannot look up the file: " (why) ". Run " code { "lfs path2fid" }
@@ -62,7 +63,7 @@ fn results(view: &View<'_>, hits: &[Hit]) -> Markup {
         |hit| format!("{} {}", hit.kind, hit.name),
         |hit| {
             let name = html! { a href=(hit.page) { (hit.name) } };
-            vec![Cell::header(name), Cell::name(hit.kind), Cell::plain(list(&hit.aliases))]
+            vec![Cell::header(name), Cell::unbroken(hit.kind), Cell::plain(list(&hit.aliases))]
         },
     )
 }

@@ -10,6 +10,12 @@ pub(crate) enum Direction {
     Descending,
 }
 
+impl Direction {
+    pub(crate) fn reversed(self) -> Self {
+        if self == Self::Ascending { Self::Descending } else { Self::Ascending }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) enum SortKey {
     Number(f64),

@@ -33,7 +33,7 @@ pub(crate) fn of_target(view: &View<'_>, target: &Target) -> Markup {
     if nodes.is_empty() {
         return Markup::default();
     }
-    view.table("Storage components", &COLUMNS).short().render(nodes, text, |node| row(view, *node))
+    view.table("Storage components", &COLUMNS).with_short_pages().render(nodes, text, |node| row(view, *node))
 }
 
 fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {

@@ -56,12 +56,12 @@ impl<'a> View<'a> {
 
 impl Table<'_> {
     /// Reduces the page size, for a table that shares its page with other content.
-    pub(crate) fn short(self) -> Self {
+    pub(crate) fn with_short_pages(self) -> Self {
         Self { page_size: SHORT_TABLE_ROWS, ..self }
     }
 
     /// Returns the sort column of the URL, which gives its title, after a `-` for descending order.
-    fn order(&self) -> Option<(usize, Direction)> {
+    fn sort_column(&self) -> Option<(usize, Direction)> {
         let chosen = self.view.url.get(&self.sort_parameter());
         let (title, direction) = match chosen.strip_prefix('-') {
             Some(title) => (title, Direction::Descending),
@@ -85,7 +85,7 @@ impl Table<'_> {
 
     /// Sorts the rows by the chosen column. Equal rows keep the caller's order.
     fn sorted<T>(&self, rows: impl Iterator<Item = T>, cells: impl Fn(&T) -> Vec<Cell>) -> Vec<T> {
-        let Some((column, direction)) = self.order() else { return rows.collect() };
+        let Some((column, direction)) = self.sort_column() else { return rows.collect() };
         let keys_and_rows =
             rows.map(|row| (cells(&row).get(column).map_or(SortKey::Missing, Cell::sort_key), row));
         let mut rows: Vec<_> = keys_and_rows.collect();
@@ -96,18 +96,27 @@ impl Table<'_> {
     /// Renders a column heading. Its link cycles through both directions and the default order, and starts
     /// with the largest values in a numeric column.
     fn heading(&self, column: usize) -> Markup {
+        // `#` marks a numeric column, and the column of the buttons has no title.
         let is_numeric = self.columns[column].starts_with('#');
         let title = self.columns[column].trim_start_matches('#');
         if title.is_empty() {
             return html! { td.actions {} };
         }
 
-        let direction = self.order().filter(|(sorted, _)| *sorted == column).map(|(_, direction)| direction);
-        let next_order = match (direction, is_numeric) {
-            (None, false) | (Some(Direction::Descending), true) => title.to_owned(),
-            (None, true) | (Some(Direction::Ascending), false) => format!("-{title}"),
-            // After the second direction, the link returns to the default order.
-            _ => String::new(),
+        let direction =
+            self.sort_column().filter(|(sorted, _)| *sorted == column).map(|(_, direction)| direction);
+        let first_direction = if is_numeric { Direction::Descending } else { Direction::Ascending };
+        let next_direction = match direction {
+            None => Some(first_direction),
+            Some(current) if current == first_direction => Some(current.reversed()),
+            Some(_) => None,
+        };
+
+        // An empty value removes a parameter, so the link leads to the first page.
+        let next_order = match next_direction {
+            Some(Direction::Ascending) => title.to_owned(),
+            Some(Direction::Descending) => format!("-{title}"),
+            None => String::new(),
         };
         let link = self.view.url.with(&self.page_parameter(), "").with(&self.sort_parameter(), next_order);
 

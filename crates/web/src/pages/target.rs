@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::cell::Cell;
-use super::parts::{badge, fact, link, list, or_dash, post, usage_bar};
+use super::parts::{badge, fact, link, list, or_dash, post_form, usage_bar};
 use super::{Page, View, storage, target_health};
 use crate::auth::{Role, User};
 use crate::history::FORGOTTEN_RETENTION_DAYS;
@@ -62,7 +62,7 @@ fn summary(view: &View<'_>, target: &Target) -> Markup {
             (fact("State", state(view, target)))
             (fact("File system", link("/fs", &target.file_system)))
             (fact("Server", server(target)))
-            (fact("Failover servers", standby(view, target)))
+            (fact("Failover servers", failover_servers(view, target)))
             @if let Some(group_link) = group_link { (fact("Resource group", group_link)) }
             (fact("Mount point", or_dash(target.facts.mounted_on.as_ref())))
             (fact("Space used", usage_bar(target.space_used())))
@@ -81,10 +81,10 @@ pub(crate) fn forget(view: &View<'_>, user: &User) -> Option<Page> {
     let content = html! {
         div.card.stack {
             p { "Use this for a target that was removed permanently. The web UI stops reporting it as \
-                 missing, and deletes its history after " (FORGOTTEN_RETENTION_DAYS) " days. Nothing changes on \
-                 the servers." }
-            (post(user, view.url, html! { button.primary { "Forget " (target.name()) } }))
-            (post(user, &Url::of("/forget", &target.file_system), html! {
+                 missing, and deletes its history after " (FORGOTTEN_RETENTION_DAYS) " days. Nothing changes \
+                 on the servers." }
+            (post_form(user, view.url, html! { button.primary { "Forget " (target.name()) } }))
+            (post_form(user, &Url::of("/forget", &target.file_system), html! {
                 button { "Forget all unmounted targets of " (target.file_system) }
             }))
         }
@@ -111,17 +111,17 @@ fn target_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
         Cell::quantity(Unit::BytesPerSecond, target.metric("write")),
         Cell::optional_quantity(Unit::PerSecond, target.request_rate()),
         Cell::quantity(Unit::Microseconds, target.metric(target.latency_metric())),
-        Cell::plain(standby(view, target)),
+        Cell::plain(failover_servers(view, target)),
         Cell::usage(target.space_used()),
         Cell::usage(target.inodes_used()),
-        Cell::name(forecast(view, &[target])).sorted_by(days_until_full.map(|days| days as f64)),
+        Cell::unbroken(forecast(view, &[target])).sorted_by(days_until_full.map(|days| days as f64)),
     ]
 }
 
 /// Renders the device of each target and its underlying disks.
 pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
     let columns = ["Device", "Target", "Backend", "#Size", "Underlying devices", "WWID"];
-    let table = view.table("Volumes", &columns).short();
+    let table = view.table("Volumes", &columns).with_short_pages();
     table.render(targets.iter().copied(), text, |target| volume_cells(view, target))
 }
 
@@ -135,6 +135,7 @@ fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
     let device = storage.device(path);
     let pool = storage.pool(path);
 
+    // `underlying` is the pool with its health, or the disks from which the device is made.
     let size = device.map(|device| device.bytes).or(pool.and_then(|pool| pool.bytes));
     let underlying = match pool {
         Some(pool) => html! { "pool " (pool.name) ", " (pool.health) },
@@ -149,8 +150,8 @@ fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
         Cell::plain(link("/target", target.name())),
         Cell::plain(or_dash(target.facts.backend.as_ref())),
         Cell::size(size.or(target.facts.size_kilobytes.map(|size| size * 1024.0))),
-        Cell::name(underlying),
-        Cell::name(or_dash(device.and_then(|device| device.wwid.as_ref()))),
+        Cell::unbroken(underlying),
+        Cell::unbroken(or_dash(device.and_then(|device| device.wwid.as_ref()))),
     ]
 }
 
@@ -176,7 +177,7 @@ fn server(target: &Target) -> Markup {
     }
 }
 
-fn standby(view: &View<'_>, target: &Target) -> Markup {
+fn failover_servers(view: &View<'_>, target: &Target) -> Markup {
     list(view.site.standby(target).into_iter().map(|name| link("/server", name)))
 }
 

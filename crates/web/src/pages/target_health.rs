@@ -60,12 +60,15 @@ impl Row {
     }
 }
 
-/// Renders the latencies and the load of a target next to those of its peers.
+/// Renders the latencies and the load of a target next to those of its peers, which are the similar targets
+/// of its file system. Renders nothing for a target that is unmounted or has not been assessed, which has
+/// neither.
 pub(crate) fn comparison(view: &View<'_>, target: &Target) -> Markup {
     if target.state == MountState::Unmounted {
         return html! {};
     }
     let Some(health) = view.site.health.targets.get(target.name()) else { return html! {} };
+
     let others = health.peers.members.iter().filter(|name| *name != target.name());
     let peers: Vec<&Target> = others.filter_map(|name| Some(&**view.site.targets.get(name)?)).collect();
 

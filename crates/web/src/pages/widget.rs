@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::parts::{choice, get_form};
+use super::parts::{get_form, selector_links};
 use super::{Page, View};
 use crate::auth::Role;
 use crate::charts;
@@ -74,7 +74,7 @@ impl View<'_> {
     pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Markup {
         html! {
             div.row { (self.range_choice()) }
-            (self.load_in_range(only))
+            (self.causes_of_load(only))
             div.grid.wide[metrics.len() == 4] {
                 @for metric in metrics {
                     (self.widget(&Url::new(&format!("?figure={metric}&by=site")).with("only", only)))
@@ -97,7 +97,7 @@ impl View<'_> {
         };
         let between = |from: u64, to: u64| plain.with("from", from).with("to", to);
         html! {
-            (choice(&plain, "span", span, SPANS))
+            (selector_links(&plain, "span", span, SPANS))
             p.choice {
                 a href=(between(range.start.saturating_sub(half), range.end - half)) { "Earlier" } " "
                 @if is_fixed {
@@ -144,7 +144,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         div.card { (get_form(&form_action, builder_fields(view))) }
         div.row { (view.range_choice()) }
         (view.widget(&widget))
-        (view.load_in_range(view.url.get("only")))
+        (view.causes_of_load(view.url.get("only")))
         p.row {
             @if view.role >= Role::Operator {
                 a.button href=(Url::new("/dashboard").with("do", "add").with("widget", &widget)) {

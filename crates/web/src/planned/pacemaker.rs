@@ -10,8 +10,8 @@ use crate::site::Site;
 use crate::site::report::{Pacemaker, PacemakerHost};
 use crate::site::target::{MountState, Target};
 
-/// How long a target may be unmounted for a move that no standby or maintenance explains. It is short, because
-/// Pacemaker may merely not have noticed that the target is gone.
+/// How long a target may be unmounted for a move that no standby or maintenance explains. It is short,
+/// because Pacemaker may merely not have noticed that the target is gone.
 const MAX_UNEXPLAINED_UNMOUNT_SECONDS: u64 = 300;
 
 pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
@@ -24,7 +24,8 @@ pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
         let out_of_service = server_names(site, out_of_service.map(|node| node.name.as_str()));
         let nodes = server_names(site, cluster.hosts.iter().map(|node| node.name.as_str()));
 
-        // A target whose state is unknown is on a silent server. Only one that is out of service may be silent.
+        // A target whose state is unknown is on a silent server. Only one that is out of service may be
+        // silent.
         let moving = in_transit.iter().copied().filter(|target| {
             let possible_servers = if target.state == MountState::Unknown { &out_of_service } else { &nodes };
             possible_servers.contains(target.server.as_str())

@@ -4,7 +4,7 @@
 use coordinatool_ha_model::file_system::draft::Draft;
 use maud::{Markup, html};
 
-use super::{Cluster, query_time_note, tabbed};
+use super::{Cluster, page_with_tabs, query_time_note};
 use crate::auth::Role;
 use crate::collect::Query;
 use crate::pages::parts::{badge, command, lines};
@@ -33,7 +33,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let is_import = is_import(view.url);
     let title = if is_import { format!("Import {name}") } else { format!("Draft of {name}") };
 
-    tabbed(view, &title, |cluster| {
+    page_with_tabs(view, &title, |cluster| {
         let draft: Draft = view.parsed_reply(&query)?;
         Ok(html! {
             div.card.stack {

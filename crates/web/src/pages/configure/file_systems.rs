@@ -8,7 +8,7 @@ use coordinatool_ha_model::file_system::{Role, migration};
 use coordinatool_ha_model::ids::HostId;
 use maud::{Markup, html};
 
-use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system, tabbed};
+use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system, page_with_tabs};
 use crate::actions::ActionScope;
 use crate::collect::Query;
 use crate::pages::cell::Cell;
@@ -22,7 +22,7 @@ pub(crate) fn queries(_: &Url) -> Vec<Query> {
 
 /// Renders the list of file systems.
 pub(crate) fn all(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "Configure", |cluster| {
+    page_with_tabs(view, "Configure", |cluster| {
         let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns = ["File system", "State", "Client mount source", "MGS", "#MDTs", "#OSTs", ""];
         let table = view.table("File systems", &columns).render(
@@ -42,8 +42,8 @@ fn file_system_cells(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystem
     vec![
         Cell::header(link_to(cluster, &system.name)),
         Cell::plain(state(system)),
-        Cell::name(source(system)),
-        Cell::name(or_dash(system.mgs.as_ref())),
+        Cell::unbroken(source(system)),
+        Cell::unbroken(or_dash(system.mgs.as_ref())),
         Cell::count(system.targets.iter().filter(|target| target.role == Role::Mdt).count()),
         Cell::count(system.targets.iter().filter(|target| target.role == Role::Ost).count()),
         Cell::actions(file_system_actions(view, cluster, system, &[])),
@@ -53,8 +53,9 @@ fn file_system_cells(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystem
 /// Renders the page of one file system. Targets that are not running come first.
 pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     let name = view.url.get("name");
-    tabbed(view, &format!("Configure {name}"), |cluster| {
+    page_with_tabs(view, &format!("Configure {name}"), |cluster| {
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
+        // The warnings may explain why the file system is missing, for example an error in its file.
         let system = listing.find(name).map_err(|why| PageError::UnknownFileSystem {
             reasons: [vec![why.to_string()], listing.warnings.clone()].concat(),
         })?;
@@ -71,7 +72,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         Ok(html! {
             (incomplete_data_warnings(&listing.warnings))
             (summary(view, cluster, system))
-            @for target in &system.targets { (retirement(view, cluster, target)) }
+            @for target in &system.targets { (retirement_steps(view, cluster, target)) }
             (table)
         })
     })
@@ -103,14 +104,14 @@ fn summary(view: &View<'_>, cluster: &Cluster<'_>, system: &FileSystemStatus) ->
 }
 
 /// Renders what remains to be done for an OST that is being retired. Renders nothing for other targets.
-fn retirement(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
+fn retirement_steps(view: &View<'_>, cluster: &Cluster<'_>, target: &TargetStatus) -> Markup {
     match target.state {
         TargetState::Retiring => removal_steps(cluster, &target.name),
         TargetState::Retired => html! {
             p.card {
                 (target.name) " is retired. Remove it from the file system's file in ha.d, then reload the \
                      configuration. "
-                (view.action_buttons(cluster.at, ActionScope::Cluster, &cluster.status.cluster, &["reload"]))
+                (reload_button(view, cluster))
             }
         },
         _ => Markup::default(),
@@ -130,7 +131,7 @@ fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Markup {
         (command(&format!("ctool fs retire-ost {ost} --remove --mount MOUNT")))
         div.note {
             "If that client is not the manager's host, add "
-            (command(&format!("--server {} --certificate FILE", cluster.at))) "."
+            (command(&format!("--server {} --certificate FILE", cluster.manager_address))) "."
         }
     };
 
@@ -144,7 +145,7 @@ fn removal_steps(cluster: &Cluster<'_>, ost: &str) -> Markup {
 
 /// Renders each target that hosts an MGS once, with the file systems that it serves.
 pub(crate) fn mgts(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "Configure", |cluster| {
+    page_with_tabs(view, "Configure", |cluster| {
         let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns =
             ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
@@ -199,7 +200,7 @@ fn source(system: &FileSystemStatus) -> Markup {
     or_dash(system.source.as_ref().map(|source| html! { code { (source) } }))
 }
 
-fn count(system: &FileSystemStatus, states: &[TargetState]) -> usize {
+fn targets_in_states(system: &FileSystemStatus, states: &[TargetState]) -> usize {
     system.targets.iter().filter(|target| states.contains(&target.state)).count()
 }
 
@@ -220,52 +221,62 @@ fn state(system: &FileSystemStatus) -> Markup {
         return badge("warning", "configuration not loaded");
     }
 
-    let running = count(system, &[Running, Retiring]);
-    let in_service = count(system, &[Running, Retiring, Stopped, Unknown]);
+    let running = targets_in_states(system, &[Running, Retiring]);
+    let in_service = targets_in_states(system, &[Running, Retiring, Stopped, Unknown]);
     let state = if running == in_service {
         badge("ok", "running")
-    } else if count(system, &[Stopped]) == in_service {
+    } else if targets_in_states(system, &[Stopped]) == in_service {
         badge("plain", "stopped")
     } else {
         badge("warning", format!("{running} of {in_service} targets running"))
     };
 
-    let new = count(system, &[New]);
+    let new = targets_in_states(system, &[New]);
     html! { (state) @if new > 0 { (badge("plain", format!("{new} new"))) } }
 }
 
-/// Renders the actions that apply to a file system in its current state. The verbs in `more` are added if it
-/// is in service.
+/// Renders the actions that apply to a file system in its current state. The verbs in `extra_verbs` are added
+/// if it is in service.
 fn file_system_actions(
     view: &View<'_>,
     cluster: &Cluster<'_>,
     system: &FileSystemStatus,
-    more: &[&str],
+    extra_verbs: &[&str],
 ) -> Markup {
-    // A file system that is not in service yet has only one next step.
-    // `found` means that the file system is not imported yet.
-    if system.found {
+    // A file system that the manager does not run yet has only one next step.
+    let is_mounted_but_not_imported = system.found;
+    if is_mounted_but_not_imported {
         return import_button(view, cluster, &system.name);
     }
     if is_draft(system) {
-        return view.action_buttons(cluster.at, ActionScope::FileSystem, &system.name, &["create"]);
+        return view.action_buttons(
+            cluster.manager_address,
+            ActionScope::FileSystem,
+            &system.name,
+            &["create"],
+        );
     }
+    // Its file is in ha.d, but the manager has not loaded that file.
     if !system.configured {
-        return view.action_buttons(cluster.at, ActionScope::Cluster, &cluster.status.cluster, &["reload"]);
+        return reload_button(view, cluster);
     }
 
-    // Offer each verb for which there is a target to act on.
-    let mut verbs = more.to_vec();
-    if count(system, &[New]) > 0 {
+    // Offer each verb for which there is a target to act on. One in an unknown state may need either.
+    let mut verbs = extra_verbs.to_vec();
+    if targets_in_states(system, &[New]) > 0 {
         verbs.push("extend");
     }
-    if count(system, &[Stopped, Unknown]) > 0 {
+    if targets_in_states(system, &[Stopped, Unknown]) > 0 {
         verbs.push("start");
     }
-    if count(system, &[Running, Retiring, Unknown]) > 0 {
+    if targets_in_states(system, &[Running, Retiring, Unknown]) > 0 {
         verbs.push("stop");
     }
-    view.action_buttons(cluster.at, ActionScope::FileSystem, &system.name, &verbs)
+    view.action_buttons(cluster.manager_address, ActionScope::FileSystem, &system.name, &verbs)
+}
+
+fn reload_button(view: &View<'_>, cluster: &Cluster<'_>) -> Markup {
+    view.action_buttons(cluster.manager_address, ActionScope::Cluster, &cluster.status.cluster, &["reload"])
 }
 
 fn import_button(view: &View<'_>, cluster: &Cluster<'_>, name: &str) -> Markup {
@@ -309,13 +320,13 @@ fn facts(view: &View<'_>, target: &TargetStatus) -> Vec<Cell> {
     vec![
         Cell::header(html! { @if is_observed { (link("/target", &target.name)) } @else { (target.name) } }),
         Cell::plain(badge(tone, target.state.to_string())),
-        Cell::name(html! {
+        Cell::unbroken(html! {
             (or_dash(server.map(HostId::as_str)))
             @if home.is_some() && server != home { " " (badge("warning", "not on home host")) }
         }),
         Cell::plain(list(target.hosts.iter().filter(|host| Some(*host) != server).map(HostId::as_str))),
-        Cell::name(&target.device),
-        Cell::name(or_dash(target.serial.as_ref())),
+        Cell::unbroken(&target.device),
+        Cell::unbroken(or_dash(target.serial.as_ref())),
     ]
 }
 
@@ -331,7 +342,7 @@ fn target_actions(
         (TargetState::Stopped, _) => &["check"],
         _ => &[],
     };
-    Cell::actions(view.action_buttons(cluster.at, ActionScope::Target, &target.name, verbs))
+    Cell::actions(view.action_buttons(cluster.manager_address, ActionScope::Target, &target.name, verbs))
 }
 
 #[cfg(test)]

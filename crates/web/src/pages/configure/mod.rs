@@ -11,7 +11,7 @@ pub(crate) mod volumes;
 use coordinatool_ha_model::detailed_status::DetailedStatus;
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, query_error, stale_warning};
+use super::parts::{badge, query_error, selector_links, stale_warning};
 use super::{Page, View};
 use crate::collect::{Query, QueryError};
 use crate::time::format_time;
@@ -26,23 +26,22 @@ const TABS: [(&str, &str); 4] = [
 
 /// The cluster that a Configure page shows.
 struct Cluster<'a> {
-    /// The address of the cluster's manager.
-    at: &'a str,
+    manager_address: &'a str,
     status: &'a DetailedStatus,
 }
 
 impl Cluster<'_> {
     /// Returns the URL of another page for the same cluster.
     fn page(&self, path: &str) -> Url {
-        Url::new(path).with("at", self.at)
+        Url::new(path).with("at", self.manager_address)
     }
 }
 
 /// The reason why a Configure page has no content.
 #[derive(Debug, thiserror::Error)]
 enum PageError {
-    #[error("the HA manager at {at} has not responded yet")]
-    NoStatus { at: String },
+    #[error("the HA manager at {address} has not responded yet")]
+    NoStatus { address: String },
     #[error(transparent)]
     Query(#[from] QueryError),
     /// The reason, followed by the warnings of the listing, which may explain why the file system is missing.
@@ -56,7 +55,7 @@ enum PageError {
 ///
 /// `content` runs only if the manager has sent a status, and its error is shown below the tabs. Returns
 /// `None` if the URL names an unknown manager.
-fn tabbed(
+fn page_with_tabs(
     view: &View<'_>,
     title: &str,
     content: impl FnOnce(&Cluster<'_>) -> Result<Markup, PageError>,
@@ -71,26 +70,26 @@ fn tabbed(
         return Some(Page::new(title, advice));
     }
 
-    let (at, manager) = view.site.manager(view.url)?;
+    let (address, manager) = view.site.manager(view.url)?;
     let content = match &manager.status {
-        Some(status) => content(&Cluster { at, status }),
-        None => Err(PageError::NoStatus { at: at.to_owned() }),
+        Some(status) => content(&Cluster { manager_address: address, status }),
+        None => Err(PageError::NoStatus { address: address.to_owned() }),
     };
 
     let page = html! {
-        div.row { (tabs(view, at)) @if view.site.managers.len() > 1 { (cluster_choice(view, at)) } }
+        div.row { (tabs(view, address)) @if view.site.managers.len() > 1 { (cluster_choice(view, address)) } }
         (stale_warning(&manager.connection))
         (content.unwrap_or_else(|error| query_error(view, &error)))
     };
     Some(Page::new(title, page))
 }
 
-fn tabs(view: &View<'_>, at: &str) -> Markup {
+fn tabs(view: &View<'_>, address: &str) -> Markup {
     html! {
         p.choice {
             @for (path, title) in TABS {
                 @let is_current = path == view.url.path();
-                a href=(Url::new(path).with("at", at)) aria-current=[is_current.then_some("true")] {
+                a href=(Url::new(path).with("at", address)) aria-current=[is_current.then_some("true")] {
                     @if is_current { b { (title) } } @else { (title) }
                 } " "
             }
@@ -101,10 +100,10 @@ fn tabs(view: &View<'_>, at: &str) -> Markup {
 /// Renders links to the same tab of each cluster. A page that is not a tab links to the first tab.
 fn cluster_choice(view: &View<'_>, chosen: &str) -> Markup {
     let (tab, _) = TABS.into_iter().find(|(path, _)| *path == view.url.path()).unwrap_or(TABS[0]);
-    let clusters = view.site.managers.iter().map(|(at, manager)| {
-        (at.as_str(), manager.status.as_ref().map_or(at.as_str(), |status| &status.cluster))
+    let clusters = view.site.managers.iter().map(|(address, manager)| {
+        (address.as_str(), manager.status.as_ref().map_or(address.as_str(), |status| &status.cluster))
     });
-    choice(&Url::new(tab), "at", chosen, clusters)
+    selector_links(&Url::new(tab), "at", chosen, clusters)
 }
 
 /// Renders warnings that explain why the page's data may be incomplete.

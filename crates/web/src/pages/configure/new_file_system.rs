@@ -5,8 +5,8 @@ use coordinatool_ha_model::file_system::device::Surveys;
 use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
-use super::volumes::{SURVEY, silent_host_warnings};
-use super::{Cluster, query_time_note, tabbed};
+use super::volumes::{DEVICE_QUERY, silent_host_warnings};
+use super::{Cluster, page_with_tabs, query_time_note};
 use crate::actions::{self, ActionScope};
 use crate::auth::Role;
 use crate::collect::Query;
@@ -26,8 +26,8 @@ pub(super) fn button(view: &View<'_>, cluster: &Cluster<'_>) -> Markup {
 }
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "New file system", |cluster| {
-        let surveys: Surveys = view.parsed_reply(&SURVEY)?;
+    page_with_tabs(view, "New file system", |cluster| {
+        let surveys: Surveys = view.parsed_reply(&DEVICE_QUERY)?;
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
         let mut free = volumes::find(&surveys, &listing.file_systems);
         free.retain(Volume::is_free);
@@ -42,7 +42,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
             } @else {
                 (form(view, cluster, &free))
             }
-            (query_time_note(view, &SURVEY))
+            (query_time_note(view, &DEVICE_QUERY))
         })
     })
 }
@@ -56,7 +56,9 @@ fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
         choose_rest_as_osts(&mut chosen, free);
     }
 
-    let review = actions::url(cluster.at, ActionScope::FileSystem, "", "create").with("disks", "chosen");
+    // The name is empty here, because the user types it. `disks` tells `create` not to look for a draft.
+    let review =
+        actions::url(cluster.manager_address, ActionScope::FileSystem, "", "create").with("disks", "chosen");
     html! {
         form.card.stack #disks action=(review.path()) {
             (hidden_fields(&review))
@@ -70,7 +72,7 @@ fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
                  it normally runs. The other servers that see a disk take over if that server fails. A \
                  separate MGT (configuration) is optional."
             }
-            @for volume in free { (disk(volume, &chosen)) }
+            @for volume in free { (disk_selector(volume, &chosen)) }
             p.row {
                 button.primary { "Review…" } " "
                 button formaction=(PATH) formnovalidate name="rest" value="ost" {
@@ -97,10 +99,11 @@ fn choose_rest_as_osts(chosen: &mut Vec<DiskChoice>, free: &[Volume<'_>]) {
 }
 
 /// Renders the selector of one disk, with an option for each role on each host that sees the disk. Renders
-/// nothing for a disk without a serial number.
-fn disk(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Markup {
-    let (Some(serial), Some((_, device))) = (volume.serial, volume.seen.first()) else { return html! {} };
-    let hosts: Vec<_> = volume.seen.iter().map(|(host, _)| host.as_str()).collect();
+/// nothing for a disk without a serial number, by which the manager identifies it on all hosts.
+fn disk_selector(volume: &Volume<'_>, chosen: &[DiskChoice]) -> Markup {
+    let devices_by_host = &volume.seen;
+    let (Some(serial), Some((_, device))) = (volume.serial, devices_by_host.first()) else { return html! {} };
+    let hosts: Vec<_> = devices_by_host.iter().map(|(host, _)| host.as_str()).collect();
 
     html! {
         div.row {

@@ -7,7 +7,7 @@ use coordinatool_ha_model::file_system::parameters::status::{
 use maud::{Markup, html};
 
 use super::file_systems::link_to;
-use super::{Cluster, PageError, incomplete_data_warnings, query_time_note, tabbed};
+use super::{Cluster, PageError, incomplete_data_warnings, page_with_tabs, query_time_note};
 use crate::actions::{self, ActionScope};
 use crate::collect::Query;
 use crate::natural_order::NaturalKey;
@@ -19,6 +19,20 @@ use crate::url::Url;
 
 /// Maximum number of differences that one row of the list shows.
 const MAX_DIFFERENCES_SHOWN: usize = 2;
+
+/// Whether the manager could read the settings that the MGS stores in its configuration logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MgsSettings {
+    Read,
+    Unreadable,
+}
+
+impl MgsSettings {
+    /// The manager reports the `method` by which it stores settings only if it has read those logs.
+    fn of(method: Option<Method>) -> Self {
+        if method.is_some() { Self::Read } else { Self::Unreadable }
+    }
+}
 
 fn query(url: &Url) -> Query {
     Query::Parameters(url.get("name").to_owned())
@@ -33,22 +47,26 @@ pub(crate) fn queries(url: &Url) -> Vec<Query> {
 pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     let system = view.url.get("name");
     let query = query(view.url);
-    tabbed(view, &format!("Parameters of {system}"), |cluster| {
+    page_with_tabs(view, &format!("Parameters of {system}"), |cluster| {
         let ParametersStatus { mut parameters, warnings, method, .. } = view.parsed_reply(&query)?;
+        let mgs_settings = MgsSettings::of(method);
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
 
         let columns = ["Parameter", "State", "Setting on the MGS", "Values on servers", "Default", ""];
         let table = view.table("Parameters", &columns).render(
             &parameters,
             |parameter| search_text(parameter),
-            |parameter| row(view, cluster, parameter, method),
+            |parameter| row(view, cluster, parameter, mgs_settings),
         );
 
         Ok(html! {
             (incomplete_data_warnings(&warnings))
             section.card #summary {
                 header {
-                    p { (link_to(cluster, system)) @if method.is_some() { (counts(&parameters)) } }
+                    p {
+                        (link_to(cluster, system))
+                        @if mgs_settings == MgsSettings::Read { (counts(&parameters)) }
+                    }
                     @if may_set(view) { (other_parameter_form(cluster, system)) }
                 }
             }
@@ -78,16 +96,16 @@ fn other_parameter_form(cluster: &Cluster<'_>, system: &str) -> Markup {
         label { "= " input name="value" size="8" autocapitalize="none" required; }
         button { "Set…" }
     };
-    get_form(&action(cluster, system, "", "set"), fields)
+    get_form(&action_url(cluster, system, "", "set"), fields)
 }
 
-/// Returns the cells of one parameter in the list. `method` is `None` if the configuration logs on the MGS
-/// could not be read, and the state is then shown as unknown.
+/// Returns the cells of one parameter in the list. The URL names the file system in `name`, and a parameter
+/// in `part`.
 fn row(
     view: &View<'_>,
     cluster: &Cluster<'_>,
     parameter: &ParameterStatus,
-    method: Option<Method>,
+    mgs_settings: MgsSettings,
 ) -> Vec<Cell> {
     let page = cluster
         .page("/configure/parameter")
@@ -100,13 +118,13 @@ fn row(
             a href=(page) { (parameter.name) }
             @if let Some(description) = description { div.note { (description.help) } }
         }),
-        Cell::plain(html! { (state(parameter, method)) (first_differences(parameter)) }),
+        Cell::plain(html! { (state(parameter, mgs_settings)) (first_differences(parameter)) }),
         Cell::plain(settings(parameter)),
         Cell::plain(list(parameter.live())),
         Cell::plain(or_dash(description.and_then(|description| description.default.as_ref()))),
         Cell::actions(html! {
             @if may_set(view) { a.button href=(page) aria-label={ "Edit " (parameter.name) } { "Edit…" } " " }
-            (unset(view, cluster, parameter))
+            (unset_button(view, cluster, parameter))
         }),
     ]
 }
@@ -136,8 +154,9 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     let system = view.url.get("name");
     let name = view.url.get("part");
     let query = query(view.url);
-    tabbed(view, name, |cluster| {
+    page_with_tabs(view, name, |cluster| {
         let ParametersStatus { parameters, warnings, method, .. } = view.parsed_reply(&query)?;
+        let mgs_settings = MgsSettings::of(method);
         let Some(parameter) = parameters.iter().find(|parameter| parameter.name == name) else {
             return Err(PageError::UnknownParameter {
                 name: name.to_owned(),
@@ -150,12 +169,12 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         Ok(html! {
             (incomplete_data_warnings(&warnings))
             div.card.stack #parameter {
-                p { (state(parameter, method)) (help) }
+                p { (state(parameter, mgs_settings)) (help) }
                 @for difference in &parameter.differences { p.warning { (difference.message) } }
                 (facts(parameter))
                 div.row {
                     @if may_set(view) { (value_form(cluster, system, parameter)) }
-                    (unset(view, cluster, parameter))
+                    (unset_button(view, cluster, parameter))
                     a.button href=(list_page) { "All parameters" }
                 }
             }
@@ -172,7 +191,7 @@ fn value_form(cluster: &Cluster<'_>, system: &str, parameter: &ParameterStatus) 
         input name="value" value=[parameter.present()] aria-label="Value" autocapitalize="none" required;
         button.primary { "Set…" }
     };
-    get_form(&action(cluster, system, &parameter.name, "set"), fields)
+    get_form(&action_url(cluster, system, &parameter.name, "set"), fields)
 }
 
 fn facts(parameter: &ParameterStatus) -> Markup {
@@ -192,7 +211,7 @@ fn facts(parameter: &ParameterStatus) -> Markup {
 }
 
 fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
-    view.table("Settings on the MGS", &["Name", "Value", "Name in conf_param"]).short().render(
+    view.table("Settings on the MGS", &["Name", "Value", "Name in conf_param"]).with_short_pages().render(
         &parameter.settings,
         |setting| setting.name.clone(),
         |setting| {
@@ -208,15 +227,15 @@ fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
 fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     let mut values: Vec<_> = parameter.values.iter().collect();
     values.sort_by_cached_key(|live| NaturalKey::of(live.host.as_str()));
-    view.table("Values on the servers", &["Server", "Name", "Value"]).short().render(
+    view.table("Values on the servers", &["Server", "Name", "Value"]).with_short_pages().render(
         values,
         |live| format!("{} {} {}", live.host, live.name, live.value),
-        |live| vec![Cell::header(live.host.as_str()), Cell::name(&live.name), Cell::plain(&live.value)],
+        |live| vec![Cell::header(live.host.as_str()), Cell::unbroken(&live.name), Cell::plain(&live.value)],
     )
 }
 
 fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
-    view.table("Changes", &["Time", "Old value", "New value", "User", "Reason"]).short().render(
+    view.table("Changes", &["Time", "Old value", "New value", "User", "Reason"]).with_short_pages().render(
         parameter.changes.iter().rev(),
         |change| change.by.clone(),
         |change| {
@@ -231,13 +250,15 @@ fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     )
 }
 
-/// Renders a parameter's state. `method` is `None` if the configuration logs on the MGS could not be read.
-fn state(parameter: &ParameterStatus, method: Option<Method>) -> Markup {
-    match (parameter.differences.is_empty(), parameter.settings.is_empty()) {
-        _ if method.is_none() => badge("plain", "unknown"),
-        (false, _) => badge("warning", "differs"),
-        (true, false) => badge("ok", "set"),
-        (true, true) => badge("plain", "not set"),
+fn state(parameter: &ParameterStatus, mgs_settings: MgsSettings) -> Markup {
+    if mgs_settings == MgsSettings::Unreadable {
+        badge("plain", "unknown")
+    } else if !parameter.differences.is_empty() {
+        badge("warning", "differs")
+    } else if parameter.settings.is_empty() {
+        badge("plain", "not set")
+    } else {
+        badge("ok", "set")
     }
 }
 
@@ -245,12 +266,12 @@ fn may_set(view: &View<'_>) -> bool {
     actions::verbs(ActionScope::Parameter, view.role).next().is_some()
 }
 
-fn action(cluster: &Cluster<'_>, system: &str, parameter: &str, verb: &str) -> Url {
-    actions::url(cluster.at, ActionScope::Parameter, system, verb).with("part", parameter)
+fn action_url(cluster: &Cluster<'_>, system: &str, parameter: &str, verb: &str) -> Url {
+    actions::url(cluster.manager_address, ActionScope::Parameter, system, verb).with("part", parameter)
 }
 
-fn unset(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Markup {
-    let action = action(cluster, view.url.get("name"), &parameter.name, "unset");
+fn unset_button(view: &View<'_>, cluster: &Cluster<'_>, parameter: &ParameterStatus) -> Markup {
+    let action = action_url(cluster, view.url.get("name"), &parameter.name, "unset");
     html! {
         @if may_set(view) && parameter.is_notable() {
             a.button href=(action) aria-label={ "Unset " (parameter.name) } { "Unset…" }

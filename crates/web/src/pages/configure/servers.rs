@@ -7,7 +7,7 @@ use coordinatool_ha_model::file_system::status::Listing;
 use coordinatool_ha_model::status::{HostState, HostStatus};
 use maud::html;
 
-use super::{Cluster, query_time_note, tabbed};
+use super::{Cluster, page_with_tabs, query_time_note};
 use crate::actions::ActionScope;
 use crate::collect::Query;
 use crate::natural_order::NaturalKey;
@@ -16,16 +16,16 @@ use crate::pages::parts::{link, list, or_dash};
 use crate::pages::{Page, View, ha};
 use crate::url::Url;
 
-const SURVEY: Query = Query::Survey { signatures: false };
+const DEVICE_QUERY: Query = Query::Survey { signatures: false };
 const COLUMNS: [&str; 8] = ["Server", "State", "NIDs", "Lustre", "Agent", "Fencing", "Targets", ""];
 
 pub(crate) fn queries(_: &Url) -> Vec<Query> {
-    vec![SURVEY, Query::FileSystems]
+    vec![DEVICE_QUERY, Query::FileSystems]
 }
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "Configure", |cluster| {
-        let surveys: Surveys = view.parsed_reply(&SURVEY)?;
+    page_with_tabs(view, "Configure", |cluster| {
+        let surveys: Surveys = view.parsed_reply(&DEVICE_QUERY)?;
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
         let rows = server_rows(cluster, &surveys, &listing);
         let table = view.table("Servers", &COLUMNS);
@@ -33,15 +33,17 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         let hosts = &cluster.status.hosts;
         let connected = hosts.iter().filter(|host| host.state == HostState::Connected).count();
         let name = &cluster.status.cluster;
+        let buttons =
+            view.action_buttons(cluster.manager_address, ActionScope::Site, name, &["shutdown", "start"]);
         Ok(html! {
             section.card #site {
                 header {
                     p { (connected) " of " (hosts.len()) " servers in cluster " (name) " are connected." }
-                    div { (view.action_buttons(cluster.at, ActionScope::Site, name, &["shutdown", "start"])) }
+                    div { (buttons) }
                 }
             }
             (table.render(rows, ServerRow::search_text, |row| row.cells(view, cluster)))
-            (query_time_note(view, &SURVEY))
+            (query_time_note(view, &DEVICE_QUERY))
         })
     })
 }
@@ -49,7 +51,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
 struct ServerRow<'a> {
     host: &'a HostStatus,
     /// The result of querying the server's agent.
-    reported: Option<&'a HostSurvey>,
+    agent_reply: Option<&'a HostSurvey>,
     mounted_targets: Vec<&'a str>,
 }
 
@@ -65,7 +67,7 @@ fn server_rows<'a>(cluster: &Cluster<'a>, surveys: &'a Surveys, listing: &'a Lis
     for host in &cluster.status.hosts {
         rows.push(ServerRow {
             host,
-            reported: surveys.hosts.iter().find(|reported| reported.host == host.id),
+            agent_reply: surveys.hosts.iter().find(|agent_reply| agent_reply.host == host.id),
             mounted_targets: targets_by_host.remove(&host.id).unwrap_or_default(),
         });
     }
@@ -75,7 +77,7 @@ fn server_rows<'a>(cluster: &Cluster<'a>, surveys: &'a Surveys, listing: &'a Lis
 
 impl ServerRow<'_> {
     fn search_text(&self) -> String {
-        let survey = self.reported.and_then(|reported| reported.survey.as_ref());
+        let survey = self.agent_reply.and_then(|agent_reply| agent_reply.survey.as_ref());
         let nids = survey.map(|survey| survey.nids.join(" ")).unwrap_or_default();
         format!("{} {nids} {}", self.host.id, self.mounted_targets.join(" "))
     }
@@ -85,10 +87,10 @@ impl ServerRow<'_> {
     fn cells(&self, view: &View<'_>, cluster: &Cluster<'_>) -> Vec<Cell> {
         let host = self.host;
         let name = host.id.as_str();
-        let survey = self.reported.and_then(|reported| reported.survey.as_ref());
+        let survey = self.agent_reply.and_then(|agent_reply| agent_reply.survey.as_ref());
         // The state of a host that is not connected already explains why its query failed.
-        let error = match self.reported {
-            Some(reported) if host.state == HostState::Connected => reported.error.as_ref(),
+        let error = match self.agent_reply {
+            Some(agent_reply) if host.state == HostState::Connected => agent_reply.error.as_ref(),
             _ => None,
         };
 
@@ -103,7 +105,7 @@ impl ServerRow<'_> {
             Cell::plain(&host.fencing),
             Cell::plain(list(self.mounted_targets.iter().map(|target| html! { span.name { (target) } }))),
             Cell::actions(view.action_buttons(
-                cluster.at,
+                cluster.manager_address,
                 ActionScope::Host,
                 name,
                 &["maintenance", "power"],

@@ -5,7 +5,7 @@ use coordinatool_ha_model::file_system::draft::why_not;
 use coordinatool_ha_model::file_system::status::Listing;
 use maud::{Markup, html};
 
-use super::{Cluster, draft, incomplete_data_warnings, new_file_system, query_time_note, tabbed};
+use super::{Cluster, draft, incomplete_data_warnings, new_file_system, page_with_tabs, query_time_note};
 use crate::collect::Query;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, get_form, or_dash};
@@ -13,18 +13,18 @@ use crate::pages::{Page, View};
 use crate::site::volumes::{self, Volume};
 use crate::url::Url;
 
-pub(super) const SURVEY: Query = Query::Survey { signatures: true };
+pub(super) const DEVICE_QUERY: Query = Query::Survey { signatures: true };
 const COLUMNS: [&str; 6] = ["Serial", "State", "#Size", "Visible on", "Contents", "Target"];
 
 pub(crate) fn queries(_: &Url) -> Vec<Query> {
-    vec![SURVEY, Query::FileSystems]
+    vec![DEVICE_QUERY, Query::FileSystems]
 }
 
 /// Renders the tab from the manager's replies to `queries`. The servers' devices are not queried again when
 /// the page refreshes itself.
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
-    tabbed(view, "Configure", |cluster| {
-        let surveys: Surveys = view.parsed_reply(&SURVEY)?;
+    page_with_tabs(view, "Configure", |cluster| {
+        let surveys: Surveys = view.parsed_reply(&DEVICE_QUERY)?;
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
 
         // Free volumes come first, then the targets by name, then the others.
@@ -45,7 +45,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
                 }
             }
             (table.render(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
-            (query_time_note(view, &SURVEY))
+            (query_time_note(view, &DEVICE_QUERY))
         })
     })
 }
@@ -62,12 +62,12 @@ fn draft_form(cluster: &Cluster<'_>, free_volumes: usize) -> Markup {
 
 pub(super) fn silent_host_warnings(surveys: &Surveys) -> Markup {
     let silent = surveys.hosts.iter().filter_map(|one| Some((&one.host, one.error.as_ref()?)));
-    let silences: Vec<_> = silent
+    let warnings: Vec<_> = silent
         .map(|(host, why)| {
             format!("cannot query {host}, which may be using volumes that are shown as free: {why}")
         })
         .collect();
-    incomplete_data_warnings(&silences)
+    incomplete_data_warnings(&warnings)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,7 +30,7 @@ pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
 }
 
 pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
-    view.table("Changelogs", &["MDT", "User", "#Last record", "#Lag"]).short().render(
+    view.table("Changelogs", &["MDT", "User", "#Last record", "#Lag"]).with_short_pages().render(
         &status.changelogs,
         |log| status.engine.mdt_name(log.mdt),
         |log| {

@@ -12,7 +12,7 @@ use coordinatool_policy_core::survey::{Headline, Unarchived};
 use coordinatool_policy_core::time::Timestamp;
 use maud::{Markup, html};
 
-use super::parts::{badge, choice, fact, stale_warning};
+use super::parts::{badge, fact, selector_links, stale_warning};
 use super::{Page, View};
 use crate::actions::ActionScope;
 use crate::site::policy::Engine;
@@ -21,7 +21,8 @@ use crate::units::{Unit, bytes};
 use crate::url::Url;
 
 /// Renders the page of the file system in the URL. If no policy engine serves that one, it shows the first
-/// file system that has an engine. Only an active engine gets action buttons.
+/// file system that has an engine. Only an active engine gets action buttons, because a standby rejects
+/// actions.
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let alerts = view.alerts_about(|alert| alert.kind.is_of_policy_engine());
     let names: BTreeSet<_> = view.site.engines.values().filter_map(Engine::fsname).collect();
@@ -35,14 +36,14 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (alerts)
         div.row {
-            (choice(view.url, "name", name, names.iter().map(|name| (*name, *name))))
+            (selector_links(view.url, "name", name, names.iter().map(|name| (*name, *name))))
             @if status.paused { (badge("warning", "all rules are paused")) }
             @if engine.is_active() {
                 div.end { (view.action_buttons(&engine.address, ActionScope::Policy, name, &verbs)) }
             }
         }
         div { (stale_warning(&engine.connection)) }
-        (from_index(view, engine, status))
+        (sections_from_index(view, engine, status))
         div.grid.wide {
             @if !status.changelogs.is_empty() { (index::changelogs(view, status)) }
             (index::engines(view, &engine.group))
@@ -61,7 +62,7 @@ fn no_engine_note() -> Markup {
 }
 
 /// Renders the parts of the page that need the index. A standby has none.
-fn from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
+fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
     let Some(index) = &status.index else { return Markup::default() };
     html! {
         @match &status.headline {

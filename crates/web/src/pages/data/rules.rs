@@ -77,7 +77,7 @@ fn runs(view: &View<'_>, status: &Status) -> Markup {
     runs.sort_by_key(|(_, run)| (run.end.is_some(), Reverse(run.started)));
 
     let columns = ["Rule", "Started", "#Duration", "#Selected", "#Done", "#Skipped", "#Failed", "Result"];
-    view.table("Recent runs", &columns).short().render(
+    view.table("Recent runs", &columns).with_short_pages().render(
         runs,
         |(rule, run)| format!("{rule} {}", result_text(run)),
         |(rule, run)| run_cells(rule, run, status),

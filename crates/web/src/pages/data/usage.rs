@@ -41,7 +41,7 @@ fn tally_table(
     rows: Vec<(String, Tally)>,
 ) -> Markup {
     let columns = [first_column, "#Files", "#Size", "Share", "#Released", "#Without a copy"];
-    view.table(title, &columns).short().render(
+    view.table(title, &columns).with_short_pages().render(
         rows,
         |(name, _)| name.clone(),
         |(name, tally)| {
@@ -61,7 +61,7 @@ fn states(view: &View<'_>, usage: &Usage) -> Markup {
         |(state, name, meaning)| {
             let amount = usage.by_state.get(state).copied().unwrap_or_default();
             let mut cells = amount_cells(usage, name, amount.files, amount.bytes);
-            cells.push(Cell::name(meaning));
+            cells.push(Cell::unbroken(meaning));
             cells
         },
     )
@@ -93,6 +93,6 @@ fn amount_cells(usage: &Usage, name: &str, files: u64, bytes: u64) -> Vec<Cell> 
         Cell::header(name),
         Cell::quantity(Unit::Count, files as f32),
         Cell::size(bytes as f64),
-        Cell::name(bar).sorted_by(Some(share.into())),
+        Cell::unbroken(bar).sorted_by(Some(share.into())),
     ]
 }

@@ -28,13 +28,17 @@ pub(crate) fn of(view: &View<'_>, record: &IncidentRecord) -> Markup {
         @if record.ended.is_none() { (current_state(view, record, target)) }
         @match (record.cause.fault, target) {
             (Fault::ServerDown, _) => (failovers::of_server(view, &record.cause.subject)),
-            (Fault::JobStorm | Fault::TargetSlow | Fault::FileSystemSlow | Fault::TargetFull, Some(target)) => {
+            (fault, Some(target)) if can_be_caused_by_jobs(fault) => {
                 (view.top_of_target(target.name()))
             }
             _ => {}
         }
         @if let Some(server) = &record.cause.server { (logs::excerpt(view, server)) }
     }
+}
+
+fn can_be_caused_by_jobs(fault: Fault) -> bool {
+    matches!(fault, Fault::JobStorm | Fault::TargetSlow | Fault::FileSystemSlow | Fault::TargetFull)
 }
 
 /// Returns a URL whose parameters select the time around an incident. The range of the current URL is kept if

@@ -105,7 +105,7 @@ fn timeline(record: &IncidentRecord) -> Markup {
 }
 
 fn related_alerts(view: &View<'_>, alerts: &[Alert]) -> Markup {
-    view.table("Related alerts", &["Alert and recommended action", "Since"]).short().render(
+    view.table("Related alerts", &["Alert and recommended action", "Since"]).with_short_pages().render(
         alerts,
         |alert| alert.headline(),
         |alert| vec![Cell::text(alert_details(alert, view.role)), Cell::time(alert.since())],
@@ -125,7 +125,8 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     let severity = severity_name(alerts.severity());
     let tone = if alerts.is_muted() { "plain" } else { severity };
     let state = if alerts.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
-    // The text of a server outage already describes its effects, but not what has gone wrong during a planned one.
+    // The text of a server outage already describes its effects, but not what has gone wrong during a planned
+    // one.
     let max_effects = if alerts.cause.kind == Fault::ServerDown && !alerts.cause.is_planned() {
         0
     } else {
