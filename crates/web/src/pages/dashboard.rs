@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::file_system::{space, sum};
-use super::parts::{badge, fact, link, list, post_form, selector_links};
+use super::parts::{badge, fact, link, post_form, selector_links};
 use super::{Page, View, data, incidents, planned};
 use crate::alerts::severity_name;
 use crate::auth::{Role, User};
@@ -102,11 +102,11 @@ pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
     html! {
         div.checks {
             @for (reason, labels) in unknown_by_reason {
-                p { span.warning { "Unknown: " (list(labels)) } " (" (reason) ")." }
+                p { span.warning { "Unknown: " (labels.join("; ")) } " (" (reason) ")." }
             }
             p.note {
-                @if !checked.is_empty() { "Checked: " (list(checked)) ". " }
-                @if !not_set_up.is_empty() { "Not checked: " (list(not_set_up)) "." }
+                @if !checked.is_empty() { "Checked: " (checked.join("; ")) ". " }
+                @if !not_set_up.is_empty() { "Not checked: " (not_set_up.join("; ")) "." }
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::site::storage::Node;
 use crate::site::target::Target;
 use crate::units::bytes;
 
-const COLUMNS: [&str; 7] = ["Component", "Type", "State", "Server", "Dependent targets", "Details", ""];
+const COLUMNS: [&str; 7] = ["Component", "State", "Type", "Server", "Dependent targets", "Details", ""];
 /// Maximum number of targets that one row lists by name.
 const MAX_NAMES_LISTED: usize = 6;
 
@@ -60,11 +60,11 @@ fn row(view: &View<'_>, node: Node<'_>) -> Vec<Cell> {
     let targets = view.site.dependent_targets(node);
     vec![
         Cell::header(component.title()),
-        Cell::plain(&component.kind),
         Cell::plain(html! {
             @if let Some((tone, label)) = state(component) { (badge(tone, label)) } @else { "– " }
             (component.problem.as_deref().unwrap_or(""))
         }),
+        Cell::plain(&component.kind),
         Cell::plain(html! {
             (link("/server", node.server)) @if let Some(plugin) = node.plugin() { ", plugin " (plugin) }
         }),

@@ -269,5 +269,5 @@ fn describe(command: &DetailedEvent) -> String {
     if command.kind() == EventKind::Leaving {
         return format!("the orderly shutdown of {}", command.object);
     }
-    format!("the command {} for {} by {}", command.event, command.object, command.by)
+    format!("the command \"{} {}\" of {}", command.event, command.object, command.by)
 }

@@ -136,7 +136,9 @@ impl Pair {
 
 /// Returns the status of a healthy Pacemaker cluster. `of_x` replaces fields of the node `x`.
 fn pacemaker(of_x: Value) -> Value {
-    let node = |name| json!({"name": name, "online": true, "standby": false, "maintenance": false, "unclean": false});
+    fn node(name: &str) -> serde_json::Value {
+        json!({"name": name, "online": true, "standby": false, "maintenance": false, "unclean": false})
+    }
     let mut x = node("x");
     x.as_object_mut().unwrap().extend(of_x.as_object().unwrap().clone());
     json!({"hosts": [x, node("y")]})

@@ -160,10 +160,11 @@ fn buttons(view: &View<'_>, incident: &Incident) -> Markup {
 }
 
 fn acknowledge_button(view: &View<'_>, incident: &Incident) -> Markup {
+    let is_silenced = incident.alerts.iter().all(|alert| alert.silence.is_some());
     html! {
         @if view.role >= Role::Operator {
             a.button href=(incident.record.url().at("/incident/silence")) {
-                @if incident.alerts.is_new() { "Acknowledge…" } @else { "Mute or reopen…" }
+                @if is_silenced { "Mute or reopen…" } @else { "Acknowledge…" }
             }
         }
     }
