@@ -22,6 +22,16 @@ pub(crate) struct Table<'a> {
     page_size: usize,
 }
 
+/// One page of a table.
+pub(crate) struct VisibleRows<T> {
+    pub rows: Vec<T>,
+    /// Counted from 1.
+    page: usize,
+    page_count: usize,
+    /// The number of matching rows on all pages.
+    total: usize,
+}
+
 impl<'a> View<'a> {
     /// Starts a table. A column title that begins with `#` marks a right-aligned numeric column.
     pub(super) fn table(&'a self, title: &'a str, columns: &'a [&'a str]) -> Table<'a> {
@@ -46,12 +56,12 @@ impl<'a> View<'a> {
 
 impl Table<'_> {
     /// Reduces the page size, for a table that shares its page with other content.
-    pub(crate) fn short(self) -> Self {
+    pub(crate) fn with_short_pages(self) -> Self {
         Self { page_size: SHORT_TABLE_ROWS, ..self }
     }
 
     /// Returns the sort column of the URL, which gives its title, after a `-` for descending order.
-    fn order(&self) -> Option<(usize, Direction)> {
+    fn sort_column(&self) -> Option<(usize, Direction)> {
         let chosen = self.view.url.get(&self.sort_parameter());
         let (title, direction) = match chosen.strip_prefix('-') {
             Some(title) => (title, Direction::Descending),
@@ -75,7 +85,7 @@ impl Table<'_> {
 
     /// Sorts the rows by the chosen column. Equal rows keep the caller's order.
     fn sorted<T>(&self, rows: impl Iterator<Item = T>, cells: impl Fn(&T) -> Vec<Cell>) -> Vec<T> {
-        let Some((column, direction)) = self.order() else { return rows.collect() };
+        let Some((column, direction)) = self.sort_column() else { return rows.collect() };
         let keys_and_rows =
             rows.map(|row| (cells(&row).get(column).map_or(SortKey::Missing, Cell::sort_key), row));
         let mut rows: Vec<_> = keys_and_rows.collect();
@@ -86,18 +96,27 @@ impl Table<'_> {
     /// Renders a column heading. Its link cycles through both directions and the default order, and starts
     /// with the largest values in a numeric column.
     fn heading(&self, column: usize) -> Markup {
+        // `#` marks a numeric column, and the column of the buttons has no title.
         let is_numeric = self.columns[column].starts_with('#');
         let title = self.columns[column].trim_start_matches('#');
         if title.is_empty() {
             return html! { td.actions {} };
         }
 
-        let direction = self.order().filter(|(sorted, _)| *sorted == column).map(|(_, direction)| direction);
-        let next_order = match (direction, is_numeric) {
-            (None, false) | (Some(Direction::Descending), true) => title.to_owned(),
-            (None, true) | (Some(Direction::Ascending), false) => format!("-{title}"),
-            // After the second direction, the link returns to the default order.
-            _ => String::new(),
+        let direction =
+            self.sort_column().filter(|(sorted, _)| *sorted == column).map(|(_, direction)| direction);
+        let first_direction = if is_numeric { Direction::Descending } else { Direction::Ascending };
+        let next_direction = match direction {
+            None => Some(first_direction),
+            Some(current) if current == first_direction => Some(current.reversed()),
+            Some(_) => None,
+        };
+
+        // An empty value removes a parameter, so the link leads to the first page.
+        let next_order = match next_direction {
+            Some(Direction::Ascending) => title.to_owned(),
+            Some(Direction::Descending) => format!("-{title}"),
+            None => String::new(),
         };
         let link = self.view.url.with(&self.page_parameter(), "").with(&self.sort_parameter(), next_order);
 
@@ -113,6 +132,24 @@ impl Table<'_> {
         }
     }
 
+    /// Applies the search, the order and the page number in the URL. The arguments are those of
+    /// [`Self::render`].
+    pub(crate) fn visible_rows<T>(
+        &self,
+        rows: impl IntoIterator<Item = T>,
+        search_text: impl Fn(&T) -> String,
+        cells: impl Fn(&T) -> Vec<Cell>,
+    ) -> VisibleRows<T> {
+        let matching = rows.into_iter().filter(|row| self.view.matches_search(&self.id, || search_text(row)));
+        let all = self.sorted(matching, cells);
+
+        let total = all.len();
+        let page_count = total.div_ceil(self.page_size).max(1);
+        let page = self.view.url.number(&self.page_parameter()).unwrap_or(1).clamp(1, page_count);
+        let rows = all.into_iter().skip((page - 1) * self.page_size).take(self.page_size).collect();
+        VisibleRows { rows, page, page_count, total }
+    }
+
     /// Renders the table. `search_text` returns the searchable text of a row, and `cells` returns its cells.
     pub(crate) fn render<T>(
         self,
@@ -120,19 +157,13 @@ impl Table<'_> {
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
     ) -> Markup {
-        let matching = rows.into_iter().filter(|row| self.view.matches_search(&self.id, || search_text(row)));
-        let rows = self.sorted(matching, &cells);
-
-        let page_count = rows.len().div_ceil(self.page_size).max(1);
-        let page = self.view.url.number(&self.page_parameter()).unwrap_or(1).clamp(1, page_count);
-        let visible_rows = rows.iter().skip((page - 1) * self.page_size).take(self.page_size);
-
+        let VisibleRows { rows, page, page_count, total } = self.visible_rows(rows, search_text, &cells);
         html! {
             section.card id=(self.id) {
-                header { h2 { (self.title) } (self.search_form(rows.len())) }
+                header { h2 { (self.title) } (self.search_form(total)) }
                 @if rows.is_empty() { p.note { "No entries." } }
-                @else { (self.body(visible_rows.map(cells))) }
-                @if page_count > 1 { (self.pagination(page, page_count, rows.len())) }
+                @else { (self.body(rows.iter().map(cells))) }
+                @if page_count > 1 { (self.pagination(page, page_count, total)) }
             }
         }
     }

@@ -1,8 +1,10 @@
 //! Renders widgets, the time range selector and the widget builder page.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 
-use super::parts::{choice, get_form};
+use super::parts::{get_form, selector_links};
 use super::{Page, View};
 use crate::auth::Role;
 use crate::charts;
@@ -28,7 +30,7 @@ impl View<'_> {
         Grid::new(&time::range(self.url, self.site.recorded), points, self.site.recorded)
     }
 
-    /// Renders the widget that `address` describes, for the time range of the current page.
+    /// Renders the widget that `url` describes, for the time range of the current page.
     pub(super) fn widget(&self, url: &Url) -> Markup {
         let widget = match Widget::from_url(url) {
             Ok(widget) => widget,
@@ -59,7 +61,8 @@ impl View<'_> {
         let version = self.site.recorded / lifetime_seconds;
 
         let link = Url::new(widget.page()).with_parameters_from(RANGE_PARAMETERS, self.url);
-        self.charts.get((widget.clone(), grid, link.clone(), version), || {
+        let key = (widget.clone(), grid, link.clone(), version);
+        self.charts.get(key, Duration::from_secs(lifetime_seconds), || {
             let chart = charts::draw(widget, &widget.groups(self.site, self.history, &grid), &grid, &link);
             let bytes = chart.0.len();
             (chart, bytes)
@@ -71,7 +74,7 @@ impl View<'_> {
     pub(super) fn widgets(&self, only: &str, metrics: &[&str]) -> Markup {
         html! {
             div.row { (self.range_choice()) }
-            (self.load_in_range(only))
+            (self.causes_of_load(only))
             div.grid.wide[metrics.len() == 4] {
                 @for metric in metrics {
                     (self.widget(&Url::new(&format!("?figure={metric}&by=site")).with("only", only)))
@@ -94,7 +97,7 @@ impl View<'_> {
         };
         let between = |from: u64, to: u64| plain.with("from", from).with("to", to);
         html! {
-            (choice(&plain, "span", span, SPANS))
+            (selector_links(&plain, "span", span, SPANS))
             p.choice {
                 a href=(between(range.start.saturating_sub(half), range.end - half)) { "Earlier" } " "
                 @if is_fixed {
@@ -141,7 +144,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         div.card { (get_form(&form_action, builder_fields(view))) }
         div.row { (view.range_choice()) }
         (view.widget(&widget))
-        (view.load_in_range(view.url.get("only")))
+        (view.causes_of_load(view.url.get("only")))
         p.row {
             @if view.role >= Role::Operator {
                 a.button href=(Url::new("/dashboard").with("do", "add").with("widget", &widget)) {

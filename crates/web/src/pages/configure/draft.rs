@@ -4,10 +4,10 @@
 use coordinatool_ha_model::file_system::draft::Draft;
 use maud::{Markup, html};
 
-use super::{Cluster, query_time_note, tabbed};
+use super::{Cluster, page_with_tabs, query_time_note};
 use crate::auth::Role;
 use crate::collect::Query;
-use crate::pages::parts::{badge, lines};
+use crate::pages::parts::{badge, command, lines};
 use crate::pages::{Page, View};
 use crate::url::Url;
 
@@ -33,7 +33,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let is_import = is_import(view.url);
     let title = if is_import { format!("Import {name}") } else { format!("Draft of {name}") };
 
-    tabbed(view, &title, |cluster| {
+    page_with_tabs(view, &title, |cluster| {
         let draft: Draft = view.parsed_reply(&query)?;
         Ok(html! {
             div.card.stack {
@@ -61,7 +61,7 @@ fn how_to_install(cluster: &Cluster<'_>, name: &str, draft: &Draft) -> Markup {
     };
     html! {
         p {
-            "On the manager's host, run " code { (format!("ctool fs discover --devices {name}")) (option) }
+            "On the manager's host, run " (command(&format!("ctool fs discover --devices {name}{option}")))
             " to " (effect) "."
         }
         p {
