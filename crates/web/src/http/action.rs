@@ -5,9 +5,10 @@ use std::io::{self, ErrorKind};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
+use coordinatool_hsm_api::{FileReport, Request as HsmRequest};
 
-use super::drain::Coordinators;
-use super::export::envelope;
+use super::api::envelope;
+use super::drain::AffectedDaemons;
 use super::guard::UserRequest;
 use super::live::static_page;
 use super::{ErrorPage, HandlerResult};
@@ -18,6 +19,7 @@ use crate::pages::action::Preview;
 use crate::pages::{self, requests};
 use crate::time::now;
 use crate::url::Url;
+use crate::{file_names, rule_preview};
 
 const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the \
      coordinator on the HSM page.";
@@ -55,8 +57,8 @@ impl SubmitError {
     /// action was not carried out.
     fn of_request(action: &Action, error: io::Error) -> Self {
         if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::ConnectionRefused) {
-            Self::OutcomeUnknown { at: action.at.clone(), source: error }
-        } else if action.stops() {
+            Self::OutcomeUnknown { at: action.address.clone(), source: error }
+        } else if action.stops_file_systems() {
             Self::StopRejected(error)
         } else {
             Self::Rejected(error)
@@ -81,12 +83,14 @@ fn fingerprint(consequences: &[String]) -> String {
 }
 
 async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Preview> {
-    let manager_effects = action.consequences(&request.app.apis, &request.user.name, "").await?;
-    // The HSM lines are not part of the fingerprint. The number of running requests changes constantly, and
-    // it is checked again before a stop.
-    let hsm_effects = Coordinators::of(request, action).await?.consequences(action).await;
-    let seen = if action.has_stable_preview() { Some(fingerprint(&manager_effects)) } else { None };
-    Ok(Preview { consequences: [hsm_effects, manager_effects].concat(), seen })
+    let effects = action.consequences(&request.app.apis, &request.user.name, "").await?;
+    let fingerprint = if action.has_stable_preview() { Some(fingerprint(&effects)) } else { None };
+
+    // These lines are not part of the fingerprint, because their numbers change constantly. The running HSM
+    // requests are checked again before a stop.
+    let hsm_effects = AffectedDaemons::of(request, action).await?.consequences(action).await;
+    let rule_amount = Vec::from_iter(action.rule_to_enable().map(rule_preview::amount));
+    Ok(Preview { consequences: [hsm_effects, effects, rule_amount].concat(), fingerprint })
 }
 
 async fn show(request: UserRequest, problem: Option<String>) -> HandlerResult {
@@ -116,50 +120,58 @@ pub(crate) async fn submit(request: UserRequest) -> HandlerResult {
     }
 }
 
-/// Carries out a confirmed action, and returns the response of the API.
-///
-/// The caller has checked the user's role. Before a stop of file systems, this suspends the dispatch of HSM
-/// requests. That hold stays in place if the stop then fails.
+/// Carries out a confirmed action, and returns the response of the API. The caller has checked the user's
+/// role.
 async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serde_json::Value, SubmitError> {
-    let typed = request.form.get("typed").trim();
+    let typed_name = request.form.get("typed").trim();
     let reason = request.form.get("reason").trim();
     if let Some(expected) = action.confirmation_name()
-        && expected != typed
+        && expected != typed_name
     {
         return Err(SubmitError::NotConfirmed { expected: expected.to_owned() });
     }
-    repeat_dry_run(request, action, reason).await?;
+    check_preview_is_current(request, action, reason).await?;
 
-    // Drain the HSM requests before a stop. An urgent stop also holds the work, but does not wait for it.
-    let coordinators = Coordinators::of(request, action).await.map_err(SubmitError::Rejected)?;
-    if action.stops() {
-        let obstacles = coordinators.hold().await;
-        if !obstacles.is_empty() && !action.is_urgent {
+    // A stop would break running HSM requests, so the daemons first get a hold, which keeps them from
+    // dispatching more. It stays if requests are still running, so that a later attempt finds none.
+    let hsm_daemons = AffectedDaemons::of(request, action).await.map_err(SubmitError::Rejected)?;
+    if action.stops_file_systems() {
+        let obstacles = hsm_daemons.set_holds().await;
+        if !obstacles.is_empty() && !action.skips_hsm_drain {
             return Err(SubmitError::NotDrained { obstacles });
         }
     }
 
-    let result = action.submit(&request.app.apis, &request.user.name, typed, reason).await;
+    let result = action.submit(&request.app.apis, &request.user.name, typed_name, reason).await;
     let response = result.map_err(|error| SubmitError::of_request(action, error))?;
-    if let Some(command) = response["command"].as_u64() {
-        coordinators.resume_after(action, command);
-    }
 
-    // Record only HSM and policy actions. A manager records HA actions in its own history.
+    // An HA manager carries out the action in the background, and returns the id of that command.
+    if let Some(command_id) = response["command"].as_u64() {
+        hsm_daemons.end_holds_after(action, command_id);
+    }
+    // An HA manager also records the action in its own history. Daemons and policy engines have none.
     if !action.scope.is_ha() {
-        let text = format!("{} {reason}", action.value).trim().to_owned();
-        let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
-        request.app.state.add_events([event.by(&request.user.name)]);
+        record_event(request, action, reason);
     }
     Ok(response)
 }
 
+fn record_event(request: &UserRequest, action: &Action, reason: &str) {
+    let text = format!("{} {reason}", action.value).trim().to_owned();
+    let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
+    request.app.state.add_events([event.by(&request.user.name)]);
+}
+
 /// Checks that the action still has the previewed effects, because the form may have been open for hours.
-async fn repeat_dry_run(request: &UserRequest, action: &Action, reason: &str) -> Result<(), SubmitError> {
+async fn check_preview_is_current(
+    request: &UserRequest,
+    action: &Action,
+    reason: &str,
+) -> Result<(), SubmitError> {
     // A stop is checked even without a preview, because HSM work must not be held for an action that the
     // manager would reject.
     let previewed = request.form.get("seen").trim();
-    if previewed.is_empty() && !action.stops() {
+    if previewed.is_empty() && !action.stops_file_systems() {
         return Ok(());
     }
 
@@ -175,22 +187,36 @@ async fn repeat_dry_run(request: &UserRequest, action: &Action, reason: &str) ->
 /// and why they are queued.
 pub(crate) async fn requests(request: UserRequest) -> HandlerResult {
     let daemon = request.snapshot.site.hsm().find(|(_, status)| status.fsname == request.url.get("name"));
-    let (at, _) = daemon.ok_or_else(ErrorPage::not_found)?;
-    let at = at.to_owned();
-    let mut connection = request.app.apis.connection(&at)?;
+    let (address, _) = daemon.ok_or_else(ErrorPage::not_found)?;
+    let address = address.to_owned();
 
-    let fid = request.url.get("fid").trim();
-    if fid.is_empty() {
-        let query = Url::new("/api/v1/hsm/requests")
-            .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
-            .with("limit", requests::MAX_LISTED_REQUESTS);
-        let list = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
-        static_page(request, move |view, _| Some(requests::list(view, list))).await
+    if request.url.get("fid").trim().is_empty() {
+        request_list(request, &address).await
     } else {
-        let query = Url::new("/api/v1/hsm/explain").with("fid", fid);
-        let report = connection.get(&query.to_string()).await.map_err(daemon_error_page)?;
-        static_page(request, move |view, _| Some(requests::file(view, &at, &report))).await
+        file_status(request, address).await
     }
+}
+
+async fn request_list(request: UserRequest, daemon_address: &str) -> HandlerResult {
+    let mut daemon = request.app.apis.connection(daemon_address)?;
+    let query = Url::new("/api/v1/hsm/requests")
+        .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
+        .with("limit", requests::MAX_LISTED_REQUESTS);
+    let mut list: Vec<HsmRequest> = daemon.get(&query.to_string()).await.map_err(daemon_error_page)?;
+    list.sort_by_key(|listed| listed.queued);
+
+    let visible = request.with_view(|view| requests::visible_files(view, &list));
+    let names = file_names::look_up(&mut daemon, &request.user, &visible).await;
+    static_page(request, move |view, _| Some(requests::list(view, &list, &names))).await
+}
+
+async fn file_status(request: UserRequest, daemon_address: String) -> HandlerResult {
+    let mut daemon = request.app.apis.connection(&daemon_address)?;
+    let query = Url::new("/api/v1/hsm/explain").with("fid", request.url.get("fid").trim());
+    let report: FileReport = daemon.get(&query.to_string()).await.map_err(daemon_error_page)?;
+
+    let names = file_names::look_up(&mut daemon, &request.user, &[report.fid]).await;
+    static_page(request, move |view, _| Some(requests::file(view, &daemon_address, &report, &names))).await
 }
 
 fn daemon_error_page(error: io::Error) -> ErrorPage {
