@@ -22,9 +22,7 @@ pub mod client {
         pub use coordinatool_cli_common::api::{Api, ApiError};
         pub use coordinatool_http_client::address::segment;
     }
-    pub mod args {
-        pub use coordinatool_cli::args::{Command, Mode, Options, UsageError, long_options, parse};
-    }
+    pub mod args { pub use coordinatool_cli::args::{Command, Mode, Options, UsageError, long_options, parse}; }
     pub mod complete {
         pub use coordinatool_cli::complete::{ASK, FILES, answer, client, halo, script};
         pub mod names { pub use coordinatool_cli::complete::{lookup::Kind, names::names}; }
@@ -34,9 +32,7 @@ pub mod client {
     pub mod connection {
         pub use coordinatool_cli::{connection::{Connection, ConnectionError, Peer, Target}, released::Way};
     }
-    pub mod daemons {
-        pub use coordinatool_cli_common::daemons::{ENABLED, Only, Socket, list, only, sockets};
-    }
+    pub mod daemons { pub use coordinatool_cli_common::daemons::{ENABLED, Only, Socket, list, only, sockets}; }
     pub mod files {
         pub use coordinatool_cli::released::run_file_verb as run;
         pub mod list { pub use coordinatool_cli::files::list::{NamedPath as Named, below, read}; }

@@ -547,8 +547,13 @@ impl World {
         if arbitrates && let Some(remove) = state.attempts.values().find(is_remove) {
             if remove.begun {
                 self.report.cancels_of_running_removes += 1;
-                let end =
-                    MoverCompletion { key: item.key(), dfid: item.dfid, status: ENOSYS, unheard: false, cancel: true };
+                let end = MoverCompletion {
+                    key: item.key(),
+                    dfid: item.dfid,
+                    status: ENOSYS,
+                    unheard: false,
+                    cancel: true,
+                };
                 return self.shim(mover, Event::Ended(end));
             }
             self.report.removes_not_begun += 1;

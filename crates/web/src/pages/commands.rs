@@ -53,7 +53,9 @@ pub(crate) fn table(view: &View<'_>, table: Table<'_>) -> Markup {
 pub(crate) fn progress(progress: &Progress) -> Markup {
     match progress {
         Progress::Running { doing } => html! { (badge("warning", "in progress")) (doing) },
-        Progress::Done { result } => html! { (badge("ok", "done")) @if result != "done" { (result) } },
+        Progress::Done { result } => {
+            html! { (badge("ok", "done")) @if Progress::has_details(result) { (result) } }
+        }
         Progress::Failed { reason } => html! { (badge("critical", "failed")) (reason) },
     }
 }
