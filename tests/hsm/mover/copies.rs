@@ -71,7 +71,8 @@ fn flipped_truncated_and_deleted_copies_raise_the_lost_data_alert() {
     fs::remove_file(copy(2)).unwrap();
     files.restore(&Request::default());
     wait_metric(&bed, "missing_copies 3");
-    wait_alert(&bed, "copy_missing", "");
+    let alert = wait_alert(&bed, "copy_missing", "");
+    assert!(alert["text"].to_string().contains("DATA LOST: the archive has no copy of"), "{alert}");
     wait_metric(&bed, r#"mover_checksum_failures_total{mover="a"} 2"#);
     assert!(files.states().iter().all(|state| state & RELEASED != 0));
 }

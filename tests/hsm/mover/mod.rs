@@ -26,7 +26,7 @@ fn archive(files: &FileSet<'_>) {
 
 /// Returns the daemon's alerts.
 fn alerts(bed: &Testbed) -> Vec<Value> {
-    let status = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
+    let status: Value = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
     status["alerts"].as_array().unwrap().clone()
 }
 

@@ -55,7 +55,8 @@ fn wait_blocked_by_error(bed: &Testbed, engine: &Engine<'_>, rule: &str) -> Stri
 /// Waits until the HSM daemon has an alert of this kind.
 fn wait_hsm_alert(bed: &Testbed, kind: &str) {
     bed.wait(&format!("the daemon raises {kind}"), || {
-        let status = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
+        let status: harness::Value =
+            ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
         status["alerts"].as_array().unwrap().iter().any(|alert| alert["kind"] == kind)
     });
 }

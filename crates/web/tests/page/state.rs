@@ -70,3 +70,21 @@ fn a_state_directory_of_format_1_loads_completely() {
     // The `cleared` event proves that the sample's stored alert was loaded.
     page.wait_for_all("/events.csv", &["<script>,cleared", "muted,ordered"]);
 }
+
+#[test]
+fn a_generated_client_reads_the_web_ui() {
+    let mut page = WebUi::new();
+    let target = page.directory.subdirectory("sys/fs/lustre/osd-zfs/a-OST0000");
+    for (file, text) in [("kbytestotal", "1000"), ("kbytesavail", "10")] {
+        fs::write(target.join(file), text).unwrap();
+    }
+    let (_observer, address) = page.observe_own_directory();
+    page.start(&format!("observe: oss={address}"));
+
+    // Empty lists match any schema, so wait for the alert about the full target.
+    page.wait_for_text("/api/v1/site", "\"started_ms\"");
+    harness::openapi::check_generated_client(&["/api/v1/site"], |path| {
+        let answer = page.get(path);
+        serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
+    });
+}
