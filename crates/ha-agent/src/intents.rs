@@ -2,6 +2,8 @@
 //! starts.
 //!
 //! A separate thread appends and syncs, so that a hung disk delays neither heartbeats nor results.
+//!
+//! In the records, `Over` has the result of an operation, and the field `order` has its id.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -71,9 +71,9 @@ impl Orphans {
         }
     }
 
-    /// Checks an operation's processes once. If none is left, reports that and stops tracking the operation.
-    /// Otherwise `Kill` kills them, and a later call reports their end. `Watch` reports a lost outcome and
-    /// stops tracking once the main process has exited.
+    /// Checks an operation's processes once. If none is left, removes its cgroup and pid file, sends
+    /// `Event::Emptied`, and stops tracking the operation. Otherwise `Kill` kills them, and a later call
+    /// reports their end. `Watch` reports a lost outcome and stops tracking once the main process has exited.
     async fn poll(&mut self, operation_id: OperationId, action: OrphanAction) {
         // Removing the cgroup fails if a process has joined it since the check.
         if !self.isolation.has_processes(operation_id).await && self.isolation.try_remove_cgroup(operation_id)

@@ -1,4 +1,7 @@
 //! The client of the HSM daemons' API (`docs/reference/api.md`).
+//!
+//! A *hold* is a named reason for a daemon not to dispatch requests. The request `Drain` sets one, and
+//! returns how many requests are still running.
 
 use std::io;
 use std::time::Duration;

@@ -65,7 +65,8 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// Fails if the manager cannot start or cannot continue.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
-    // The manager has one connection to each server, and the passwords of their fence devices in its memory.
+    // The manager needs a file descriptor for each server. It has the passwords of their fence devices in its
+    // memory, which must not be dumped.
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
 
@@ -350,6 +351,8 @@ impl Process<'_> {
     ) -> Result<StopReason, Failure> {
         let versions = ConfigVersions::start(self.files.clone(), &mut start.config, &start.state)
             .map_err(Failure::User)?;
+
+        // Lock the memory, so that the manager never waits for paging.
         coordinatool_system::stay_in_memory();
 
         // `source` is the text that is stored in etcd, so only a configuration with `cluster.etcd` has one.

@@ -1,4 +1,7 @@
 //! Formats a notification as an email, or as an Alertmanager webhook payload.
+//!
+//! In a message, `alerts` are the new or changed alerts, `over` are those that have cleared, and `happened`
+//! are one-time events. `more` counts the events that were left out.
 
 use std::time::Duration;
 

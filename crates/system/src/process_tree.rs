@@ -54,7 +54,8 @@ pub struct Program<'a> {
 /// program is then killed at most two seconds after that timeout. Fails if the program cannot be run. An
 /// unsuccessful exit status is not an error.
 pub async fn run(program: Program<'_>, orphan_timeout: Duration) -> Result<Run, ProcessError> {
-    // All descendants inherit the marker in their environment, by which dropping `tree` finds and kills them.
+    // The marker is a unique value in the program's environment. All descendants inherit it, so dropping
+    // `tree` can find and kill them.
     let marker = new_marker();
     let mut child = Running::start(&mut command(&program, orphan_timeout, &marker), &program.input)
         .map_err(|source| ProcessError::Start { path: program.path.to_owned(), source })?;

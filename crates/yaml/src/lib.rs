@@ -387,7 +387,7 @@ impl Builder {
             return;
         }
 
-        // In a mapping, keys and values alternate. `frame.next` is the key that waits for its value.
+        // In a mapping, keys and values alternate. `pending_key` is the key that waits for its value.
         if collection.pending_key.is_some() {
             self.add_entry(node);
         } else if let Value::Scalar { text, .. } = node.value {

@@ -1,5 +1,8 @@
 //! Turns a blank device, or a new ZFS dataset, into a registered target.
 //! [`coordinatool_ha_model::file_system::format`] decides whether that is safe.
+//!
+//! The *intent* is this agent's stored record of a format. Its *stage* shows how far the format and the first
+//! mount have come. A *signature* is the mark of a file system or other known content on a device.
 
 use std::time::Duration;
 

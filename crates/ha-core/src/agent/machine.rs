@@ -145,8 +145,10 @@ impl Agent {
                     MainProcessExit { outcome, reason, took_ms, left_behind, advised_interval_ms, unique };
                 self.main_process_exited(operation_id, exit);
             }
+            // The last process of an operation has exited.
             Event::Emptied { order: operation_id } => self.last_process_exited(operation_id),
             Event::Stored { count, error } => self.records_stored(now, count, error.as_deref()),
+            // The host is shutting down.
             Event::Leave => self.begin_shutdown(),
             // The deadlines are checked below, after every event.
             Event::Tick => {}

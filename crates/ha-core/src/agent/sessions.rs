@@ -1,4 +1,7 @@
 //! Manager connections: the handshake, epoch registration and heartbeats.
+//!
+//! In messages and records, `Seal` and `Sealed` stand for the registration of an epoch. A *link* is a
+//! connection, and a *run* identifies one manager process.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! The leader's side of the election. It stores the engine's records in transactions that succeed only while
 //! it still leads. It also delays heartbeat acknowledgements until etcd confirms the leadership, because a
 //! successor relies on their timing.
+//!
+//! A *commit* is the records of one step of the engine. A *batch* is one numbered write of commits to the log
+//! in etcd, and a *snapshot* of the whole state replaces that log. The key `head` names the last write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -156,9 +159,10 @@ impl Leader {
         }
     }
 
-    /// Checks an effect just before it is executed. Returns `None` if the effect is held; it is then returned
-    /// later as [`Output::Confirmed`]. Once the etcd lease has expired, an effect that changes a host is
-    /// returned as `Released::TooLate`, and must not be executed.
+    /// Checks an effect just before it is executed. Returns `None` for a heartbeat acknowledgement that must
+    /// wait until etcd confirms the leadership; it is then returned later as [`Output::Confirmed`]. Once the
+    /// etcd lease has expired, an effect that changes a host is returned as `Released::TooLate`, and must not
+    /// be executed.
     pub fn admit(&mut self, now: Mono, effect: Effect) -> Option<Released> {
         match &effect {
             // With a watchdog lease, the host resets itself unless its heartbeats are acknowledged.
@@ -273,7 +277,8 @@ impl Leader {
         Some(Request::Transaction(self.begin_transaction(now, state)))
     }
 
-    /// Returns the next write if one is due, or else a transaction that only confirms the leadership.
+    /// Returns the next write if one is due, or else a transaction that only confirms the leadership. Records
+    /// it as the request in flight.
     fn begin_transaction(&mut self, now: Mono, state: &State) -> Transaction {
         if self.current_write.is_none() && self.has_unstored_records() {
             self.current_write = self.begin_write(state);
@@ -369,7 +374,9 @@ impl Leader {
     }
 
     /// Evaluates a transaction response. It relies on the values read, not on whether the conditions held,
-    /// because an earlier attempt may have been stored although its response was lost.
+    /// because an earlier attempt may have been stored although its response was lost. Returns the heartbeat
+    /// acknowledgements that may now be sent, followed by the outputs for what etcd has stored. Fails if this
+    /// manager must stop leading.
     fn handle_response(
         &mut self,
         pending: PendingRequest,

@@ -1,6 +1,9 @@
 //! The standby's side of the election. It keeps its local copy of the state up to date without parsing it,
 //! and claims the leadership when there is no leader. If its copy has records that etcd has lost, it claims
 //! the leadership even from a current leader.
+//!
+//! To *claim* the leadership is to write this manager into the key that names the leader. A standby is
+//! *outranked* if another one would be a better leader.
 
 use std::time::Duration;
 

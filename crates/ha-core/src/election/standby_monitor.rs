@@ -1,4 +1,6 @@
 //! The leader's view of its standbys: which of them could not lead, and when to hand over to one.
+//!
+//! Each standby checks its own files and its connections to the agents, and publishes the *result* in etcd.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -81,8 +83,8 @@ impl StandbyMonitor {
         now.since(*self.standby_better_since.get_or_insert(now)) >= stage_length
     }
 
-    /// Returns the alert for a standby that could not lead. `connected_for` returns how long the leader has
-    /// been connected to a host.
+    /// Returns an alert if the latest result of a standby shows that it could not lead. `connected_for`
+    /// returns how long the leader has been connected to a host.
     pub fn alert(
         &self,
         standby: &Member,

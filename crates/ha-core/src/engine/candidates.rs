@@ -1,5 +1,8 @@
 //! Tracks the candidate hosts of each resource: the hosts on which it may be active. A host stays a candidate
 //! across configuration changes until the resource is proven stopped there.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped. Its *identity* names the device or other object that it controls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -239,7 +242,7 @@ impl Engine {
     pub(super) fn rebuild_resource_indexes(&mut self) {
         self.resources.find_aliases();
         self.link_by_storage();
-        self.resources.find_retired_processes();
+        self.resources.find_removed_processes();
         self.groups.index_hosts(&self.config, &self.resources);
     }
 }

@@ -36,7 +36,7 @@ impl Engine {
 
     /// Schedules frequent reconciliation while a preferred clone is down on the group's host, because the
     /// group may have to move at any time.
-    pub(super) fn watch_health(&mut self, now: Now, group: &Group, location: &HostId) {
+    pub(super) fn poll_while_preferred_clone_is_down(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
             self.reconcile_no_later_than(group, now.mono + self.config.settings.heartbeat_interval);
         }

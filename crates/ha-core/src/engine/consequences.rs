@@ -78,7 +78,8 @@ impl View<'_> {
     }
 
     /// Describes the effect on members of a running group that have no replacement in the new configuration.
-    /// `group` is from the current configuration, and `after` is the view with the new one.
+    /// `group` is from the current configuration, and `after` is the view with the new one. Returns `None` if
+    /// the group is not running, or if no running member is affected.
     fn consequences_of_removal(&self, group: &Group, after: &View<'_>) -> Option<String> {
         let id = &group.id;
         let host = self.current_host(group)?;

@@ -1,6 +1,8 @@
 //! Orderly host shutdowns. The agent announces the shutdown, the manager stops the host's resources, and then
 //! the agent may exit. A resource that was seen stopped during the shutdown needs no off-proof, because the
 //! agent has guaranteed to start nothing more.
+//!
+//! *Departure* is the name of such a shutdown in the engine's state.
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::events::EventKind;
@@ -28,24 +30,28 @@ impl Engine {
 
     /// Allows the agent of each host that is shutting down to exit, once all managed resources there are seen
     /// stopped.
-    pub(super) fn release_hosts(&mut self, now: Now) {
+    pub(super) fn allow_agent_exits(&mut self, now: Now) {
         self.hosts.forget_departures_of_removed_hosts();
         for id in self.hosts.departing().clone() {
-            self.release_host_if_empty(now, &id);
+            self.allow_agent_exit_if_all_stopped(now, &id);
         }
     }
 
-    fn release_host_if_empty(&mut self, now: Now, id: &HostId) {
+    /// Tells the agent of a host that is shutting down that it may exit, if probes have found all managed
+    /// resources stopped there since the shutdown began. Otherwise sends the probes that are missing. It
+    /// stops nothing: the reconciliation of each group does that.
+    fn allow_agent_exit_if_all_stopped(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id).filter(|host| host.is_up()) else { return };
         let (Some(link), Some(departure)) = (host.link(), host.departure) else { return };
+        // In every later stage, the agent already has the permission.
         if departure.stage != DepartureStage::Leaving {
             return;
         }
 
         let remaining = self.not_seen_stopped(id, departure.since);
         if remaining.is_empty() {
-            self.hosts.release(id);
-            // The released agent disarms its watchdog, so no manager may rely on that any more.
+            self.hosts.allow_agent_exit(id);
+            // The agent disarms its watchdog before it exits, so no manager may rely on that any more.
             self.record_watchdog(id, None);
             self.effect(Effect::Send { link, message: ToAgent::Leave });
         }

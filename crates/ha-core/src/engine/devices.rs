@@ -1,4 +1,6 @@
 //! Checks fence devices before they are needed: each must work and must control the right machine.
+//!
+//! A *distrusted* device has given a false report, and is not used until an operator resets the host.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;

@@ -24,7 +24,8 @@ pub(super) enum EpochConflict {
 
 impl Engine {
     /// Handles an agent that has registered this epoch or a higher one from another manager process. Raises
-    /// this manager's epoch if that is allowed, which drops the connections to all other hosts.
+    /// this manager's epoch if that is allowed, which drops the connections to all other hosts. Returns
+    /// whether the handshake with this agent continues.
     pub(super) fn resolve_epoch_conflict(
         &mut self,
         now: Now,
@@ -45,7 +46,11 @@ impl Engine {
         let is_state_complete = *self.leadership.lost_state() == LostState::No;
         if is_state_complete && !is_takeover && !self.view().uses_etcd() {
             self.superseded_by(now, id, agent_epoch);
-            self.refuse_host(now, id, Rejection::Unusable("another manager has taken over".to_owned()));
+            self.disconnect_unusable_host(
+                now,
+                id,
+                Rejection::Unusable("another manager has taken over".to_owned()),
+            );
             return EpochConflict::Superseded;
         }
 
@@ -114,7 +119,7 @@ impl Engine {
             self.superseded_by(now, id, *sealed);
         }
 
-        self.refuse_host(now, id, explain_rejection(id, why));
+        self.disconnect_unusable_host(now, id, explain_rejection(id, why));
     }
 }
 

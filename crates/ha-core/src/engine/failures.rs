@@ -35,8 +35,8 @@ impl OperationFailure {
 }
 
 impl Engine {
-    /// Records a failure, and delays the next start on that host. The first two failures on a host cause no
-    /// delay.
+    /// Adds a failure to the history. For a managed resource, this also counts it against the host, and
+    /// delays the next start there. The first two failures on a host cause no delay.
     pub(super) fn record_failure(&mut self, now: Now, sent: &PendingOperation, failure: OperationFailure) {
         let OperationFailure { action, what, recovery } = failure;
         let host = &sent.host;

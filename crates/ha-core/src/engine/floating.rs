@@ -1,6 +1,9 @@
 //! Floating groups, which may run on any of many hosts. Their candidates are only the hosts that were chosen
 //! for them or on which they were seen. A dead host that never ran the group therefore does not block its
 //! start.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::config::Group;
@@ -10,8 +13,9 @@ use super::machine::Engine;
 use super::parts::resources::DefinitionId;
 
 impl Engine {
-    /// Makes `chosen` a candidate host of a floating group. Other candidates remain until the group is proven
-    /// stopped on them.
+    /// Makes `chosen` a candidate host of a floating group. A new candidate is stored and probed. All others
+    /// become *former* candidates, which are dropped once the group is proven stopped on them. With `None`,
+    /// every candidate becomes a former one.
     pub(super) fn choose_floating_candidate(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
         if !group.rules.floats {
             return;

@@ -174,8 +174,9 @@ impl View<'_> {
         Progress::Running { doing: self.describe_group(id) }
     }
 
-    /// Returns the progress of `deactivate` or `leave`. Only managed groups are awaited. A host that is not
-    /// connected counts as empty at once, even if its groups have not failed over yet.
+    /// Returns the progress of `deactivate` or `leave`, which move the groups off `host`. Only managed groups
+    /// are awaited. A host that is not connected counts as empty at once, even if its groups have not failed
+    /// over yet.
     fn progress_of_emptying(&self, host: &HostId) -> Progress {
         if self.is_activated(host) {
             return failed(format!("{host} was activated again before all its groups had left"));

@@ -15,7 +15,8 @@ impl Engine {
     /// Examines a group, sends the operations that it needs next, and updates its phase.
     pub(super) fn reconcile(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
-        // A job may be waiting for this group to start or stop.
+        // Unless the group is fully running and waits for nothing, a job may be waiting for it to start or
+        // stop.
         if !self.groups.is_steady(id) {
             self.schedule_job_pass(now);
         }
@@ -23,13 +24,14 @@ impl Engine {
         let mut waits = Vec::new();
         // `take_next_steps` sets this mark again if the group still has to stop an MDT.
         self.hsm.clear_stopping_mdt(id);
+        // A start that a disk's multi-mount protection has refused no longer blocks a member that is running.
         self.clear_disk_refusals_of_running_members(&group);
         let phase = self.take_next_steps(&mut GroupPass { now, group: &group, waits: &mut waits });
         // Schedule an HSM reconciliation for each MDT that has started or moved.
         self.note_hosts_of_mdts(now, &group);
 
-        // No event marks this group when one of its many hosts or another group stops blocking it, so poll.
-        // Only a group with rules, such as `apart_from` or a test, needs this.
+        // No event triggers a reconciliation of this group when one of its many hosts or another group stops
+        // blocking it, so poll. Only a group with rules, such as `apart_from` or a test, needs this.
         let has_rules = group.rules != Default::default();
         if has_rules && !waits.is_empty() {
             self.reconcile_no_later_than(&group, now.mono + self.config.settings.heartbeat_interval);

@@ -71,7 +71,7 @@ impl Engine {
     }
 
     /// Handles any message from a host's agent as evidence that the host is running.
-    pub(super) fn sign_of_life(&mut self, now: Now, id: &HostId) {
+    pub(super) fn handle_sign_of_life(&mut self, now: Now, id: &HostId) {
         self.hosts.heard(id, now.mono);
         let Some(host) = self.hosts.get(id) else { return };
         if host.awaited_silence.is_some_and(|silence| now.mono > silence.tolerate_until) {

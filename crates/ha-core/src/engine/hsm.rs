@@ -2,6 +2,9 @@
 //!
 //! Only a healthy MDT waits for a drain, and only for a bounded time. Starts and fencing never depend on the
 //! HSM daemon, so a failover is never delayed.
+//!
+//! Here, to *drain* is to make the HSM daemon stop dispatching the requests of a file system, and to wait for
+//! the running ones. The *hold* is that suspension of dispatch.
 
 use std::time::Duration;
 
@@ -101,9 +104,9 @@ impl Engine {
         }
     }
 
-    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns the drains
-    /// that are incomplete, or `None` if there is no such MDT. This only begins or joins the drains, and does
-    /// not block. An empty list means that the MDTs may stop.
+    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns a reason to
+    /// wait for each drain that is incomplete, or `None` if there is no such MDT. This only begins or joins
+    /// the drains, and does not block. An empty list means that the MDTs may stop.
     fn begin_or_join_drains(
         &mut self,
         now: Now,

@@ -1,4 +1,7 @@
 //! Connections to agents: connecting, the handshake, epoch registration, and the dispatch of agent messages.
+//!
+//! A *link* is one connection. It is *up* once the agent has registered this manager's epoch. In messages,
+//! `Seal` and `Sealed` stand for that registration.
 
 use std::time::Duration;
 
@@ -148,7 +151,7 @@ impl Engine {
         if self.hosts.get(id).is_none_or(|host| host.link.is_none()) {
             return;
         }
-        self.hosts.explain(id, why.to_owned());
+        self.hosts.set_detail(id, why.to_owned());
         self.drop_link(now, id, ClosedBy::Manager);
         self.connect_soon(now, id);
     }
@@ -212,19 +215,19 @@ impl Engine {
             FromAgent::Leaving => self.shutdown_announced(now, id),
             FromAgent::Left => self.shutdown_completed(now, id),
             FromAgent::Finished(finished) => {
-                self.sign_of_life(now, id);
+                self.handle_sign_of_life(now, id);
                 self.result_received(now, id, link, finished);
             }
 
             // The last process of an operation has exited, or the agent has refused an operation. Neither
             // message names the kind of its operation, so each handler ignores the kinds of the others.
             FromAgent::Emptied { order: operation_id, .. } => {
-                self.sign_of_life(now, id);
+                self.handle_sign_of_life(now, id);
                 self.step_processes_exited(now, operation_id);
                 self.last_process_exited(now, id, operation_id);
             }
             FromAgent::Refused { order: operation_id, reason } => {
-                self.sign_of_life(now, id);
+                self.handle_sign_of_life(now, id);
                 self.query_refused(now, operation_id, &reason);
                 self.step_refused(now, operation_id, &reason);
                 self.operation_refused(now, id, operation_id, &reason);
@@ -245,7 +248,7 @@ impl Engine {
 
     fn heartbeat_received(&mut self, now: Now, id: &HostId, link: LinkId, number: u64) {
         self.hosts.heartbeat_received(id, number, now.mono);
-        self.sign_of_life(now, id);
+        self.handle_sign_of_life(now, id);
 
         // A self-protected host keeps feeding its watchdog only while its heartbeats are acknowledged.
         if self.view().lease(id).is_some() {
@@ -259,11 +262,12 @@ impl Engine {
         }
     }
 
-    /// Handles an agent's first message, and asks the agent to register this manager's epoch. It may instead
-    /// reject the host, or find that this manager was replaced or that etcd has lost data.
+    /// Handles an agent's first message, and asks the agent to register this manager's epoch. It closes the
+    /// connection instead if the agent is unusable. It may also find that this manager was replaced or that
+    /// etcd has lost data, and the manager then stops acting.
     fn welcome_received(&mut self, now: Now, id: &HostId, link: LinkId, welcome: Welcome) {
         if let Some(rejection) = self.check_welcome(id, &welcome) {
-            return self.refuse_host(now, id, rejection);
+            return self.disconnect_unusable_host(now, id, rejection);
         }
         let Welcome { obeys: agent_manager, sealed: agent_epoch, sealed_by: agent_manager_run, .. } = welcome;
 
@@ -309,7 +313,7 @@ impl Engine {
         self.hosts.renew_lease(id, &welcome.boot, lease, stored_lease);
 
         self.hosts.begin_registration(id, link, welcome.into());
-        self.sign_of_life(now, id);
+        self.handle_sign_of_life(now, id);
 
         // No manager may rely on a changed watchdog until the agent has confirmed that it is armed.
         if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
@@ -330,7 +334,9 @@ impl Engine {
         None
     }
 
-    pub(super) fn refuse_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
+    /// Closes the connection to an agent that responds but cannot be used, and schedules another attempt. The
+    /// host's status shows `rejection`.
+    pub(super) fn disconnect_unusable_host(&mut self, now: Now, id: &HostId, rejection: Rejection) {
         self.drop_link(now, id, ClosedBy::Manager);
         self.connect_after_backoff(now, id);
         self.hosts.reject(id, rejection, now.mono);
@@ -371,9 +377,11 @@ impl Engine {
 
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
+        // Check that the fence devices control this very machine.
         self.query_machine_uuids(id);
         self.probe_all_on(now, id);
         self.groups.mark_groups_of_host(id);
+        // Check the multi-mount protection of the host's shared disks, and its hostid.
         self.schedule_protection_check(now, id);
     }
 
@@ -391,7 +399,7 @@ impl Engine {
         self.hosts.registered(id, link, now.mono);
 
         // A takeover blocks all starts until its last host has registered.
-        let is_takeover_complete = self.leadership.take_over_host(id);
+        let is_takeover_complete = self.leadership.remove_host_from_takeover(id);
         if is_takeover_complete {
             self.groups.mark_all_for_reconcile();
         }

@@ -296,8 +296,8 @@ impl Engine {
             }
         }
 
-        self.stop_retired_processes(now);
-        self.release_hosts(now);
+        self.stop_removed_processes(now);
+        self.allow_agent_exits(now);
         self.power_on_fenced_hosts(now);
         self.follow_hsm(now);
         self.follow_goals(now);

@@ -1,4 +1,7 @@
 //! Schedules and sends the probes and monitors that check the state of resources.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped.
 
 use std::time::Duration;
 
@@ -70,7 +73,9 @@ impl Engine {
         }
     }
 
-    /// Sends the periodic monitor of a running resource, or the periodic probe of any other.
+    /// Sends the periodic monitor of a running resource, or the periodic probe of any other. Also schedules
+    /// the next one. If the result of an earlier operation is overdue, this reconnects to the host instead of
+    /// sending anything.
     pub(super) fn monitor_due(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         if self.is_overdue(now, definition, host) {
             self.close_and_reconnect(now, host, "reconnecting because the result of an operation is overdue");
@@ -122,8 +127,8 @@ impl Engine {
             return false;
         }
 
-        // A steady group is reconciled once in each monitor cycle, when the monitor of its root ends. A group
-        // has the name of its root.
+        // A steady group, which is fully running and waits for nothing, is reconciled once in each monitor
+        // cycle, when the monitor of its root ends. A group has the name of its root.
         let is_root = group.as_str() == finished.resource.as_str();
         if is_root {
             self.groups.mark_for_reconcile(group);
@@ -149,7 +154,9 @@ impl Engine {
         }
     }
 
-    /// Returns the probe or monitor interval of a definition on a host.
+    /// Returns the probe or monitor interval of a definition on a host. This is the resource's own setting,
+    /// or else the advice of its resource agent, or else the cluster's setting. It is longer while a managed
+    /// resource is running on another host.
     fn interval(&self, definition: DefinitionId, host: &HostId) -> Duration {
         let default = self.config.settings.monitor_interval;
         let Some(entry) = self.resources.get(&definition) else { return default };

@@ -1,4 +1,8 @@
 //! Sends operations on resources to agents, and processes their results.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped. An operation is *pending* from when it is sent until its result
+//! arrives or the connection ends.
 
 use std::time::Duration;
 
@@ -62,7 +66,7 @@ impl Engine {
         let Some(entry) = self.resources.get(&definition) else { return false };
         if !entry.candidates.contains_key(host)
             || self.is_busy(definition, host)
-            || self.view().has_retired_with_same_name(entry, host)
+            || self.view().has_removed_process_with_same_name(entry, host)
         {
             return false;
         }
@@ -467,7 +471,7 @@ impl Engine {
                     now.mono + self.config.settings.heartbeat_interval * REFUSED_STOP_RETRY_HEARTBEATS;
                 self.resources.stop_refused(sent, why, now.mono, retry_at);
             }
-            // A running resource has not failed just because the agent is too busy to monitor it.
+            // A running resource has not failed just because the agent refuses to monitor it.
             Action::Probe | Action::Monitor { .. } if is_running => {}
             // Without a probe, the resource may be active on this host, just as after a probe that has
             // failed.

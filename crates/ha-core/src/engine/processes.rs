@@ -10,11 +10,11 @@ use super::machine::Engine;
 use super::parts::resources::{Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};
 
 impl Engine {
-    pub(super) fn stop_retired_processes(&mut self, now: Now) {
+    pub(super) fn stop_removed_processes(&mut self, now: Now) {
         let mut due: Vec<(DefinitionId, HostId)> = Vec::new();
-        for (id, definition) in self.resources.retired_processes() {
+        for (id, definition) in self.resources.removed_processes() {
             for (host, observed) in &definition.candidates {
-                if is_ready_for_stop(now, observed) && self.may_stop_retired(definition, host) {
+                if is_ready_for_stop(now, observed) && self.may_stop_removed_process(definition, host) {
                     due.push((*id, host.clone()));
                 }
             }
@@ -25,13 +25,13 @@ impl Engine {
         }
     }
 
-    fn may_stop_retired(&self, definition: &Definition, host: &HostId) -> bool {
+    fn may_stop_removed_process(&self, definition: &Definition, host: &HostId) -> bool {
         let view = self.view();
         let group = group_of(&definition.spec).unwrap_or_default();
         let is_managed = self.config.groups.get(group).is_none_or(|group| view.is_managed(&group.id));
 
         // The root of a removed group stops after the group's processes.
-        let is_next = !definition.is_process_root() || view.next_retired_process(group, host).is_none();
+        let is_next = !definition.is_process_root() || view.next_removed_process(group, host).is_none();
         view.may_act() && is_managed && !view.in_maintenance(host) && is_next
     }
 }

@@ -5,6 +5,10 @@
 //! server pair. For such a name the state holds a *scope* per candidate host: the hosts that may see the same
 //! device. The scope is stored because the candidates alone do not show, after a restart, whether a resource
 //! was removed from one pair or renamed and moved to another.
+//!
+//! A *definition* is one version of a resource's kind and parameters. It is *removed* if the configuration no
+//! longer has it, but it may still be active. Its *successors* are the configured ones that may use its
+//! device.
 
 use std::collections::{BTreeMap, BTreeSet};
 

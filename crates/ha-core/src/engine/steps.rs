@@ -1,5 +1,10 @@
 //! Decides the next operations for a group: stops resources that must stop, gathers proofs, and starts
 //! missing resources.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped. To *reconcile* a group is to examine it and send the operations that
+//! it needs next. No function here blocks: to wait means to return, and to continue in a later
+//! reconciliation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,15 +84,17 @@ impl MemberState {
 
 /// A group that is on one host.
 impl Engine {
-    /// Keeps all members of a group running on its host, or stops the group so that it can leave.
+    /// Keeps all members of a group running on its host, or stops the group so that it can leave. Returns the
+    /// group's new phase.
     pub(super) fn reconcile_on_host(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> Phase {
         let GroupPass { now, group, .. } = *pass;
         self.groups.set_planned_host(&group.id, Some(host));
-        // A floating group has no fixed hosts, so make this host its only current candidate.
+        // A floating group may run on any of many hosts, so make this host its only current candidate.
         self.choose_floating_candidate(now, group, Some(host));
 
-        // Removed processes are stopped before any other action on their group.
-        if let Some(removed) = self.view().next_retired_process(group.id.as_str(), host) {
+        // The group waits until the processes that a reload has removed from it are gone.
+        // `stop_removed_processes` stops them.
+        if let Some(removed) = self.view().next_removed_process(group.id.as_str(), host) {
             pass.waits.push(WaitReason::RemovedProcess { process: removed.spec.id.clone() });
             return Phase::Stopping;
         }
@@ -107,7 +114,7 @@ impl Engine {
 
         // For every other reason to leave, stop the group only once it has a destination.
         self.schedule_failback(now, group, host);
-        self.watch_health(now, group, host);
+        self.poll_while_preferred_clone_is_down(now, group, host);
         if let Some(phase) = self.move_if_needed(pass, host) {
             return phase;
         }
@@ -199,7 +206,7 @@ impl Engine {
 
     /// Takes the next step for one member on its group's host: stops it if an operator has requested that,
     /// and otherwise starts it if it is not running. Sends nothing while a start or stop of the member is
-    /// pending.
+    /// pending. Returns the member's contribution to the group's phase.
     fn reconcile_member(
         &mut self,
         pass: &mut GroupPass<'_>,
@@ -432,6 +439,8 @@ impl Engine {
             }
         }
 
+        // The stop waits until a group that is managed again has been probed, and until a shared resource
+        // that depends on this one has stopped.
         let must_wait = self.wait_for_reprobes(pass) || self.wait_for_shared_dependent(pass, member, host);
         if !must_wait {
             self.send_operation(now, definition, host, Action::Stop);
@@ -554,7 +563,7 @@ impl Engine {
     }
 
     /// Starts the root of a group that is not running anywhere. It first gathers the proofs for all members,
-    /// which may fence a host. Later reconciliations start the other members.
+    /// which may fence a host. Later reconciliations start the other members. Returns the group's new phase.
     fn start_group(&mut self, pass: &mut GroupPass<'_>, destination: &HostId) -> Phase {
         let GroupPass { now, group, .. } = *pass;
 
@@ -630,7 +639,7 @@ impl Engine {
         let now = pass.now;
         let Some((definition, _)) = self.resources.definition_of(member) else { return Proofs::Missing };
 
-        // Only probes that are sent from the first call on count as proofs.
+        // Only probes that are sent after the first call of this function for this start count as proofs.
         self.resources.open_proof_window(definition, now.mono);
         let missing = self.view().missing_for_start(definition, destination, now.mono);
         let awaits_probes = missing.iter().any(|proof| {
@@ -647,8 +656,9 @@ impl Engine {
                 MissingProof::OperationInProgress(host, definition) => {
                     self.wait_for_operation(pass, definition, &host)
                 }
-                // A stop is harmless if the resource is stopped, and necessary if it is not. Wait for the
-                // other probes first, because the resource may have been moved manually.
+                // The resource has died on that host without a stop. A stop is harmless if the resource is
+                // stopped, and necessary if it is not. Wait for the other probes first, because the resource
+                // may have been moved manually.
                 MissingProof::NeedsStop(_) if awaits_probes => {}
                 MissingProof::NeedsStop(host) => {
                     self.advance_stop_of_tree(pass, member, &host);

@@ -1,5 +1,7 @@
 //! Leader changes with etcd: the records that a manager stores for its successor, and the use of its
 //! predecessor's records.
+//!
+//! A *run* identifies one manager process.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;
@@ -130,7 +132,7 @@ impl Engine {
         // The lost records may have revoked what the state says about hosts, such as a `confirm-off`.
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
-            if self.hosts.revoke_standing_off_proof(&other) {
+            if self.hosts.revoke_non_expiring_off_proof(&other) {
                 self.assess_host(now, &other);
             }
         }

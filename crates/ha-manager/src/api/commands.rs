@@ -195,7 +195,8 @@ pub(super) async fn group(
     submit(&operator, body, command).await
 }
 
-/// `POST /api/v1/ha/hosts/{id}/{verb}`
+/// `POST /api/v1/ha/hosts/{id}/{verb}`. Submits the command that `verb` names. Responds when it is accepted
+/// or refused, and does not wait for it to complete.
 pub(super) async fn host(
     operator: Operator,
     Path((id, verb)): Path<(String, String)>,
@@ -203,6 +204,7 @@ pub(super) async fn host(
 ) -> ApiResult {
     let body = Body::parse(&bytes)?;
     let host = id.as_str().into();
+
     let command = match verb.as_str() {
         "activate" => Command::Activate { host },
         "deactivate" => Command::Deactivate { host, force: body.force },

@@ -1,5 +1,8 @@
 //! `/api/v1/ha/file-systems` and `/api/v1/ha/devices`: lists of file systems and devices, and draft
 //! configurations. All routes are read-only.
+//!
+//! A *survey* is an agent's list of the devices, mounted targets and NIDs of its host. The *active*
+//! configuration is the one in force, which may differ from the files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

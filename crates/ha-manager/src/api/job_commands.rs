@@ -89,6 +89,8 @@ impl<'a> PendingCommand<'a> {
     }
 
     /// Reads the configuration files again, and adds their changes to the notes that the operator sees.
+    /// Changed files are kept as `proposal`, and take effect only when the command is submitted. Fails if
+    /// they are invalid or would undo newer changes.
     async fn reload_files_with_command(
         &mut self,
         FilesFromStandby(sent): FilesFromStandby,
@@ -201,11 +203,11 @@ impl<'a> PendingCommand<'a> {
         Ok(())
     }
 
-    /// Determines the retirement stage for an OST, and adds notes on the data that remains on it. Without
+    /// Determines how far to take an OST out of use, and adds notes on the data that remains on it. Without
     /// `remove`, the OST only gets no new objects. With it, the OST is deleted from the MGS if that Lustre
     /// version supports it, and is otherwise only deactivated. This changes nothing on the servers.
     async fn choose_retirement(&mut self, name: &str) -> Retirement {
-        // The engine reports an unknown target, whatever the stage is.
+        // The engine reports an unknown target, whatever is returned here.
         let Some((ost, mgs)) = self.target_and_mgs(name) else { return Retirement::NoNewObjects };
         self.notes.after.extend(self.describe_usage(&ost).await);
 
@@ -276,7 +278,8 @@ impl<'a> PendingCommand<'a> {
         spared
     }
 
-    /// Submits the command, together with the configuration if that has changed.
+    /// Submits the command, together with the new configuration (`proposal`) if the files have changed.
+    /// Returns the HTTP response, which includes the collected notes.
     async fn submit(self, job_order: JobOrder) -> ApiResult {
         let Self {
             operator,

@@ -2,6 +2,8 @@
 //!
 //! A caller only selects among the disks and hosts that the agents report. No other text of the request
 //! reaches the file, apart from the validated name, so a caller cannot add options, agents or commands.
+//!
+//! A *survey* is an agent's list of the devices, mounted targets and NIDs of its host.
 
 use std::collections::BTreeSet;
 

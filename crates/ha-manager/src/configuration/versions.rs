@@ -60,7 +60,8 @@ pub(crate) struct ChangeRequest {
 
 impl ConfigVersions {
     /// Continues the history with the configuration that a new leader starts with, and writes the history
-    /// file. With etcd, this also adds the history to `config.source`.
+    /// file. The history is the list of numbered versions. With etcd, this also adds the history to
+    /// `config.source`.
     pub(crate) fn start(
         files: Arc<WorkingCopy>,
         config: &mut Config,

@@ -1,4 +1,7 @@
 //! A manager's own configuration files. With etcd, they follow the configuration in force.
+//!
+//! The *base* records the content and modification time of each file when it last matched the configuration
+//! in force. It is stored in the state directory. A file that differs from it in either may have been edited.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -282,14 +285,16 @@ impl WorkingCopy {
     }
 
     /// Rewrites, creates and removes files so that they match `stored`, and keeps a backup of each old text.
-    /// In the mode `Automatic`, files that may have been edited are only reported as outdated. A dry run
-    /// writes nothing.
+    /// Returns the changes and the files that remain outdated. In the mode `Automatic`, files that may have
+    /// been edited are only reported as outdated. A dry run writes nothing, but returns the same report.
     fn try_update(
         &self,
         stored: &Stored,
         mode: UpdateMode,
         dry_run: bool,
     ) -> Result<UpdateReport, Vec<String>> {
+        // The base has the content and modification time of each file when it last matched the configuration
+        // in force. The plan finds edits by comparing with it, and returns the next base.
         let version = stored.history.number();
         let set = self.read_files()?;
         let files = set.parse()?;
@@ -307,11 +312,15 @@ impl WorkingCopy {
         if !dry_run {
             if !writes.is_empty() {
                 set.write(&writes, backup_suffix).map_err(|error| vec![error.to_string()])?;
-                base = self.base_after_write(&base, stored).unwrap_or(base);
+
+                // The planned base lacks the modification times of the written files, so read the files
+                // again. If that fails, the planned base will do: a file without a time counts as edited, so
+                // it is not overwritten automatically, and the next update that finds it matching records its
+                // time.
+                base = self.base_with_new_modification_times(&base, stored).unwrap_or(base);
             }
 
-            // The base has the content of each file when it last matched. Later edits are detected against
-            // it.
+            // Store the next base, against which later edits are detected.
             if saved::read(&self.base_path()).as_ref() != Some(&base) {
                 saved::write(&self.base_path(), &base);
             }
@@ -334,7 +343,8 @@ impl WorkingCopy {
     }
 
     /// Reads the files again, so that the base has the modification times of those that were just written.
-    fn base_after_write(&self, base: &Base, stored: &Stored) -> Option<Base> {
+    /// Returns `None` if they cannot be read or parsed.
+    fn base_with_new_modification_times(&self, base: &Base, stored: &Stored) -> Option<Base> {
         let files = self.read_files().ok()?.parse().ok()?;
         let in_force = (stored.history.number(), &stored.document);
         Some(plan_update(&files, base, in_force, UpdateMode::Automatic).ok()?.base)

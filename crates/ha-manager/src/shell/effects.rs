@@ -57,8 +57,8 @@ impl Shell {
     }
 
     /// Runs a fence agent in a task of its own. Its result arrives as `Event::Fenced`, whatever the action
-    /// is. A periodic check of a device first waits until fewer than
-    /// `MAX_CONCURRENT_CHECKS` checks are running, and `timeout` does not include that wait.
+    /// is. A periodic check of a device first waits until fewer than `MAX_CONCURRENT_CHECKS` checks are
+    /// running, and `timeout` does not include that wait.
     fn call_fence_device(
         &mut self,
         call: CallId,

@@ -1,5 +1,8 @@
 //! The event loop around [`coordinatool_ha_core::engine::Engine`]. It feeds events to the engine, stores the
 //! resulting records, and executes the effects once the records are durable.
+//!
+//! A *step* is the engine's handling of one event, and its records form one *commit*. The *commit gate* keeps
+//! back the effects whose records are not durable yet. The *store* is the state file or etcd.
 
 mod effects;
 mod requests;
@@ -238,7 +241,8 @@ impl Shell {
         let Effects { records, effects } = effects;
         self.count_and_log_events(&records);
 
-        // Short pauses let heartbeats accumulate, which saves CPU time. They would only delay a commit.
+        // In a large cluster, the event loop sleeps briefly when it is idle, so that heartbeats accumulate,
+        // which saves CPU time. That sleep would only delay a commit, so a commit suspends it.
         self.batching.pause_if_large_and_idle(
             now.mono,
             self.links.len(),

@@ -19,6 +19,9 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let mut lines = Vec::new();
     let changed = setting_changes(&old.settings, &new.settings);
     lines.extend(changed.into_iter().map(|change| format!("~ cluster: {change}")));
+
+    // For each kind of object, the function lists the changes of one object, and the closure summarizes an
+    // added one.
     compare_objects(&mut lines, "host", &old.hosts, &new.hosts, host_changes, |host| {
         format!(" ({}, {})", host.listens(), describe_fencing(&host.fencing))
     });
@@ -39,6 +42,7 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     compare_objects(&mut lines, "zpool", &zpools_by_name(old), &zpools_by_name(new), zpool_changes, |pool| {
         format!(" ({} vdevs)", pool.vdevs.len())
     });
+
     if old.notify != new.notify {
         lines.push("~ notify: receivers or their settings changed".to_owned());
     }

@@ -1,4 +1,7 @@
 //! Parses `resource_groups` and arranges the resources in dependency trees.
+//!
+//! A `Raw...` type holds an entry as it is written, before its references are resolved. `at` is its location
+//! in the file, where its problems are reported. The *forest* is the set of all dependency trees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -130,15 +133,16 @@ impl Owners<'_> {
         reader: &mut Reader,
         clones: Vec<RawClone>,
     ) -> Vec<(RawClone, Vec<ResourceId>)> {
-        let mut claimed = Vec::new();
+        let mut clones_with_members = Vec::new();
         for clone in clones {
             let Some(members) = self.assign_tree(reader, &clone.root, &clone.at) else { continue };
             members.iter().for_each(|member| clones::check_member(reader, &clone, &self.raw[*member]));
-            claimed.push((clone, self.names(&members)));
+            clones_with_members.push((clone, self.names(&members)));
         }
 
         // `after` cannot name a resource of a clone, which is replaced by one instance per host.
-        let cloned: BTreeSet<&ResourceId> = claimed.iter().flat_map(|(_, members)| members).collect();
+        let cloned: BTreeSet<&ResourceId> =
+            clones_with_members.iter().flat_map(|(_, members)| members).collect();
         for (at, name) in self.raw.iter().flat_map(|resource| &resource.after) {
             if cloned.contains(&ResourceId::from(name.as_str())) {
                 let hint = "to wait for a clone, list it in the group's `prefers`".to_owned();
@@ -149,7 +153,7 @@ impl Owners<'_> {
                 );
             }
         }
-        claimed
+        clones_with_members
     }
 }
 
@@ -357,7 +361,8 @@ fn resolve_after(
     after
 }
 
-/// Parses one group. Also returns the resources generated from its `processes`.
+/// Parses one group. Also returns the resources generated from its `processes`. Returns `None` if the item is
+/// not a mapping, or if its root or its `processes` cannot be parsed.
 fn read_group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
     let fields = reader.mapping_with_keys(item, &keys::GROUP)?;
     for (one, other) in CONFLICTING_KEYS {

@@ -70,7 +70,8 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     })
 }
 
-/// Parses how a receiver is notified, which must be exactly one of `mail`, `webhook` and `program`.
+/// Parses how a receiver is notified, which must be exactly one of `mail`, `webhook` and `program`. Returns
+/// `None` if it is not, or if the value of that key is invalid.
 fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay> {
     // The URL of a webhook may be a secret, so it can be given under `secrets` instead.
     let mut secret_files = read_secret_files(reader, &fields.get("secrets"));

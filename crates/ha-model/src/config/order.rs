@@ -1,4 +1,7 @@
 //! Computes the start order from the `after` keys and from the roles of Lustre targets.
+//!
+//! The *rank* of a target is its place in the start order of its file system. Targets of one rank may start
+//! at the same time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -12,7 +12,8 @@ use super::yaml::Node;
 /// Shorter heartbeat and monitor intervals would only add load.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Parses the settings. Missing and invalid settings get their defaults.
+/// Parses the settings. Missing and invalid settings get their defaults. Invalid values, and times that
+/// contradict each other, are reported to `reader`.
 pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     let mut settings = Settings::default();
     let Some(fields) = reader.mapping_with_keys(cluster, &keys::CLUSTER) else { return settings };

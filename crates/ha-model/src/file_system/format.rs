@@ -5,6 +5,8 @@
 //! target (`main` in `lustre/utils/mkfs_lustre.c`, `label_lustre` in `lustre/utils/mount_lustre.c`). A server
 //! can crash between any two of these steps, and an MGT has the label `MGS` from the start. The device alone
 //! therefore does not show the progress, so the agent also stores a [`FormatIntent`].
+//!
+//! A *signature* is the mark of a file system or other known content on a device.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,6 @@
 //! Lists a server's block devices and how they are used, without opening any of them.
+//!
+//! As in sysfs, a *holder* of a device is another device that is built on it, such as a multipath device.
 
 mod serial;
 #[cfg(test)]

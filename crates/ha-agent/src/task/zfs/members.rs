@@ -1,4 +1,6 @@
 //! Examines the disks of a new pool.
+//!
+//! A *member* is one such disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The end of an operation: the exit of its main process, and then of the processes that it left behind.
+//!
+//! An operation is *lingering* while the processes that it left behind are being killed. It is *inherited* if
+//! a previous agent process began it.
 
 use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::ids::{OperationId, ResourceId};

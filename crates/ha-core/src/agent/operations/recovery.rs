@@ -1,4 +1,7 @@
 //! Rebuilds the agent's state from the records and processes of a previous agent process.
+//!
+//! An *inherited* operation may still be at work, so its processes are awaited. A *lingering* operation has
+//! ended, and its remaining processes are being killed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Commands that run as jobs, and the commands that pause, resume, cancel or retry them.
+//!
+//! *Steering* is the common term for a pause, a resumption, a cancellation and a retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -87,7 +87,7 @@ impl Engine {
     }
 
     /// Records a command and its changes, and begins to track it. Also runs the plan's follow-up, which may
-    /// begin a fencing, a reload or jobs.
+    /// begin a fencing, a reload or jobs. Returns the id of the new command.
     fn execute_plan(&mut self, now: Now, plan: CommandPlan, by: String, reason: Option<String>) -> CommandId {
         let id = CommandId(self.state.last_command.0 + 1);
         self.record_event_by(now, plan.event, &plan.object, None, &by, reason.clone());
@@ -104,7 +104,7 @@ impl Engine {
         });
 
         // With etcd, store the goal, so that the next leader can complete the command. An instant command is
-        // already complete, and no other process can continue a power run.
+        // already complete, and no other process can continue the calls of a fence device.
         if self.view().uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
             self.state.record(Record::Goal { id, goal: plan.goal.clone() });
         }

@@ -1,4 +1,7 @@
 //! Commands that move groups: deactivate, leave, failback and move.
+//!
+//! The *partners* of a host are the other hosts of its groups. A group is *stranded* if no other host can run
+//! it.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denial, DeniedKind, DeniedOperation, Goal};

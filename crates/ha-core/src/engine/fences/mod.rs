@@ -4,6 +4,11 @@
 //! A power run continues until its fence devices have responded. If a fencing switched a device, the manager
 //! then verifies that no other host was hit. The host counts as off only once it has also stopped sending
 //! messages ([`off_proofs`]).
+//!
+//! A *power run* is one fencing, power-on, power query or unfencing of a host, with its retries. Its
+//! *bystanders* are the other hosts that were connected when its current attempt began. An *off-proof* is the
+//! evidence that a host is off: a report of its fence devices, an operator's confirmation, or the expiry of
+//! its watchdog.
 
 mod off_proofs;
 mod policy;
@@ -193,8 +198,8 @@ impl Engine {
         self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
     }
 
-    /// Handles the final result of a run's fence devices. A fencing may continue with a retry or a
-    /// verification.
+    /// Handles the final result of a run's fence devices, and normally ends the run and its command. A
+    /// fencing may instead continue with a retry, or wait for a message from each bystander.
     fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let outcome = PowerOutcome::from(&verdict);

@@ -1,4 +1,8 @@
 //! Carries out the decisions of the [fencing policy](crate::engine::view::fence_policy).
+//!
+//! A *power run* is one fencing, power-on, power query or unfencing of a host, with its retries. An
+//! *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's confirmation,
+//! or the expiry of its watchdog.
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::Group;

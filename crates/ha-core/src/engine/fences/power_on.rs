@@ -1,4 +1,7 @@
 //! Powers hosts on, either after a fencing (`power_on_after_fence`) or at an operator's request.
+//!
+//! An *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's
+//! confirmation, or the expiry of its watchdog.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;

@@ -1,4 +1,7 @@
 //! Recovers the fencing state of a previous manager process.
+//!
+//! An attempt is *open* while no result is stored for it. An *off-proof* is the evidence that a host is off:
+//! a report of its fence devices, an operator's confirmation, or the expiry of its watchdog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -93,12 +96,12 @@ impl Engine {
         self.record_host_event(now, kind, host, comment);
 
         // Do not replace a proof that never expires by one that must be renewed.
-        let has_standing_proof = self
+        let has_non_expiring_proof = self
             .hosts
             .get(host)
             .and_then(|entry| entry.off_proof.as_ref())
             .is_some_and(OffProof::never_expires);
-        if is_off && !has_standing_proof {
+        if is_off && !has_non_expiring_proof {
             self.handle_off_report(now, host, None);
         }
     }

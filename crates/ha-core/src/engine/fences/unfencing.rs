@@ -52,7 +52,7 @@ impl Engine {
 
         // The first call of a fence agent shows whether it needs unfencing at all. If another host is making
         // that call, wait for its answer. `unfencing_finished` then calls this function again.
-        if self.fencing.reserve_agents(&devices) {
+        if self.fencing.try_reserve_first_calls(&devices) {
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }
     }

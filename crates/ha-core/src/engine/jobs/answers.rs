@@ -1,4 +1,8 @@
 //! Queries that jobs send to agents, and the handling of their answers.
+//!
+//! No function here blocks. One that cannot finish yet returns `JobHalt::Waits`, and is called again in the
+//! next pass over the jobs. `JobHalt::Fails` ends the job. A *survey* is an agent's list of the devices,
+//! mounted targets and NIDs of its host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +88,7 @@ impl Engine {
         self.view().zfs_task_obstacle(host).map_or(Ok(()), |why| Err(JobHalt::Waits(why)))
     }
 
-    pub(super) fn pool_imports(
+    pub(super) fn await_pool_imports(
         &mut self,
         context: &JobContext,
         host: &HostId,
@@ -99,7 +103,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn pool_members(
+    pub(super) fn await_pool_members(
         &mut self,
         context: &JobContext,
         host: &HostId,

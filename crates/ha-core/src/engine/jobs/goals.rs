@@ -1,4 +1,7 @@
 //! Chooses the next step of a job according to its goal.
+//!
+//! No function here blocks. One that cannot finish yet returns `JobHalt::Waits`, and is called again in the
+//! next pass over the jobs. `JobHalt::Fails` ends the job.
 
 use std::time::Duration;
 
@@ -292,7 +295,8 @@ impl Engine {
     }
 
     /// Shuts a host down through its own service manager. If the host has fence devices, they must also
-    /// report it as off. An operator's confirmation can replace that report.
+    /// report it as off. An operator's confirmation can replace that report. Returns `Ok` once the host is
+    /// off, or if it is unknown.
     fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
@@ -310,7 +314,8 @@ impl Engine {
 
         let last_request = context.step_results.last().filter(|end| end.outcome != Outcome::Lost);
         match last_request {
-            // The job's proof window has opened when that request was sent.
+            // `proofs_since` was reset after that request, so it shows how long the host has had to shut
+            // down.
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.proofs_since) > POWER_OFF_TIME {
                     let why = "the host accepted the shutdown request, but is still running or has restarted";

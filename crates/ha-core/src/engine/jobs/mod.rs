@@ -112,7 +112,7 @@ impl Engine {
     /// Makes one pass over the jobs of a command: advances those of the current stage, and records those that
     /// end. For a cancelled command, it has the running steps killed instead. Returns the command's progress.
     fn follow_command(&mut self, now: Now, id: CommandId) -> Progress {
-        self.close_lost_steps(now, id);
+        self.mark_lost_steps(now, id);
         self.jobs.begin_pass(id);
         let Some(stored_jobs) = self.state.jobs.get(&id) else {
             return Progress::Failed {
@@ -120,7 +120,7 @@ impl Engine {
             };
         };
         if stored_jobs.control == Control::Cancelled {
-            return self.follow_cancelled(id);
+            return self.kill_steps_of_cancelled_command(id);
         }
 
         // Only the jobs of the lowest unfinished stage run.
@@ -134,14 +134,14 @@ impl Engine {
             match self.follow_job(now, id, index) {
                 Ok(()) => self.end_job(now, id, index, Ok(())),
                 Err(JobHalt::Fails(why)) => self.end_job(now, id, index, Err(why)),
-                Err(JobHalt::Waits(detail)) => self.jobs.explain(id, index, detail),
+                Err(JobHalt::Waits(detail)) => self.jobs.set_detail(id, index, detail),
             }
         }
         self.view().progress_of_jobs(id)
     }
 
     /// Advances one job, unless its last step is still running. Returns `Ok` once the job has reached its
-    /// goal.
+    /// goal. Otherwise returns why it waits or has failed.
     fn follow_job(&mut self, now: Now, command: CommandId, index: usize) -> Result<(), JobHalt> {
         let stored_jobs = self.state.jobs.get(&command);
         let Some((stored_jobs, job)) =
@@ -181,6 +181,8 @@ impl Engine {
         self.advance_to_goal(&context, &goal)
     }
 
+    /// Records that a job has succeeded, or why it has failed. After a success, this also stores the job's
+    /// lasting effect (`Job::then`), if it has one: a retired target or a changed parameter.
     fn end_job(&mut self, now: Now, command: CommandId, index: usize, result: Result<(), String>) {
         let failure = result.err();
         let job = self.state.jobs.get(&command).and_then(|stored_jobs| stored_jobs.jobs.get(index));
@@ -202,7 +204,7 @@ impl Engine {
         }
 
         // Only a shutdown job can end while its step is open.
-        self.lose_step(now, command, index, "the host was shut down before it reported the result");
+        self.mark_step_as_lost(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
         self.schedule_job_pass(now);
     }

@@ -6,6 +6,10 @@
 //!
 //! A pool without `vdevs` must be imported already. The manager does not import it, because the resource
 //! agent would force the import, and nothing shows yet that `multihost` would stop it.
+//!
+//! No function here blocks. One that cannot finish yet returns `JobHalt::Waits`, and is called again in the
+//! next pass over the jobs. `JobHalt::Fails` ends the job. The *importer* of a pool is the host that has
+//! imported it, and its *partners* are its failover hosts.
 
 use std::sync::Arc;
 
@@ -55,8 +59,8 @@ impl Engine {
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
 
-        // The group is no longer held, and its reconciliation finds the pool imported. A pool has no serial,
-        // so its name is stored instead.
+        // From now on the manager acts on the pool's group, and finds the pool imported. A pool has no
+        // serial, so its name is stored instead.
         self.record_event(context.now, EventKind::InService, name, Some(&importer), None);
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
         self.update_held_groups(context.now);
@@ -79,7 +83,7 @@ impl Engine {
             self.await_no_step_on_device(context, &disk.serial)?;
         }
 
-        let members = self.pool_members(context, home, wanted)?;
+        let members = self.await_pool_members(context, home, wanted)?;
         // Decide from the state of the disks whether to create the pool, and whose partitions they may have.
         let partitions = match (creation::examine(&members), importer) {
             (PoolCondition::Refused(why), _) => return Err(JobHalt::Fails(format!("{home}: {why}"))),
@@ -119,7 +123,7 @@ impl Engine {
                 continue;
             }
 
-            let members = self.pool_members(context, host, wanted)?;
+            let members = self.await_pool_members(context, host, wanted)?;
             if let Some(why) = members.iter().find_map(creation::Member::why_not_blank) {
                 return Err(JobHalt::Fails(format!("{host}: {why}")));
             }
@@ -144,7 +148,7 @@ impl Engine {
                 continue;
             }
 
-            let members = self.pool_members(context, host, wanted)?;
+            let members = self.await_pool_members(context, host, wanted)?;
             for (member, at_home) in members.iter().zip(at_home) {
                 // The disk may have been replaced since the pool was created.
                 let is_pool_member =
@@ -184,7 +188,7 @@ impl Engine {
         let mut all = Vec::new();
         for host in hosts {
             if self.hosts.is_up(host) {
-                all.push((host, self.pool_imports(context, host)?));
+                all.push((host, self.await_pool_imports(context, host)?));
             } else {
                 self.await_off_proof(context.now, host, context.proofs_since)?;
             }
@@ -215,7 +219,7 @@ impl Engine {
         importer: &HostId,
         hosts: &[HostId],
     ) -> Result<(), JobHalt> {
-        match self.pool_imports(context, importer)?.pools.get(pool) {
+        match self.await_pool_imports(context, importer)?.pools.get(pool) {
             Some(_) if hosts.len() == 1 => Ok(()),
             Some(imported) => {
                 imported.check_protection(pool, importer).map_err(|error| JobHalt::Fails(error.to_string()))
@@ -227,7 +231,8 @@ impl Engine {
 
 /// Jobs on datasets.
 impl Engine {
-    /// Waits until the resource `pool` is running and its group has settled, and returns its host.
+    /// Waits until the resource `pool` is running and no member of its group is starting or stopping, and
+    /// returns its host. Fails if the pool cannot be expected to start.
     pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, JobHalt> {
         // A pool that is not in service is worth waiting for only while a job is putting it into service.
         if self.groups.is_not_in_service(pool) {

@@ -5,6 +5,9 @@
 //! ```text
 //!   blank, unused ── format ──▶ formatted ── first mount ──▶ registered ──▶ in service
 //! ```
+//!
+//! No function here blocks. One that cannot finish yet returns `JobHalt::Waits`, and is called again in the
+//! next pass over the jobs. `JobHalt::Fails` ends the job. The *partners* of a target are its failover hosts.
 
 use std::time::Duration;
 

@@ -3,6 +3,10 @@
 //! The step needs all proofs that a start of the device's resource needs. In addition, every host that may
 //! see the device, under any name, must report that it is not using the device or must be off. Until a host
 //! has listed its devices, it is assumed to see all of them.
+//!
+//! No function here blocks. One that cannot finish yet returns `JobHalt::Waits`, and is called again in the
+//! next pass over the jobs. `JobHalt::Fails` ends the job. A *survey* is an agent's list of the devices,
+//! mounted targets and NIDs of its host.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Sends job steps to agents, and processes their results.
+//!
+//! A step is *open* until its result is stored, and *lost* if that result will never arrive.
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::Progress;
@@ -56,6 +58,9 @@ impl Engine {
         self.send_step(context, host, change.operation(), change.to_string())
     }
 
+    /// Records a step and sends it, without any checks. `what` describes it for the operator. This always
+    /// returns `JobHalt::Waits`, because the result arrives later. If the host is not connected, nothing is
+    /// recorded or sent.
     fn send_step(
         &mut self,
         context: &JobContext,
@@ -77,6 +82,9 @@ impl Engine {
             end: None,
         };
         self.record_job(JobRecord::Step { command: context.command, job: context.index, step });
+
+        // The step may change the device. So the job's proofs no longer count, and the manager must leave the
+        // device's group alone until the step has ended.
         self.jobs.close_proof_window(context.command, context.index);
         self.operations.change_begun(operation_id, unfinished);
         self.update_held_groups(context.now);
@@ -201,7 +209,7 @@ impl Engine {
     }
 
     /// Marks the open step of a job as lost, because its result will never arrive.
-    pub(super) fn lose_step(&mut self, now: Now, command: CommandId, index: usize, why: &str) {
+    pub(super) fn mark_step_as_lost(&mut self, now: Now, command: CommandId, index: usize, why: &str) {
         let job = self.state.jobs.get(&command).and_then(|all| all.jobs.get(index));
         if let Some(step) = job.and_then(Job::open_step) {
             self.end_step(now, step.order, Outcome::Lost, why.to_owned());
@@ -210,18 +218,20 @@ impl Engine {
 
     /// Marks steps as lost if their host is off or removed, or if its agent has no record of them. An agent
     /// sends all its retained results before its first heartbeat.
-    pub(super) fn close_lost_steps(&mut self, now: Now, command: CommandId) {
+    pub(super) fn mark_lost_steps(&mut self, now: Now, command: CommandId) {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| all.jobs.iter().enumerate());
         let open = jobs.filter_map(|(index, job)| Some((index, job.open_step()?)));
         let open = open.filter(|(_, step)| !self.operations.changes().contains_key(&step.order));
         for (index, id) in open.map(|(index, step)| (index, step.host.clone())).collect::<Vec<_>>() {
             match self.hosts.get(&id) {
-                None => self.lose_step(now, command, index, "the host is no longer in the configuration"),
+                None => {
+                    self.mark_step_as_lost(now, command, index, "the host is no longer in the configuration")
+                }
                 Some(host) if host.off_proof.is_some() => {
-                    self.lose_step(now, command, index, "the host is off")
+                    self.mark_step_as_lost(now, command, index, "the host is off")
                 }
                 Some(host) if host.is_up() && host.heartbeat > 0 => {
-                    self.lose_step(now, command, index, "the agent has no record of the step");
+                    self.mark_step_as_lost(now, command, index, "the agent has no record of the step");
                 }
                 Some(_) => self.query_power_for_job(now, &id),
             }
@@ -230,7 +240,7 @@ impl Engine {
 
     /// Requests that the agents kill the steps of a cancelled command. The command finishes when their
     /// processes are gone.
-    pub(super) fn follow_cancelled(&mut self, command: CommandId) -> Progress {
+    pub(super) fn kill_steps_of_cancelled_command(&mut self, command: CommandId) -> Progress {
         let jobs = self.state.jobs.get(&command).into_iter().flat_map(|all| &all.jobs);
         let left: Vec<Step> = jobs.filter_map(|job| self.step_under_way(job)).cloned().collect();
         for step in &left {

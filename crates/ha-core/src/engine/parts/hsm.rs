@@ -1,5 +1,8 @@
 //! The drains and reconciliations of HSM work. Nothing here is stored: the hold of a dead manager expires in
 //! the HSM daemon, and the next manager drains again if an MDT must still stop.
+//!
+//! A *hold* makes the daemon stop dispatching requests. A *drain* sets a hold, and waits for the running
+//! requests. It is *overdue* once its hold has ended because the MDTs took too long to stop or move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

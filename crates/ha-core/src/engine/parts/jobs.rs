@@ -98,7 +98,7 @@ impl Jobs {
         job.has_requested_power_on = true;
     }
 
-    pub(crate) fn explain(&mut self, command: CommandId, index: usize, detail: String) {
+    pub(crate) fn set_detail(&mut self, command: CommandId, index: usize, detail: String) {
         let Some(job) = self.job_mut(command, index) else { return };
         job.detail = detail;
     }

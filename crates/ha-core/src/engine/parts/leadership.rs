@@ -186,7 +186,7 @@ impl Leadership {
     }
 
     /// Removes a registered host from the takeover. Returns true if that completes the takeover.
-    pub(crate) fn take_over_host(&mut self, host: &HostId) -> bool {
+    pub(crate) fn remove_host_from_takeover(&mut self, host: &HostId) -> bool {
         let (Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts)) = &mut self.takeover else {
             return false;
         };

@@ -213,7 +213,8 @@ impl View<'_> {
         }
     }
 
-    /// Returns the alerts about fence devices that are distrusted or fail their checks.
+    /// Returns the alerts about fence devices that are distrusted or fail their checks. A device is
+    /// distrusted after a false report, such as "off" for a running host.
     fn fence_device_alerts(&self, id: &HostId, host: &HostEntry) -> Vec<DetailedAlert> {
         // A reset makes the manager use the devices again. For a disconnected host, an operator must check
         // the power instead.

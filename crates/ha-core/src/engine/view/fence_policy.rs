@@ -1,4 +1,7 @@
 //! The fencing policy: when a host may be fenced, queried or unfenced, and why not.
+//!
+//! A *power run* is one fencing, power-on, power query or unfencing of a host, with its retries. The
+//! *partners* of a host are the other hosts of its groups.
 
 use std::time::Duration;
 

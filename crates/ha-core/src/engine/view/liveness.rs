@@ -76,8 +76,8 @@ impl View<'_> {
         Assessment { liveness, recheck_at: Some(recheck_at) }
     }
 
-    /// Assesses a host that is neither connected nor in a lasting state, so that only time decides when it is
-    /// lost.
+    /// Assesses a disconnected host to which no case of [`lasting_liveness`] applies, so that only time
+    /// decides when it is lost. Returns its liveness now, and when to assess it again.
     fn assess_unreachable(&self, id: &HostId, host: &HostEntry, now: Mono) -> Assessment {
         if let Some(deadline) = host.boot_deadline.filter(|deadline| now < *deadline) {
             return Assessment::until(Liveness::Booting, deadline);

@@ -104,7 +104,7 @@ impl View<'_> {
                 // has it fenced if necessary.
                 let can_be_probed = self.hosts.is_up(host)
                     && observed.unfinished.is_empty()
-                    && !self.has_retired_with_same_name(definition, host);
+                    && !self.has_removed_process_with_same_name(definition, host);
                 if can_be_probed {
                     awaited.push((id, host.clone()));
                 }

@@ -187,7 +187,7 @@ impl View<'_> {
         Some(since + self.config.settings.failback_after)
     }
 
-    /// Decides whether a group should leave its current host.
+    /// Decides whether a group should leave its current host `location`, and for which host.
     pub(crate) fn relocation(&self, now: Now, group: &Group, location: &HostId) -> Relocation {
         // A clone has one instance for each host, so an instance never moves.
         if group.clone_of.is_some() {
@@ -213,7 +213,8 @@ impl View<'_> {
             };
         }
 
-        // The remaining reasons are preferences, so a move that is not possible is no problem to report.
+        // The remaining reasons are preferences: for a host on which the clones in the group's `prefers` are
+        // running, and for the home host. So a move that is not possible is no problem to report.
         if let Some(healthier) = self.healthier_host(now, group, location) {
             return Relocation::MoveTo(healthier);
         }

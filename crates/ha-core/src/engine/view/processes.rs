@@ -8,8 +8,8 @@ use crate::engine::parts::resources::Definition;
 
 impl View<'_> {
     /// Returns the removed processes that are not known to be stopped on a host.
-    fn retired_on(&self, host: &HostId) -> impl Iterator<Item = &Definition> {
-        let all = self.resources.retired_processes().map(|(_, definition)| definition);
+    fn removed_processes_on(&self, host: &HostId) -> impl Iterator<Item = &Definition> {
+        let all = self.resources.removed_processes().map(|(_, definition)| definition);
         all.filter(move |definition| {
             definition
                 .candidates
@@ -20,14 +20,15 @@ impl View<'_> {
 
     /// Returns the first removed process of a group that is not known to be stopped on a host. The group's
     /// root is ignored.
-    pub(crate) fn next_retired_process(&self, group: &str, host: &HostId) -> Option<&Definition> {
-        self.retired_on(host)
+    pub(crate) fn next_removed_process(&self, group: &str, host: &HostId) -> Option<&Definition> {
+        self.removed_processes_on(host)
             .find(|definition| group_of(&definition.spec) == Some(group) && !definition.is_process_root())
     }
 
     /// Returns true if a removed process with the same name may still be running on a host. The agent
     /// identifies processes by name and would mistake the old one for the new one.
-    pub(crate) fn has_retired_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
-        definition.is_configured && self.retired_on(host).any(|other| other.spec.id == definition.spec.id)
+    pub(crate) fn has_removed_process_with_same_name(&self, definition: &Definition, host: &HostId) -> bool {
+        definition.is_configured
+            && self.removed_processes_on(host).any(|other| other.spec.id == definition.spec.id)
     }
 }

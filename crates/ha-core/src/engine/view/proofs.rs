@@ -3,6 +3,11 @@
 //! A resource may start on a host only if that host has no unfinished operation on it, and every other
 //! candidate host has a stopped-proof or an off-proof. `Engine::send_operation` is the only function that
 //! sends a start, and it asserts this rule.
+//!
+//! A *stopped-proof* is a recent probe that has found the resource stopped on a connected host. An
+//! *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's confirmation,
+//! or the expiry of its watchdog. A *definition* is one version of a resource's kind and parameters. After a
+//! reload, an older definition is tracked until it is proven stopped.
 
 #[cfg(test)]
 mod tests;

@@ -120,7 +120,7 @@ impl View<'_> {
     }
 
     /// Builds the status of a group. `managed` shows only the operator's flag, so it stays true during a
-    /// maintenance and while a job holds the group.
+    /// maintenance and while a job keeps the manager from acting on the group.
     fn group_status(&self, now: Now, group: &Group) -> GroupStatus {
         let entry = self.groups.get(&group.id);
         let flags = self.group_flags(&group.id);
@@ -160,7 +160,7 @@ impl View<'_> {
     }
 
     /// Builds the status of each member of a group, with secret parameters hidden. Only the configured
-    /// definition of a member is shown, and only the failures that still count.
+    /// definition of a member is shown, and only the failures that still count toward its failure limits.
     fn member_statuses(&self, now: Now, group: &Group) -> Vec<ResourceStatus> {
         let mut depths: BTreeMap<&ResourceId, usize> = BTreeMap::new();
         let mut statuses = Vec::new();

@@ -2,6 +2,9 @@
 //!
 //! First, their targets become ordinary resources and groups ([`Systems::add_generated_resources`]). After
 //! those are resolved, the file systems are built from them ([`Systems::resolve`]).
+//!
+//! A `Raw...` type holds an entry as it is written, before its references are resolved. `at` is its location
+//! in the file, where its problems are reported.
 
 mod format_options;
 mod hsm;
@@ -222,7 +225,8 @@ impl Systems {
         }
     }
 
-    /// Validates the file systems, individually and against each other, and returns them by name.
+    /// Validates the file systems, individually and against each other, and returns them by name. Each target
+    /// first gets its hosts, device and mount point from its resource in `config`. Problems go to `reader`.
     pub(super) fn resolve(
         mut self,
         reader: &mut Reader,
@@ -265,19 +269,22 @@ impl Systems {
     /// same time. Otherwise it is a warning: such a site works until a failover, and an error would prevent
     /// its manager from starting.
     fn check_one_mgs_per_host(&self, reader: &mut Reader) {
-        let all: Vec<&RawTarget> = self
+        let mgs_targets: Vec<&RawTarget> = self
             .0
             .values()
             .filter_map(|system| system.targets.iter().find(|raw| raw.target.is_mgs))
             .collect();
-        for (position, RawTarget { at, target, .. }) in all.iter().enumerate() {
-            for other in all[..position].iter().map(|raw| &raw.target) {
+
+        // Compare each pair once, and report it at the second of the two.
+        for (position, RawTarget { at, target, .. }) in mgs_targets.iter().enumerate() {
+            for other in mgs_targets[..position].iter().map(|raw| &raw.target) {
                 let Some(host) = target.contested_host(other) else { continue };
                 let conflict =
                     format!("{} and {} are each an MGS, and a server runs only one", target.name, other.name);
                 let hint =
                     "share one MGS between the file systems (`mgs: NAME`), or give them separate hosts"
                         .to_owned();
+
                 if target.hosts.len() == 1 && other.hosts.len() == 1 {
                     reader.error_with_hint(at, format!("{conflict}: both can run only on {host}"), hint);
                 } else {

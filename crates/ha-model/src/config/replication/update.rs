@@ -1,4 +1,7 @@
 //! Decides which of a manager's files are updated to the configuration in force.
+//!
+//! The *base* records the content and modification time of each file when it last matched the configuration
+//! in force.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +30,8 @@ pub struct Update {
 }
 
 /// Compares a manager's files with version `version` of the configuration, whose content is `in_force`.
-/// Returns the files to write or remove, and writes nothing itself. `base` has the content of each file when
-/// it last matched the configuration in force, which shows whether an operator has edited it since.
+/// Returns the files to write or remove, those that remain outdated, and the next base. It writes nothing
+/// itself. A file counts as edited if its content or its modification time differs from `base`.
 pub fn plan_update(
     files: &BTreeMap<FileId, LocalFile>,
     base: &Base,

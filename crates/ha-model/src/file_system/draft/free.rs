@@ -1,4 +1,6 @@
 //! Finds the free devices of a site.
+//!
+//! A *view* is one host's report of a device.
 
 use std::collections::{BTreeMap, BTreeSet};
 

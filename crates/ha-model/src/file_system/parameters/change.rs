@@ -1,4 +1,7 @@
 //! Plans the `lctl` calls that set or unset a parameter.
+//!
+//! A *setting* is a record in the logs of the MGS, whose name may be a pattern. A *live* value is the one
+//! that a server is using now. Two names *overlap* if some parameter matches both.
 
 use std::collections::BTreeMap;
 
@@ -127,6 +130,7 @@ impl Parameters {
     }
 
     /// Plans removing a setting from the MGS, and restoring the servers' previous value or the default.
+    /// `neighbours` are the other file systems of the MGS.
     ///
     /// # Errors
     /// Fails if the parameter is not set, or if the MGS logs could not be read.
@@ -240,7 +244,7 @@ impl Parameters {
         }
 
         let values: Vec<&LiveValue> =
-            self.values_of(name).filter(|live| !self.standbys.contains(&live.host)).collect();
+            self.values_of(name).filter(|live| !self.idle_failover_hosts.contains(&live.host)).collect();
         let first = &values.first()?.value;
         let is_common = values
             .iter()

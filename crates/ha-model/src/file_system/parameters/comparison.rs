@@ -1,4 +1,7 @@
 //! Finds differences between the manager's recorded changes, the MGS logs and the servers' live values.
+//!
+//! A *setting* is a record in the logs of the MGS, whose name may be a pattern. A *live* value is the one
+//! that a server is using now. The *catalog* lists the parameters whose kind and default are known.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +76,7 @@ impl Parameters {
                 values_without_setting.push(live);
                 continue;
             };
-            let is_idle = self.standbys.contains(&live.host);
+            let is_idle = self.idle_failover_hosts.contains(&live.host);
             let is_known_to_differ =
                 self.are_equivalent(&live.name, &setting.value, &live.value) == Some(false);
             if is_known_to_differ && !is_idle {

@@ -35,7 +35,7 @@ pub struct Parameters {
     changes: Vec<ParameterChange>,
     values: Vec<LiveValue>,
     /// Servers that currently run no target of the file system, but can after a failover.
-    standbys: BTreeSet<HostId>,
+    idle_failover_hosts: BTreeSet<HostId>,
     warnings: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ impl Parameters {
             logs,
             changes,
             values: Vec::new(),
-            standbys: BTreeSet::new(),
+            idle_failover_hosts: BTreeSet::new(),
             warnings: Vec::new(),
         };
 
@@ -72,11 +72,11 @@ impl Parameters {
         self.warnings.push(warning);
     }
 
-    /// Marks servers as standbys. A standby keeps node-wide values such as `at_max` from the time when it ran
-    /// a target. It reads the logs only at its next mount, so its values may differ from the current
-    /// settings.
+    /// Marks servers as idle failover hosts. Such a host keeps node-wide values such as `at_max` from the
+    /// time when it ran a target. It reads the logs only at its next mount, so its values may differ from the
+    /// current settings.
     pub fn set_standbys(&mut self, hosts: BTreeSet<HostId>) {
-        self.standbys = hosts;
+        self.idle_failover_hosts = hosts;
     }
 
     /// Returns the names in the catalog, followed by other parameters that are set or have recorded changes.

@@ -254,8 +254,9 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Takes a device's answer, if there is one, and returns the next action. `None` if there is nothing to
-    /// do yet.
+    /// Passes a device's answer, if there is one, to the run of `host`, and returns the action that the
+    /// caller must take next. Returns `None` if the host has no run, or if the run is still waiting for a
+    /// device.
     pub(crate) fn advance(
         &mut self,
         host: &HostId,

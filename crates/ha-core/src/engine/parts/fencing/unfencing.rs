@@ -81,7 +81,7 @@ impl Fencing {
 
     /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already
     /// making one, since its answer may make this unfencing unnecessary.
-    pub(crate) fn reserve_agents(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
+    pub(crate) fn try_reserve_first_calls(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
         if devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Querying)) {
             return false;
         }

@@ -57,7 +57,8 @@ impl Hosts {
         Some(id)
     }
 
-    /// Records what a connection error shows about the host.
+    /// Records what a connection error shows about the host: whether its kernel responds, and whether its
+    /// agent is unusable. The caller must assess the host afterwards.
     pub(crate) fn note_connect_error(
         &mut self,
         id: &HostId,
@@ -87,7 +88,7 @@ impl Hosts {
             ConnectError::Local(why) => {
                 let recently = now - settings.detection_time / 2;
                 host.last_message_at = host.last_message_at.map(|at| at.max(recently));
-                self.explain(
+                self.set_detail(
                     id,
                     format!("cannot connect because of a problem on the manager's machine: {why}"),
                 );
@@ -96,7 +97,7 @@ impl Hosts {
     }
 
     /// Replaces the detail that operators see, until the next assessment.
-    pub(crate) fn explain(&mut self, id: &HostId, detail: String) {
+    pub(crate) fn set_detail(&mut self, id: &HostId, detail: String) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.detail = detail;
         host.has_other_manager = false;

@@ -41,7 +41,7 @@ impl Hosts {
 
     /// Removes an off-proof that never expires (from an operator or a watchdog). Returns true if there was
     /// one.
-    pub(crate) fn revoke_standing_off_proof(&mut self, id: &HostId) -> bool {
+    pub(crate) fn revoke_non_expiring_off_proof(&mut self, id: &HostId) -> bool {
         self.entries.get_mut(id).and_then(|host| host.off_proof.take_if(|off| off.never_expires())).is_some()
     }
 

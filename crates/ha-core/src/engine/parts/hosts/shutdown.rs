@@ -18,7 +18,7 @@ pub(crate) enum DepartureStage {
     /// The host's groups are being stopped.
     Leaving,
     /// The manager has allowed the agent to exit.
-    Released,
+    ExitAllowed,
     /// The agent has confirmed that it will not start any more resources.
     Left,
     /// The agent has exited and the kernel has gone silent, so the next response comes from a new boot.
@@ -45,14 +45,14 @@ impl Hosts {
         self.departing.insert(id.clone());
     }
 
-    pub(crate) fn release(&mut self, id: &HostId) {
-        self.advance_departure(id, DepartureStage::Leaving, DepartureStage::Released);
+    pub(crate) fn allow_agent_exit(&mut self, id: &HostId) {
+        self.advance_departure(id, DepartureStage::Leaving, DepartureStage::ExitAllowed);
     }
 
     /// Records the agent's final shutdown confirmation. Returns when the shutdown began, or `None` if the
-    /// host was not released.
+    /// agent had not been allowed to exit.
     pub(crate) fn complete_departure(&mut self, id: &HostId) -> Option<Mono> {
-        self.advance_departure(id, DepartureStage::Released, DepartureStage::Left)
+        self.advance_departure(id, DepartureStage::ExitAllowed, DepartureStage::Left)
     }
 
     pub(crate) fn departed_kernel_fell_silent(&mut self, id: &HostId) {

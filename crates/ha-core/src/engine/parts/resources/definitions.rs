@@ -1,4 +1,7 @@
 //! Transitions that add and remove resource definitions and their candidate hosts.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,17 +98,18 @@ impl Resources {
         }
     }
 
-    /// Updates [`Self::retired_processes`].
-    pub(crate) fn find_retired_processes(&mut self) {
-        let retired = self.definitions.iter().filter(|(_, definition)| self.is_retired_process(definition));
-        self.retired_processes = retired.map(|(id, _)| *id).collect();
+    /// Updates [`Self::removed_processes`].
+    pub(crate) fn find_removed_processes(&mut self) {
+        let removed = self.definitions.iter().filter(|(_, definition)| self.is_removed_process(definition));
+        self.removed_processes = removed.map(|(id, _)| *id).collect();
     }
 
-    fn is_retired_process(&self, definition: &Definition) -> bool {
+    fn is_removed_process(&self, definition: &Definition) -> bool {
         if definition.is_configured || group_of(&definition.spec).is_none() {
             return false;
         }
-        // A group's root is not retired just because its commands for the level `stop` have changed.
+        // A group's root does not count as removed just because its commands for the level `stop` have
+        // changed.
         !(definition.is_process_root() && self.current.contains_key(&definition.spec.id))
     }
 

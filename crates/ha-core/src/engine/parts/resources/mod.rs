@@ -3,6 +3,9 @@
 //!
 //! [`definitions`] has the transitions that add and remove definitions and candidates. [`observations`] has
 //! those that change the known state.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped. Its *identity* names the device or other object that it controls.
 
 mod aliases;
 mod definitions;
@@ -30,7 +33,7 @@ pub(crate) struct Resources {
     /// The sets of parameters that the resource agent of each resource kind marks as unique.
     unique: BTreeMap<String, BTreeSet<Vec<String>>>,
     reused_names: BTreeSet<StorageName>,
-    retired_processes: Vec<DefinitionId>,
+    removed_processes: Vec<DefinitionId>,
     /// An index of the operations in [`StateOnHost::unfinished`], which saves a scan of all definitions after
     /// each result. It may list operations that no definition has any more.
     unfinished: BTreeMap<HostId, BTreeSet<OperationId>>,
@@ -90,8 +93,8 @@ impl Resources {
     }
 
     /// Processes that are no longer configured and must be stopped.
-    pub(crate) fn retired_processes(&self) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
-        self.retired_processes.iter().filter_map(|id| self.definitions.get_key_value(id))
+    pub(crate) fn removed_processes(&self) -> impl Iterator<Item = (&DefinitionId, &Definition)> {
+        self.removed_processes.iter().filter_map(|id| self.definitions.get_key_value(id))
     }
 
     /// Returns all definitions that may refer to the same resource: those for the same device, and older ones

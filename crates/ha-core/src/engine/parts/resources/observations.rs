@@ -1,4 +1,7 @@
 //! Transitions of the known state of a definition on a host. Stopped-proofs are derived from this state.
+//!
+//! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
+//! tracked until it is proven stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -127,7 +127,7 @@ impl Fixture {
     fn shut_down_peer(&mut self, state: ObservedState) {
         self.hosts.begin_departure(&peer(), at(10).mono);
         self.observe(&peer(), state, 11, 11);
-        self.hosts.release(&peer());
+        self.hosts.allow_agent_exit(&peer());
         let since = self.hosts.complete_departure(&peer()).unwrap();
         self.resources.shutdown_completed(&peer(), since);
         self.disconnect(&peer());
@@ -318,14 +318,14 @@ fn a_takeover_blocks_starts_until_all_hosts_are_sealed_or_it_times_out() {
         ("no host registered", |_| {}, Some(MissingProof::NotRegistered("a".into()))),
         (
             "one host registered",
-            |f| assert!(!f.leadership.take_over_host(&"a".into())),
+            |f| assert!(!f.leadership.remove_host_from_takeover(&"a".into())),
             Some(MissingProof::NotRegistered("b".into())),
         ),
         (
             "both hosts registered",
             |f| {
-                f.leadership.take_over_host(&"a".into());
-                assert!(f.leadership.take_over_host(&"b".into()));
+                f.leadership.remove_host_from_takeover(&"a".into());
+                assert!(f.leadership.remove_host_from_takeover(&"b".into()));
             },
             None,
         ),
