@@ -60,9 +60,10 @@ impl S3 {
         })
     }
 
-    /// During an outage only one caller at a time waits for the server, so that restores from the other
-    /// destination are not delayed.
-    fn unless_down<T>(&self, request: impl FnOnce() -> Result<T>) -> Result<T> {
+    /// Runs `request`, and records whether the server is down. During an outage only one caller at a time
+    /// waits for the server, so that restores from the other destination are not delayed. The other callers
+    /// get the last error at once.
+    fn one_at_a_time_if_down<T>(&self, request: impl FnOnce() -> Result<T>) -> Result<T> {
         let outage = self.outage.lock().clone();
         let _turn = outage.map(|error| self.outage_lookup.try_lock().ok_or(error)).transpose()?;
 
@@ -76,7 +77,7 @@ impl S3 {
 
     /// Returns the objects of a file, the oldest first. An empty result is confirmed by a probe.
     fn objects(&self, fid: Fid) -> Result<Vec<Listed>> {
-        let objects = self.unless_down(|| objects_of(&self.client, fid))?;
+        let objects = self.one_at_a_time_if_down(|| objects_of(&self.client, fid))?;
         let probed_at = *self.probed_at.lock();
         if probed_at.is_none_or(|time| objects.is_empty() && time.elapsed() > PROBE_VALIDITY) {
             self.probe(Adopt::Never)?;
@@ -98,7 +99,7 @@ impl S3 {
     fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
         // The trash is listed first. If it holds a first archive, the next listing shows the marks that this
         // caused.
-        let trashed = self.unless_down(|| trash::entries_of(&self.client, fid))?;
+        let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.client, fid))?;
         let copies = outside_trash(&self.objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
             .iter()
@@ -120,6 +121,9 @@ impl S3 {
     ///
     /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
     /// the content if `expected_bytes` is at most `MAX_PREFETCHED_BYTES`.
+    ///
+    /// An object that has lost its headers needs a second request, which shows whether it is that of a sparse
+    /// file.
     fn describe_and_prefetch(
         &self,
         key: Key,
@@ -287,7 +291,7 @@ impl Destination for S3 {
         // An object that was prefetched for an earlier request can be outdated.
         self.prefetched.lock().retain(|(key, _)| key.fid != fid);
         if let Some(Version { generation, checksum, size, .. }) = reference
-            && let Some(copy) = self.unless_down(|| {
+            && let Some(copy) = self.one_at_a_time_if_down(|| {
                 self.describe_and_prefetch(Key::new(fid, generation, checksum), size, purpose)
             })?
         {

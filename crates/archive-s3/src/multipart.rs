@@ -3,6 +3,9 @@
 //! Each upload has a record below [`UPLOADS`] that holds its id, so that any mover can abort it after a
 //! crash. S3's own list of uploads would need another permission, and does not show whether an upload is
 //! still active.
+//!
+//! A *receipt* is the ETag and the SHA-256 that the server returns for a part or an object that it has
+//! stored.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -111,8 +114,8 @@ impl<'a> Upload<'a> {
         digests: &Digests,
         read_chunks: impl Fn() -> C,
     ) -> Result<Receipt> {
-        // A small object in the bucket shows that this upload is active. Otherwise the cleanup would abort
-        // it.
+        // From time to time, this writes the upload's record to the bucket again. Otherwise the removal of
+        // unfinished uploads would abort this one.
         self.mark_as_active()?;
         let request = self.part_request(index).with_data(length, digests);
         let name = self.key.to_string();

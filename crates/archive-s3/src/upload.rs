@@ -1,4 +1,7 @@
 //! Creates the object of a copy, from a Lustre file or from another object.
+//!
+//! A *side object* holds a path or a layout that is too long for the headers of the copy. A *receipt* is the
+//! ETag and the SHA-256 that the server returns for what it has stored.
 
 use std::fs::File;
 use std::io;

@@ -115,7 +115,7 @@ impl Archive {
     /// right for a released file, whether or not Lustre learns of this archive.
     ///
     /// The destinations are written one after the other. If the second one fails, the first keeps its new
-    /// copy.
+    /// copy. A destination that is full first empties its whole trash, except for the copies that files need.
     pub fn store(
         &self,
         fid: Fid,
@@ -124,7 +124,10 @@ impl Archive {
         check_unchanged: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<Version> {
+        // This also records the file system as the owner of a destination that has none.
         self.check_writable()?;
+
+        // The generation is a number that orders the copies of one file.
         let generation = self.choose_generation(fid, metadata)?;
 
         // Each destination calls `approve` with the checksum of what it has written, before it publishes its
@@ -231,16 +234,17 @@ impl Archive {
         Ok(found)
     }
 
-    /// Deletes the copies that have been in the trash of a destination for `grace_period`, unless a living
+    /// Deletes the copies that have been in the trash of a destination for `trash_period`, unless a living
     /// file needs them. Returns what was done, also after an error.
-    pub fn empty_trash(&self, index: usize, grace_period: Duration) -> (Emptied, Result<()>) {
-        let mut trash = self.trash(index, grace_period);
+    pub fn empty_trash(&self, index: usize, trash_period: Duration) -> (Emptied, Result<()>) {
+        let mut trash = self.trash(index, trash_period);
         // A wrong mount would make every file appear deleted, so an earlier check of the owner is not enough.
         let result = self.probe_destination(index, Adopt::IfItHoldsCopies).and_then(|()| trash.empty());
         (trash.emptied, result)
     }
 
-    /// Like [`Self::empty_trash`], for one file in all destinations and without a grace period.
+    /// Like [`Self::empty_trash`], for one file in all destinations and however briefly the copies have been
+    /// in the trash.
     pub fn empty_trash_of(&self, fid: Fid) -> Result<()> {
         for index in self.indexes() {
             self.probe_destination(index, Adopt::IfItHoldsCopies)?;
@@ -249,18 +253,19 @@ impl Archive {
         Ok(())
     }
 
-    fn trash(&self, index: usize, grace_period: Duration) -> Trash<'_> {
+    fn trash(&self, index: usize, trash_period: Duration) -> Trash<'_> {
         let destination = &*self.destinations[index];
         Trash {
             destination,
             files: &*self.files,
-            grace_period,
+            trash_period,
             clock: &*self.clock,
             emptied: Emptied::default(),
         }
     }
 
-    /// A change must reach all destinations, so do not start one that cannot finish.
+    /// Checks that all destinations are available and belong to this file system, and records it as the owner
+    /// of those that have none. A change must reach all destinations, so do not start one that cannot finish.
     pub(crate) fn check_writable(&self) -> Result<()> {
         self.require_owner(0, RecordOwner::IfCopiesMatch)?;
         for index in self.indexes().skip(1) {

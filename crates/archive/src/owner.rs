@@ -1,4 +1,6 @@
 //! Keeps a file system from using the destination of another one.
+//!
+//! The *owner* of a destination is the file system whose id is stored in it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -2,6 +2,10 @@
 //!
 //! A file's reference names that version, unless there is evidence that another tool has archived the file
 //! since. Without a reference, the copies' own records, the stamp and the mtimes decide.
+//!
+//! A copy's *record* holds the generation and checksum with which our mover wrote it, and is
+//! `CopyInfo::version`. The *generation* grows with each archive request. The *stamp* is an xattr that older
+//! movers set in place of the reference.
 
 use std::cmp::Reverse;
 
@@ -303,6 +307,9 @@ impl Rules<'_> {
 
     /// Like [`Self::compare`], if at least one of the copies has no record. Such a copy has no generation, so
     /// the mtime is the only evidence of its age.
+    ///
+    /// Returns whether a restore may use `copy`, given the copy `other` of the other destination. Fails if
+    /// `copy` is outdated, or if it is unclear which of the two is current.
     fn compare_by_mtime(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Usable> {
         let copy_matches_file = self.expected.mtime == Some(mtime(copy));
         let other_matches_file = self.expected.mtime == Some(mtime(other));

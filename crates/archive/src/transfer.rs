@@ -150,6 +150,8 @@ impl Source<'_> {
     /// Writes the data to the empty file `target`, and leaves holes for blocks of zeros. The caller must
     /// still set the final length and sync the file. The bytes count as progress and against the bandwidth
     /// limit.
+    ///
+    /// The result has the checksum of the data, and shows whether the writes gave `target` its full length.
     fn write_to(
         &self,
         target: &File,

@@ -12,7 +12,7 @@ use crate::{
     Trashed, Version,
 };
 
-/// What happened to the copies whose grace period has ended.
+/// What happened to the copies that have been in the trash for `trash_period`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Emptied {
     pub deleted: u64,
@@ -71,7 +71,7 @@ fn have_same_content(
 pub(crate) struct Trash<'a> {
     pub destination: &'a dyn Destination,
     pub files: &'a dyn FileSystem,
-    pub grace_period: Duration,
+    pub trash_period: Duration,
     pub clock: &'a dyn Fn() -> SystemTime,
     pub emptied: Emptied,
 }
@@ -82,7 +82,7 @@ struct NeededCopy {
     was_found_in_trash: bool,
     /// No other copy is current. If one is, the needed copy must stay in the trash: outside the trash of a
     /// bucket, it would be hidden by a damaged copy that the reference names.
-    has_free_place: bool,
+    may_leave_trash: bool,
 }
 
 impl Trash<'_> {
@@ -100,9 +100,9 @@ impl Trash<'_> {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Deletes the copies of one file whose grace period in the trash has ended, unless the file needs them.
-    /// A needed copy can be moved back out of the trash. While the file has an HSM request, only copies that
-    /// are older than its reference and have other content are deleted.
+    /// Deletes the copies of one file that have been in the trash for `trash_period`, unless the file needs
+    /// them. A needed copy can be moved back out of the trash. While the file has an HSM request, only copies
+    /// that are older than its reference and have other content are deleted.
     pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
         // List the trash before querying Lustre. The file's state says nothing about a copy that reaches the
         // trash later.
@@ -150,7 +150,7 @@ impl Trash<'_> {
         trashed: &[Trashed],
         mut expired: Vec<&Trashed>,
     ) -> Result<()> {
-        let Some(NeededCopy { needed, was_found_in_trash, has_free_place }) =
+        let Some(NeededCopy { needed, was_found_in_trash, may_leave_trash }) =
             self.find_needed_copy(fid, &file.expected)?
         else {
             return Ok(());
@@ -167,7 +167,7 @@ impl Trash<'_> {
             !is_duplicate(&entry.copy, &needed) || (is_outside_trash && !is_later(&entry.copy, &needed.copy))
         });
 
-        let to_reinstate = if has_free_place { trash_entry } else { None };
+        let to_reinstate = if may_leave_trash { trash_entry } else { None };
         if expired.is_empty() && to_reinstate.is_none() {
             return Ok(());
         }
@@ -208,16 +208,16 @@ impl Trash<'_> {
         };
         let Some(Ok(needed)) = judge_copies(vec![Ok(best.clone())], expected).pop() else { return Ok(None) };
 
-        let has_free_place = current.is_none_or(|current| current.location == needed.copy.location);
+        let may_leave_trash = current.is_none_or(|current| current.location == needed.copy.location);
         Ok(Some(NeededCopy {
             needed,
             was_found_in_trash: matches!(in_trash, InTrash::Copy(_)),
-            has_free_place,
+            may_leave_trash,
         }))
     }
 
     fn is_expired(&self, trashed: &Trashed) -> bool {
-        (self.clock)().duration_since(trashed.since).unwrap_or_default() >= self.grace_period
+        (self.clock)().duration_since(trashed.since).unwrap_or_default() >= self.trash_period
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {

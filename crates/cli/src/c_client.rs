@@ -93,7 +93,8 @@ fn start_log(verbosity: Verbosity) {
 fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Write>) -> Result<ExitCode> {
     let targets = servers_to_try(options, settings)?;
 
-    // `ehlo` is the first message of a connection. This client has no running requests to claim in it.
+    // `ehlo` is the first message of a connection. A mover lists its running requests in it, but this client
+    // has none.
     let ehlo = Ehlo {
         id: options.client_id.clone(),
         fsname: None,
@@ -102,7 +103,7 @@ fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Wri
         features: Features::default(),
     };
 
-    // The queuer connects only when the input has a request.
+    // `-Q` submits the requests on standard input. It connects only when that has a request.
     if options.mode == Mode::Queue {
         let mut queuer = Queuer::for_any(&targets, &ehlo, options.fsname.as_deref());
         return queue_standard_input(&mut queuer, &targets, settings, output);
@@ -236,7 +237,8 @@ fn send_status_or_lock(
     Ok(())
 }
 
-/// Submits the requests on standard input, and prints the merged replies. `targets` and `settings` are used
+/// Submits the requests on standard input, and prints the merged replies. The exit code is a failure if a
+/// line is invalid, or if the server has not accounted for every request. `targets` and `settings` are used
 /// only for the advice in a connection error.
 fn queue_standard_input(
     queuer: &mut Queuer,

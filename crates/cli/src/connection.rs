@@ -363,7 +363,8 @@ impl Connection {
         write_ehlo(ehlo, &mut message);
         match connection.send(&message).and_then(|()| connection.receive(Some(timeouts.handshake))) {
             Ok(reply) => connection.check_ehlo_reply(&reply).map(|()| connection),
-            // Another protocol or a rejected certificate does not go away by waiting.
+            // Another protocol (`Nonsense`) or a rejected certificate or key (`Distrust`) does not go away by
+            // waiting.
             Err(error @ (ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. })) => {
                 Err(AttemptError::Permanent(error))
             }

@@ -47,9 +47,9 @@ impl Reader {
         })
     }
 
-    /// Reads the next records, and commits their changes together with the cursor. Every `CLEAR_INTERVAL`, it
-    /// also clears the committed records on the MDT, except the last one. Returns `Step::Idle` at the end of
-    /// the log.
+    /// Reads the next records, and commits their changes together with the cursor, which is this reader's
+    /// position in the log. Every `CLEAR_INTERVAL`, it also clears the committed records on the MDT, except
+    /// the last one. Returns `Step::Idle` at the end of the log.
     pub fn step(
         &mut self,
         changelog: &mut dyn Changelog,
@@ -82,7 +82,9 @@ impl Reader {
     /// Reads the next records of the current pass over the log, and starts a pass if there is none.
     ///
     /// A pass lasts from opening the log until its end. This moves the cursor in memory and adds the changes
-    /// to `transaction`, which the caller commits.
+    /// to `transaction`, which the caller commits. Returns `Step::Idle` at the end of the log. If the last
+    /// record of the previous pass is missing, this records a gap, and the next call reads the log from its
+    /// start.
     fn read_records(
         &mut self,
         changelog: &mut dyn Changelog,

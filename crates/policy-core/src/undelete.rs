@@ -1,7 +1,8 @@
 //! Recreates one deleted file. Only one undelete may run at a time.
 //!
-//! A file with data is built under a hidden name, and gets its real name only when its copy is bound to it.
-//! Repeating an interrupted undelete completes it.
+//! A file with data is built under a hidden name, and gets its real name only when the copy has been moved to
+//! its new FID (a *rebind*). Until it is imported as a released file, it is an empty *placeholder*. Repeating
+//! an interrupted undelete completes it.
 
 use lustreapi_sys::abi::HS_DIRTY;
 
@@ -90,8 +91,9 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
 /// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than
 /// more.
 ///
-/// With a `copy`, the size, the mtime and the archive id are those of the copy. A file whose owner had
-/// changed unread belongs to root. So does one that was never read, unless a copy shows its owner.
+/// With a `copy`, the size, the mtime and the archive id are those of the copy. A file whose owner changed
+/// after the indexer last read it belongs to root. So does one that was never read, unless a copy shows its
+/// owner.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
     // The changelog shows that the access or the owner changed after the last reading, but not the new value.
     let mut attributes = file.attributes.clone();

@@ -18,18 +18,24 @@ use crate::{reference, saved_xattrs};
 pub(crate) const PROJECT_XATTR: &CStr = c"trusted.projid";
 
 impl Lustre {
-    /// Returns the attributes for the index. Queries the OSTs only if the MDT has no size.
+    /// Returns the attributes for the index: those of the MDT's reply `info`, completed by further calls.
+    /// Queries the OSTs only if the MDT has no size, so the size can be the MDT's estimate.
     pub(crate) fn full_attributes(
         &self,
         dir_entry: &DirectoryEntry<'_>,
         mut info: FileInfo,
     ) -> io::Result<Attributes> {
+        // An unknown size is zero. `statat` gets the size and the times from the OSTs.
         if !info.is_exact && info.attributes.size == 0 {
             apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
         }
+
+        // This can open the file, because the client's cached state can be outdated.
         if info.has_hsm_state {
             info.attributes.hsm = self.hsm_state(dir_entry, &info)?;
         }
+
+        // Undelete needs these to recreate the file.
         if info.attributes.file_type == FileType::Symlink {
             info.attributes.link_target = dir_entry.link_target()?;
         } else {
@@ -37,9 +43,13 @@ impl Lustre {
             info.attributes.saved_xattrs = saved_xattrs::read(dir_entry, &names)?;
             info.attributes.reference = reference::read(dir_entry, info.fid, &names)?;
         }
+
+        // Drop the mode bits that would grant more access than the ACL does.
         if let Some(acl) = saved_xattrs::access_acl(&info.attributes)? {
             info.attributes.permissions &= acl.mode_limit();
         }
+
+        // Before Lustre 2.15, the project stays unknown here.
         if self.has_project_xattr {
             info.attributes.project = dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project);
         }

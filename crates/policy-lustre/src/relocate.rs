@@ -1,4 +1,4 @@
-//! Mirrors and migrates files by running `lfs`. Each command works under a lease, so it gives way to a
+//! Mirrors and migrates files by running `lfs`. Each command holds a Lustre file lease, so it gives way to a
 //! writer.
 
 use std::io;

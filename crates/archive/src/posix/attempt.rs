@@ -4,6 +4,9 @@
 //! An attempt changes the visible copy only by moving its own staged files, and it starts by deleting those
 //! of other attempts for the same FID. A mover that was presumed dead therefore cannot overwrite its
 //! successor's copy, and no lock is needed.
+//!
+//! A copy has up to three *parts*, each a file: the data, the Lustre layout, and the *record*, which holds
+//! the checksum and the version. A copy is *published* by moving its parts to their final paths.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -52,7 +55,8 @@ impl<'a> Attempt<'a> {
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
 
         // The copy is written in a staging directory. If that is missing, check that the archive is mounted
-        // before creating it.
+        // before creating it. In an archive that has copies, that check also creates a missing
+        // `.coordinatool`.
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {

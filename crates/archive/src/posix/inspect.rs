@@ -1,4 +1,7 @@
 //! Describes a copy without opening it, which could recall it from tape.
+//!
+//! Our movers store a *record* with each copy, in an xattr or a separate file. It has the length, checksum
+//! and mtime of the archived version.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

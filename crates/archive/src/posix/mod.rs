@@ -1,4 +1,7 @@
 //! A destination in a directory, in the formats of `lhsmtool_posix`.
+//!
+//! The *marker* is the directory `.coordinatool` in the root, which shows that the archive is mounted. To
+//! *adopt* a root is to create its marker.
 
 mod attempt;
 mod inspect;
@@ -154,6 +157,8 @@ impl Posix {
 
     /// An empty root looks like the mount point of an archive that is not mounted. A root without the marker
     /// therefore counts as available only if it has copies, or with `Adopt::EvenIfEmpty`.
+    ///
+    /// Unless `adopt` is `Never`, this then creates the marker and records the file system's name in it.
     fn probe_without_marker(&self, adopt: Adopt) -> Result<()> {
         // The listing treats a missing root as empty, so check the root first.
         self.root.read_dir().map_err(|cause| self.unavailable(cause))?;

@@ -1,4 +1,6 @@
-//! The directories in the marker that hold removed and replaced copies.
+//! The two *bins*, which hold removed and replaced copies: the trash, and the directory of *displaced*
+//! copies, which belong to an earlier file with the same FID. Both are in [`MARKER`], the directory
+//! `.coordinatool` in the archive's root.
 
 use std::fs::{self, File};
 use std::io;
@@ -52,7 +54,8 @@ impl Posix {
     }
 
     /// Adds the copy at `path` to the trash or to the displaced copies, with its checksum record and layout,
-    /// and returns its path there. Returns `None` if there is no copy. `rename_or_link` handles one file.
+    /// and returns its path there. Returns `None` if there is no copy. `rename_or_link` is called for each of
+    /// these files, and decides whether it also stays at its old path.
     fn add_entry(
         &self,
         bin: Bin,
@@ -60,8 +63,8 @@ impl Posix {
         path: &Path,
         rename_or_link: fn(&Path, &Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
-        // The entry's name holds the start of its grace period, and a number that makes it unique among all
-        // movers.
+        // The entry's name holds the present time, from which `archive_trash_sec` counts until the copy may
+        // be deleted from the trash. A random number makes the name unique among all movers.
         let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
 

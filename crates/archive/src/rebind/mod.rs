@@ -3,6 +3,9 @@
 //! A FID does not identify a file, because a new file system repeats the FIDs of the old one. A rebind
 //! therefore works on one version: it finds out which one is meant, checks that the new file has no data, and
 //! makes that file refer to the version. Copies with other data stay outside the trash.
+//!
+//! The *generation* of a copy is a number that grows with each archive request of its file. Its *record*
+//! holds its generation and checksum, and is missing if another tool wrote the copy.
 
 mod rules;
 
@@ -58,7 +61,8 @@ impl Archive {
         rebind?.run(control)
     }
 
-    /// Plans to bind the copies that the reference of the deleted file names.
+    /// Plans to give the file `new` the copies that the reference of the deleted file `old` names. Changes
+    /// nothing.
     ///
     /// The reference is the extended attribute in which the file recorded its archived version, and
     /// `last_state` contains it. Fails if a destination is unreachable, if a restore could also accept

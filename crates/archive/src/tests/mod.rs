@@ -96,7 +96,7 @@ impl Site {
         expected
     }
 
-    /// Empties the first destination's trash without a grace period.
+    /// Empties the first destination's trash with a trash period of zero.
     fn empty_trash(&self) -> Emptied {
         let (emptied, result) = self.archive.empty_trash(0, Duration::ZERO);
         result.unwrap();

@@ -93,8 +93,8 @@ pub(crate) async fn reload(api: &Api, confirm_options: ConfirmOptions) -> Outcom
     confirm_and_load_files(api, CommandRequest::at("reload", "configuration"), confirm_options).await
 }
 
-/// Shows the changes that `request` would load, prompts, and submits it. With `--yes`, it submits without a
-/// preview, and with `--dry-run` it only shows the preview.
+/// Shows the changes that `request` would load, prompts, submits it, and waits for its result. With `--yes`,
+/// it submits without a preview, and with `--dry-run` it only shows the preview.
 async fn confirm_and_load_files(
     api: &Api,
     request: CommandRequest,

@@ -244,7 +244,8 @@ fn resource_names(targets: &[Target]) -> Vec<String> {
 }
 
 /// Builds the group of one pool's targets, or of one target on a block device. Each target comes with the
-/// name of its resource.
+/// name of its resource. `inventories` is what the probes have found on each host. `mountpoints` is the
+/// directory for the targets whose mount point is unknown.
 fn group(members: &[(&Target, &str)], inventories: &[(String, Found)], mountpoints: &str) -> Group {
     let targets: Vec<&Target> = members.iter().map(|(target, _)| *target).collect();
     let pool = targets.first().and_then(|target| target.pool());

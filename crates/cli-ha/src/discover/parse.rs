@@ -86,8 +86,7 @@ echo "=====end"
 
 /// Parses the output of [`SCRIPT`].
 ///
-/// # Errors
-/// Fails if the output lacks the end marker.
+/// # Errors Fails if the output does not end with the section `end`.
 pub fn output(text: &str) -> Result<Found, String> {
     let mut found = Found::default();
     let mut ldev_text = String::new();

@@ -237,9 +237,11 @@ impl<'a> RoundTrip<'a> {
         }
     }
 
-    /// Deletes the scratch file, cancels its request and has its archive copy removed, as far as each is
-    /// needed. Returns what may be left behind.
+    /// Cancels the request of the scratch file, has its archive copy removed and deletes the file, as far as
+    /// each is needed. Returns what may be left behind.
     fn clean_up(mut self) -> Vec<Leftover> {
+        // This waits briefly for the request of an unfinished step, and then cancels it, unless it is a
+        // removal.
         let was_already_removing = self.end_unfinished_request() == PendingRequest::Remove;
 
         // If the state cannot be read any more, the last known one must do.

@@ -146,7 +146,8 @@ impl Selection<'_> {
             }
         }
 
-        // A copy in another archive does not satisfy `--archive`. `obstacle` then explains the conflict.
+        // A copy in another archive does not satisfy `--archive`. `obstacle`, which returns why Lustre would
+        // reject the action, then explains the conflict.
         let wants_other_archive = archive_id != 0 && archive_id != state.archive_id;
         let is_in_target_state = action.is_reached(state.flags);
         if is_in_target_state && !force && !wants_other_archive {

@@ -3,6 +3,8 @@
 //! Querying a file's HSM state is cheap, so every round does it for all files. Querying whether the MDT still
 //! has a request makes the MDT scan all its requests, so each round does that only for as many files as a
 //! time budget allows.
+//!
+//! The *target state* is the one that the action leads to, such as archived or online.
 
 use std::time::{Duration, Instant};
 
@@ -153,7 +155,7 @@ impl FileJob<'_> {
 
     /// Checks that the MDT still has a request for each file, starting with the least recently checked. Stops
     /// after `REQUEST_QUERY_BUDGET`, so one call may check only some files. Failed files move from `pending`
-    /// to `report`.
+    /// to `report`, with the cause if a local HSM daemon has it. The others get their `copied_bytes` updated.
     ///
     /// A file that has no request and is not in the target state has failed, because the MDT updates the
     /// state before it drops the request.

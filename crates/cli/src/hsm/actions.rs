@@ -96,7 +96,8 @@ pub async fn cancel(api: &Api, options: CancelOptions) -> CommandResult {
 }
 
 /// Shows the selected requests, and cancels them if `prompt` returns true. Requests that have arrived since
-/// the preview are not cancelled. With `--yes`, it cancels all matching requests at once.
+/// the preview are not cancelled. With `--yes`, it cancels all matching requests at once, and with
+/// `--dry-run` it only shows them.
 pub(super) async fn cancel_with_prompt(
     api: &Api,
     options: &CancelOptions,

@@ -106,8 +106,8 @@ impl BeforeRetry {
         Ok(())
     }
 
-    /// Returns the state of a request that is no longer listed, if it has succeeded or is still in the
-    /// daemon.
+    /// Returns the state of a request that is no longer in the list of failed requests, if it has succeeded
+    /// or is still in the daemon. Otherwise returns `None`.
     async fn success_or_progress(
         &self,
         api: &Api,

@@ -75,7 +75,7 @@ fn configured_hosts(
         return None;
     }
 
-    // Only a failover group has several hosts.
+    // Only daemons with `failover on` have several hosts.
     let options = client_options(local_daemon).ok()?;
     let list = settings(local_daemon, &HostEnvironment).ok()?.host;
     let hosts = hosts(&list);

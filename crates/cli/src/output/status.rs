@@ -311,7 +311,7 @@ pub(crate) fn loads(top: &Top, columns: usize) -> String {
     put_batch_table(top, columns, &mut out);
 
     put_mdt_table(top, columns, &mut out);
-    // The obstacles explain why requests wait on an MDT.
+    // The obstacles are the daemon's explanations of why requests wait on an MDT.
     if has_requests_waiting_on_mdt(top) {
         for obstacle in &top.obstacles {
             out.push_str(&folded(&one_line(obstacle), OBSTACLE_INDENT, columns));

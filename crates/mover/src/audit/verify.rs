@@ -34,9 +34,10 @@ const MAX_PENDING_FILES: usize = 4096;
 /// A file that a worker has taken, and the channel for its result.
 type PendingFile = (PathBuf, Receiver<FileReport>);
 
-/// The exit code is 1 if any file has a problem, and `EXIT_NOTHING_MATCHED` if no selected file needs a copy.
-/// An unavailable destination stops the command with an error. With `--checksum`, the check also stores the
-/// reference on good files that lack one.
+/// Checks the copies of the files below the given paths, and prints the results. The exit code is 1 if any
+/// file has a problem, and `EXIT_NOTHING_MATCHED` if no selected file needs a copy. An unavailable
+/// destination stops the command with an error. With `--checksum`, the check also stores the reference on
+/// good files that lack one.
 pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let bandwidth = match options.bandwidth.as_deref().map(parse_copytool_option).transpose() {
         // Zero means no limit.

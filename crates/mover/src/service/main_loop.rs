@@ -79,7 +79,9 @@ impl<'a> MainLoop<'a> {
         // The first report is due at once.
         let mut next_tick = Mono::default();
         loop {
-            // First settle the running requests. The mailbox has the results of the workers, and signals.
+            // First end the requests that cannot continue or have completed. The mailbox has the results of
+            // the workers, and signals. A request that hangs in an unavailable archive goes back to the HSM
+            // daemon, and its thread is left behind.
             let now = self.shared.lease.clock.now().mono;
             self.stop_requests_if_lease_expired(now);
             for message in self.mailbox.take() {
@@ -89,7 +91,8 @@ impl<'a> MainLoop<'a> {
 
             // This receives new requests, revocations and the lease.
             self.exchange_with_coordinator(now);
-            // The mover asks for work only for the archives that its periodic probes find available.
+            // `offer` decides for which archive ids the mover asks for work: those whose destinations have
+            // passed their last periodic check.
             self.offer.start_due_probes(now);
             while let Some(attempt) = self.requests.start_next(now) {
                 self.start_worker(&attempt);

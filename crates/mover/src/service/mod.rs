@@ -79,7 +79,7 @@ struct Resources {
     servers: Servers,
 }
 
-/// Starts the threads, announces the mover, and runs its main loop until it stops.
+/// Starts the threads, reports that the mover is ready, and runs its main loop until it stops.
 fn serve(
     options: &Options,
     config: &Config,

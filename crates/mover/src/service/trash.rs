@@ -10,7 +10,7 @@ use crate::availability::ServedArchive;
 use crate::worker::Shared;
 
 /// Each pass reads the whole trash, so a copy is visited about this often before it is deleted.
-const PASSES_PER_GRACE_PERIOD: u32 = 8;
+const PASSES_PER_TRASH_PERIOD: u32 = 8;
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
@@ -27,15 +27,15 @@ pub(super) fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes the copies that have been in the trash of destination `destination_index` for `grace_period`, in
+/// Deletes the copies that have been in the trash of destination `destination_index` for `trash_period`, in
 /// repeated passes. Each pass first waits until the destination is available.
-fn empty_forever(served: &ServedArchive, destination_index: usize, grace_period: Duration) {
+fn empty_forever(served: &ServedArchive, destination_index: usize, trash_period: Duration) {
     let archive = &served.archive;
     let name = archive.destinations()[destination_index].name();
-    let interval = (grace_period / PASSES_PER_GRACE_PERIOD).clamp(MIN_INTERVAL, MAX_INTERVAL);
+    let interval = (trash_period / PASSES_PER_TRASH_PERIOD).clamp(MIN_INTERVAL, MAX_INTERVAL);
     loop {
         served.wait_until_available(destination_index);
-        let (emptied, result) = archive.empty_trash(destination_index, grace_period);
+        let (emptied, result) = archive.empty_trash(destination_index, trash_period);
         if emptied.deleted > 0 {
             tracing::info!("deleted {} copies from the trash of {name}", emptied.deleted);
         }

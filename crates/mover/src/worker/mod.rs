@@ -76,6 +76,8 @@ impl<'a> Worker<'a> {
     /// Repeats the request after temporary errors, as `retry::next_step` decides, and sleeps in between. `Ok`
     /// means that the work is done and its success was sent to the MDT, which may still have rejected it. An
     /// error has not been reported to the MDT yet.
+    ///
+    /// An *attempt* is this mover's whole work on the request, including these retries.
     fn run_with_retries(&self) -> Result<MdtReply> {
         let ActionItem { action, fid, .. } = *self.item;
         let mut first_failure_at = None;

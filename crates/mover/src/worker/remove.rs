@@ -42,10 +42,13 @@ impl Worker<'_> {
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
 
+        // This waits a short time for an expired lease to be renewed, and fails if the HSM daemon has revoked
+        // the request.
         self.check_may_report_success()?;
         let reply = transfer::end(self.mount, self.item, SUCCESS);
 
         for served in self.archives_of_request() {
+            // With `archive_trash_sec 0`, the request itself deletes the copies.
             self.empty_trash_if_immediate(&served.archive);
         }
         Ok(reply)

@@ -30,6 +30,8 @@ pub(super) enum NextStep {
     Fail,
 }
 
+/// Decides whether a request is retried here, is returned to the HSM daemon, or fails.
+///
 /// An unavailable destination is a temporary error for every action. Some errors of Lustre and a denied
 /// permission are temporary only for a restore. All other errors fail the request at once.
 ///
@@ -56,9 +58,9 @@ pub(super) fn next_step(
     match (action, available) {
         // The mover has stopped requesting work for this archive, so the request does not come straight back.
         (_, AvailableDestinations::None) => NextStep::ReturnToCoordinator,
-        // An archive needs both destinations, and one is down. It fails, and is not returned, because only
-        // failures make the coordinator stop sending archives to this mover while its restores continue. The
-        // coordinator resubmits the request.
+        // An archive request needs both destinations, and one is down. It fails, and is not returned, because
+        // only failures make the coordinator stop sending archives to this mover while its restores continue.
+        // The coordinator resubmits the request.
         (Action::Archive, AvailableDestinations::Some) if failing_for >= CONFIRMATION_PERIOD => {
             NextStep::Fail
         }

@@ -209,7 +209,8 @@ fn probe_without_records<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a 
     })
 }
 
-/// Returns only the most urgent alert, because a lost user also causes a gap and silence.
+/// Returns the alert about one MDT's changelog, if any. Only the most urgent one is returned, because a
+/// changelog user that the MDT has dropped also causes missing records (a gap) and an empty log.
 fn changelog_alert(
     changelog: &ChangelogStatus,
     engine: &EngineStatus,

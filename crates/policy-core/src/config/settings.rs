@@ -69,7 +69,7 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let policy = read_policy(file, &mount, rule_reading);
     let default_keep_deleted = match rule_reading {
         Rules::Read(_) => longest_grace(&policy).max(30 * DAY),
-        // The grace periods are unknown, and any record may still be needed.
+        // The `grace` of the remove rules is unknown, and any record may still be needed.
         Rules::Skip => Duration::MAX,
     };
 

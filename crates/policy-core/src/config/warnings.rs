@@ -1,4 +1,7 @@
 //! Finds settings and rules that are valid, but probably not intended.
+//!
+//! The *grace period* of a remove rule is the time after a deletion for which the copy is kept, so that the
+//! file can be undeleted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Creates and corrects the records of deleted files. Their paths are preliminary until
 //! [`super::path_search`] has run.
+//!
+//! The index has a *row* for each living file and a *record* ([`Deleted`]) for each deleted one, which is not
+//! a changelog record. A record's *grace period* is the time for which a remove rule keeps the copy, so that
+//! the file can be undeleted. Its *copy state* shows whether a copy exists, and whether a removal or an
+//! undelete has taken it.
 
 use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
@@ -33,7 +38,7 @@ impl Recorder<'_> {
     ///
     /// A file that has no row and already has a record gets that record corrected. One that has neither is
     /// ignored, unless the changelog shows its unlink and its name. Most changes only go into `transaction`,
-    /// but the copy state of an existing record is changed in the index at once.
+    /// but an existing record gets its new copy state, or is deleted as outdated, in the index at once.
     pub(super) fn record_deletions<'c>(
         &self,
         files: Vec<Vanished<'c>>,
@@ -81,6 +86,8 @@ impl Recorder<'_> {
                 };
             let Entry { parent, attributes, .. } = entry;
             let mut record = Deleted { fid, parent, path, attributes, copy, accuracy, ..Deleted::default() };
+
+            // This sets the time of the deletion. With changelogs, it also marks the path as preliminary.
             self.start_grace_period(&mut record, last_name);
             mark_outdated_attributes(&mut record, changes);
 
@@ -100,7 +107,8 @@ impl Recorder<'_> {
         Ok(failed)
     }
 
-    /// Starts the grace period and the search for the path.
+    /// Sets the time of the deletion to now, which starts the grace period. With changelogs, the evidence
+    /// becomes `Pending`, until the path search has found the final path.
     fn start_grace_period(&self, record: &mut Deleted, last_name: Option<&FormerName>) {
         record.logged = last_name.map(|name| name.until);
         record.time = self.now;

@@ -2,6 +2,10 @@
 //!
 //! The unlink record has the name and the directory. At that moment, each directory above had the first name
 //! that it has lost since. If it has lost none, it had its present name.
+//!
+//! The *first pass* of [`super::path_search`] looks the directories up in Lustre, and its second pass
+//! resolves the path again with the renames that were logged meanwhile. A *stripe* is the hidden part of a
+//! striped directory on one MDT.
 
 use std::collections::BTreeSet;
 

@@ -79,8 +79,12 @@ impl Indexer {
     }
 
     /// Does one piece of each kind of work: changed files, the scan, retries, and the paths of deleted files.
+    ///
+    /// Each piece commits its own changes to the index. Returns `Step::Busy` if more work is waiting.
     pub fn step(&mut self, ports: Ports<'_>) -> Result<Step> {
-        // The cursors are read before the queue, so the queue holds every record that they cover.
+        // A cursor shows how far one changelog has been read. The cursors are read before the queue, so the
+        // queue holds every record that they cover. If one batch empties the queue, all these records have
+        // thus been applied.
         let cursors = Cursors::load(ports.index, &self.settings.mdts)?;
         let queued_until =
             cursors.0.values().map(|cursor| cursor.read_to_end_at).min().unwrap_or(self.state.uptime);
@@ -89,17 +93,22 @@ impl Indexer {
             self.state.changes_applied_until = queued_until;
         }
 
+        // A scan first lists all directories, and then looks up the rows that it has not seen in any of them.
         self.start_scan_if_due(&cursors, ports)?;
         let listed = self.process(Queue::Directories, ports)?;
         if listed == 0 || self.is_checking_unseen_rows() {
             self.check_unseen_rows(ports)?;
         }
 
+        // Retry unreadable files, read recently changed directories a second time, find the paths of deleted
+        // files, and delete the former names that no such path needs any more.
         self.retry_if_due(ports)?;
         self.read_directories_again(ports)?;
         self.advance_path_search(&cursors, ports)?;
         self.forget_old_names(&cursors, ports)?;
 
+        // Every commit stores the engine's total uptime, by which grace periods are measured. It must advance
+        // on an idle file system too.
         if self.uptime(ports).since(self.state.uptime) >= UPTIME_INTERVAL {
             self.commit(ports, Transaction::default())?;
         }

@@ -4,6 +4,11 @@
 //! another MDT. Each group of files therefore takes two passes. The first looks up the present places of the
 //! directories. The second runs when all changelogs have been read beyond those lookups, so that every
 //! earlier rename is known. If such a rename changes a path, the file takes both passes again.
+//!
+//! A *group* is the files that take the two passes together. A *record* is the index's entry for a deleted
+//! file, and its *evidence* is what the changelogs prove about the deletion and the path. A *former name* is
+//! one that a file or directory has lost through an unlink or a rename. A changelog has a *gap* where its
+//! records may be missing.
 
 use std::collections::BTreeSet;
 
@@ -181,6 +186,8 @@ impl Indexer {
 
     /// The second pass for one file: gives each of its deleted hard links a record, and sets the path in its
     /// own record. `record` is `None` if the file still has other names.
+    ///
+    /// Any result other than `Finished` means that the caller must queue the file again.
     fn finish_file(
         &self,
         fid: Fid,
@@ -225,6 +232,9 @@ impl Indexer {
     }
 
     /// Gives the record of a deleted file its final path and evidence.
+    ///
+    /// The change goes into `transaction`. Any result other than `Finished` leaves the record as it is, and
+    /// the caller must queue the file again.
     fn finish_record(
         &self,
         mut record: Deleted,
@@ -244,6 +254,7 @@ impl Indexer {
                 Resolution::Unknown => self.set_path_and_evidence(&mut record, unlink, None, pass.cursors),
                 Resolution::NeedsLookup(_) => return Ok(SearchResult::NeedsNewLookups),
                 Resolution::Unreadable => return Ok(SearchResult::UnreadableDirectory),
+                // The file belonged to Lustre or coordinatool. Its record is deleted, unless it has a copy.
                 Resolution::Internal => transaction.expire_deleted.push(record.fid),
             }
         }

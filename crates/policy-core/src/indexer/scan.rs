@@ -11,9 +11,10 @@ use crate::ports::{Change, Queue, Result, Transaction};
 const PAGES_PER_STEP: usize = 64;
 
 impl Indexer {
-    /// Starts a scan in any of four cases: none has ever completed; a changelog has had a gap since the last
-    /// one started; `ctool policy scan` has requested one; or `scan_interval` of uptime has passed since the
-    /// last one ended. Does nothing while a scan runs, or until every changelog reader has started.
+    /// Starts a scan in any of four cases: none has ever completed; a changelog may have lost records (a gap)
+    /// since the last one started; `ctool policy scan` has requested one; or `scan_interval` of uptime has
+    /// passed since the last one ended. Does nothing while a scan runs, or until every changelog reader has
+    /// started.
     pub(super) fn start_scan_if_due(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         // Changes during a scan are only noticed if the changelogs are already being read.
         let is_reader_missing = cursors.0.values().any(|cursor| !cursor.has_been_read());

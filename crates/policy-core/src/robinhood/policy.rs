@@ -126,6 +126,9 @@ impl Policy<'_> {
     fn add_rules(&self, trigger: &Block, rules: &mut Vec<Vec<String>>, notes: &mut Notes) -> Result<()> {
         let watermarks = triggers::watermarks(trigger, self.kind)?;
         let has_watermark = !watermarks.is_empty();
+
+        // Our rules take the oldest files first. Another order is an error with a watermark, and otherwise a
+        // note.
         self.check_sort_order(has_watermark, notes)?;
 
         // All rules of the trigger share these lines.
@@ -234,7 +237,7 @@ impl Policy<'_> {
         for similar_cases in cases.chunk_by(|a, b| a.condition == b.condition && a.settings == b.settings) {
             let Case { condition, settings, .. } = &similar_cases[0];
             let class = Formula::any(similar_cases.iter().map(|case| case.class.clone()));
-            // Each condition repeats all earlier classes, so the result can grow too large.
+            // Each condition repeats all earlier classes, so fail if the result grows too large.
             self.site.classes.charge_size_budget(in_no_earlier_class.leaves().len(), &self.rules.place)?;
             let selected = Formula::all([class.clone(), condition.clone(), in_no_earlier_class.clone()]);
             in_no_earlier_class = Formula::all([in_no_earlier_class, !class]);
@@ -255,6 +258,9 @@ impl Policy<'_> {
 
     /// Returns one case for each target class of a rule, because a class can have its own action parameters.
     /// The default rule has no class, and gets one case for all files.
+    ///
+    /// A case has a file class, the condition for the files of that class, and the YAML lines of the action's
+    /// settings.
     fn cases_of_rule(&self, rule: &Item, trigger: &Block, notes: &mut Notes) -> Result<Vec<Case>> {
         let block = rule.block()?;
         let policy_params_key = format!("{}_action_params", self.name);

@@ -1,4 +1,7 @@
 //! Runs one rule: decides when a run starts and ends, and stores its reports.
+//!
+//! A *destructive* rule deletes a copy of data: it releases files, removes their copies or drops mirrors. A
+//! *deferral* is the delay before a rule tries a skipped or failed file again.
 
 mod freed_space_wait;
 mod recheck;
@@ -103,8 +106,8 @@ pub struct Runner {
 
 impl Runner {
     /// Continues from the rule's stored state, and commits the updated state. A run that was in progress ends
-    /// as `Interrupted`. If the rule's definition has changed, its next run is due at once, and the retry
-    /// delays of its files are cleared.
+    /// as `Interrupted`. If the rule's definition has changed, its next run is due at once, and the deferrals
+    /// of its files are cleared.
     pub fn new(policy: &Policy, rule: &Rule, mdts: Vec<MdtIndex>, ports: Ports<'_>) -> Result<Self> {
         let key = RuleState::key(&rule.name);
         let state: RuleState = documents::load(ports.index, &key)?;
@@ -205,6 +208,8 @@ impl Runner {
     /// Checks whether the rule may act at all, and then does the next piece of work of the current phase.
     ///
     /// A jump of the clock, or pausing the rule, also ends the current run.
+    ///
+    /// `step` applies the returned `Progress` to the phase and the status.
     fn advance(
         &mut self,
         context: &Context<'_>,

@@ -1,4 +1,8 @@
-//! The index only nominates files. These checks consult Lustre just before each action.
+//! The index can be outdated, so it only suggests candidates. These checks consult Lustre just before each
+//! action.
+//!
+//! A file that is recorded as *skipped* or *failed* is tried again after a delay that doubles each time. The
+//! delay of a *postponed* file does not grow. Only failures can stop the run.
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
 //! Releases files. Lustre itself checks that the data has not changed since it was archived, but it checks
 //! neither the copy nor pending remove requests (`mdt_hsm_release`).
+//!
+//! A file that is recorded as *skipped* or *failed* is tried again after a delay that doubles each time. The
+//! delay of a *postponed* file does not grow. Only failures can stop the run.
+//!
+//! A user *protects* a file by moving or changing it so that the rule no longer selects it.
 
 use std::time::Duration;
 
@@ -78,6 +83,8 @@ fn keep_files_with_safe_copies(
     results: &mut StepResults<'_>,
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
+
+    // If this takes long, it also reads the files from Lustre again, and drops those that have changed.
     let checked = check_copies(context, files, results)?;
 
     // The daemon is queried last, to keep the time short in which a remove request can arrive unnoticed.
@@ -132,7 +139,8 @@ fn check_copies(
 }
 
 /// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault
-/// stops the run before it has affected many files.
+/// stops the run before it has affected many files. A file that is deleted, or that can no longer be
+/// released, is only skipped.
 fn mark_dirty_and_fail(
     context: &Context<'_>,
     file: &Candidate,
@@ -146,7 +154,8 @@ fn mark_dirty_and_fail(
         _ => return results.skip(file, crate::decision::Reason::Deleted),
     };
 
-    // The file may have been written, protected or released since it was inspected.
+    // The file may have been written, protected or released since it was inspected. A rule that could no
+    // longer release it skips it.
     if let Some(reason) = obstacle(&context.decider.rule.action, &entry.attributes) {
         return results.skip(file, reason);
     }

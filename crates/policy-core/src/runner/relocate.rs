@@ -1,4 +1,7 @@
 //! Adds, resyncs and drops mirrors, and migrates files.
+//!
+//! A file that is recorded as *skipped* or *failed* is tried again after a delay that doubles each time. The
+//! delay of a *postponed* file does not grow. Only failures can stop the run.
 
 use super::Context;
 use super::results::StepResults;

@@ -1,4 +1,7 @@
 //! Submits archive and remove requests as fast as the movers complete them.
+//!
+//! A file that is recorded as *skipped* or *failed* is tried again after a delay that doubles each time. The
+//! delay of a *postponed* file does not grow. Only failures can stop the run.
 
 use std::collections::BTreeMap;
 

@@ -122,6 +122,8 @@ impl Run {
 
     /// Releases or relocates the next batch. These actions need no mover, so they are complete when this
     /// returns.
+    ///
+    /// To *relocate* a file is to migrate it, or to add, resync or drop a mirror.
     fn release_or_relocate(
         &mut self,
         context: &Context<'_>,
@@ -167,7 +169,8 @@ impl Run {
         self.candidates.iter().take(count).copied().collect()
     }
 
-    /// A watermark run passes over files whose OSTs have enough space by now, and takes no more files than it
+    /// Returns the next files to act on, and the number of candidates that the caller can then remove. A
+    /// watermark run passes over files whose OSTs have enough space by now, and takes no more files than it
     /// needs.
     fn next_batch(&self, context: &Context<'_>) -> Result<Batch> {
         let next = self.next_candidates(context.decider.rule.limits.parallel);

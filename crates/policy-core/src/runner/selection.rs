@@ -1,4 +1,7 @@
 //! Selects the candidates of a run in one pass over the index. Memory is bounded by the rule's `max_files`.
+//!
+//! The *quiet time* of a rule is the time for which a file must have been unchanged. `max_share` limits a run
+//! to a percentage of all regular files.
 
 use super::results::MAX_DEFERRAL;
 use super::smallest::Smallest;

@@ -1,4 +1,7 @@
 //! Computes how much space a watermark rule must free, and on which OSTs.
+//!
+//! A *group* is the OSTs whose usage a watermark tests together: a single OST with `per_ost`, and otherwise
+//! the whole pool or file system.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

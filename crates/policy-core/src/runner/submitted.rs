@@ -114,8 +114,8 @@ impl SubmittedRequest {
             }
         }
 
-        // A daemon loses its list of completions in a restart or a takeover. That list may have had the
-        // result.
+        // `history` identifies the daemon's list of completions, which is lost in a restart or a takeover.
+        // That list may have had the result.
         let has_daemon_restarted = state.history != self.history;
         if has_daemon_restarted && matches!(self.delivery, Delivery::NotSeenYet { .. }) {
             self.assume_result_may_be_lost(now);

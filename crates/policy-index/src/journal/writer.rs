@@ -1,8 +1,8 @@
 //! Recovers records from the journal, appends to it, and rewrites it.
 //!
-//! Before the journal changes, the index stores the [`FileState`] that the journal will have. A journal
-//! beyond the stored extents thus has records that the index lacks: the index is new, or comes from a backup.
-//! Such a journal is never overwritten before its records have been recovered.
+//! Before the journal changes, the index stores the [`FileState`] that the journal will have. A journal that
+//! is beyond all stored states thus has records that the index lacks: the index is new, or comes from a
+//! backup. Such a journal is never overwritten before its records have been recovered.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -204,8 +204,8 @@ impl Writer {
     }
 
     /// Appends the next queued records to the journal file. Returns `None` if the file is missing or no
-    /// longer has the `expected` generation and length, and must be rewritten. Otherwise returns its new
-    /// state, and whether more records are queued.
+    /// longer has the `expected` length and generation, which is a number that each rewrite changes, and must
+    /// be rewritten. Otherwise returns its new state, and whether more records are queued.
     fn append(&mut self, expected: FileState) -> Result<Option<(FileState, Step)>> {
         let batches =
             self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;

@@ -1,4 +1,5 @@
-//! `ctool copy audit`. The index nominates problems, and each one is confirmed against Lustre.
+//! `ctool copy audit`. The index shows which files may have a problem, and each one is confirmed against
+//! Lustre.
 
 use std::collections::BTreeSet;
 

@@ -29,8 +29,8 @@ impl Keys {
     /// # Errors
     /// Fails if the files have never been loaded successfully.
     pub fn fresh(&mut self, on_error: impl FnOnce(&FileError)) -> Result<Arc<ClientConfig>, FileError> {
-        // Take the versions before reading the files, so that a change in between is detected on the next
-        // call.
+        // A version is the metadata by which a change of a file is detected. Take the versions before reading
+        // the files, so that a change in between is detected on the next call.
         let file_versions: Vec<FileVersion> =
             self.credentials.files().into_iter().map(files::file_version).collect();
         if let Some(current) = &self.current
@@ -38,6 +38,8 @@ impl Keys {
         {
             return Ok(Arc::clone(current));
         }
+
+        // The versions of invalid files are stored too, so that each change is reported only once.
         match (self.credentials.load(), &self.current) {
             (Ok(config), _) => {
                 let config = Arc::new(config);

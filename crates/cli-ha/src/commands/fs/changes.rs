@@ -141,9 +141,12 @@ async fn drain_hsm_and_stop(
     match outcome {
         // The targets may still be running, so end the holds that this command has set.
         Outcome::Failed | Outcome::BadConfiguration => {
-            holds.release(change_options).await;
+            holds.end(change_options).await;
             outcome
         }
+
+        // This ends the holds only if the command is known to have succeeded, and otherwise warns that they
+        // stay.
         _ if afterwards == Afterwards::Restarted => hsm.resume(api, fsname, change_options, outcome).await,
         // The holds stay until the file system is started.
         Outcome::Done => Outcome::Done,

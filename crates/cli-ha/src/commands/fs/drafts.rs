@@ -35,7 +35,8 @@ pub(crate) async fn discover(api: &Api, options: &FsDiscoverOptions, zfs: Option
 
 /// Fetches a draft of the file system `name` on the free devices, prints it, and writes it to `ha.d`. Nothing
 /// is written with `--print`, or for an existing file system without `--append`. The manager is not reloaded.
-/// `zfs` is the layout of the pools, or `None` for ldiskfs.
+/// `zfs` is the layout of the pools, or `None` for ldiskfs. An error has already been printed, and holds the
+/// exit code.
 async fn draft_on_free_devices(
     api: &Api,
     name: &str,
@@ -72,7 +73,7 @@ async fn draft_on_free_devices(
 }
 
 /// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager. The file stays in place if
-/// the reload fails.
+/// the reload fails. An error has already been printed, and holds the exit code.
 pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcome, Outcome> {
     let FsImportOptions { name, config, asking: ConfirmOptions { acting: change_options, yes } } = options;
 

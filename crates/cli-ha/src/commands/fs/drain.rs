@@ -1,7 +1,7 @@
 //! Drains HSM work before a file system stops, and resumes it after the start.
 //!
-//! The HSM daemon does the drain. Its hold lasts while the file system is stopped, so that queued requests
-//! are not dispatched only to fail.
+//! The HSM daemon does the drain. A *hold* is a named reason for which it dispatches no requests. The hold of
+//! a stop lasts while the file system is stopped, so that queued requests are not dispatched only to fail.
 
 use std::path::Path;
 use std::time::Duration;
@@ -99,7 +99,8 @@ fn supports_holds(status: &Status) -> bool {
 }
 
 /// Makes one HSM daemon stop dispatching requests, and waits up to `wait` for its running requests. Returns
-/// the number that are still running. `before` is the daemon's status before the hold.
+/// the number that are still running. A daemon of an earlier release is locked instead, without a wait.
+/// `before` is the daemon's status before the hold.
 async fn set_hold(daemon: &Api, before: &Status, wait: Duration) -> Result<u64> {
     let operation = format!("cannot drain the HSM coordinator of {}", before.fsname);
     let (path, mut body) = before.hold_for_stop();
@@ -144,7 +145,7 @@ pub(crate) struct NewHolds {
 
 impl NewHolds {
     /// Ends the holds, after the command has failed.
-    pub(crate) async fn release(self, change_options: &ChangeOptions) {
+    pub(crate) async fn end(self, change_options: &ChangeOptions) {
         let work = async {
             for daemon in self.daemons {
                 match query_status(&daemon).await {
@@ -229,6 +230,9 @@ impl HsmOptions {
 
     /// Drains HSM work before `request` is submitted. A dry run before and after the drain checks that the
     /// manager would accept the command. On failure or Ctrl-C, the holds that this call set are ended.
+    ///
+    /// Returns the new holds, so that the caller can end them if the command fails. An error has already been
+    /// printed.
     pub(crate) async fn drain_before(
         &self,
         manager: &Api,
@@ -252,7 +256,7 @@ impl HsmOptions {
         };
 
         print_error("aborted; no target was stopped");
-        new_holds.release(change_options).await;
+        new_holds.end(change_options).await;
         Err(outcome)
     }
 
@@ -329,12 +333,12 @@ impl HsmOptions {
         if outcome != Outcome::Done || change_options.no_wait {
             return self.warn_if_held(manager, fsname, change_options, outcome).await;
         }
-        unless_interrupted(self.release_all(manager, fsname, change_options))
+        unless_interrupted(self.end_all_holds(manager, fsname, change_options))
             .await
             .unwrap_or(Outcome::Interrupted)
     }
 
-    async fn release_all(
+    async fn end_all_holds(
         &self,
         manager: &Api,
         fsname: Option<&str>,

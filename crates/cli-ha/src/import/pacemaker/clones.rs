@@ -1,4 +1,10 @@
 //! Translates clones, and recognizes those that are health checks.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
+//!
+//! A *health check* is a cloned agent that publishes the health of its node in a node attribute, for location
+//! rules to test.
 
 use super::cluster::{Cluster, Container, Primitive};
 use super::rules::HealthCheck;

@@ -2,6 +2,9 @@
 //!
 //! A level is imported with all its devices or not at all: a part of a level can report success while the
 //! host still has power.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
 
 use std::collections::BTreeMap;
 
@@ -247,8 +250,9 @@ fn report_untranslated_parameters(primitive: &Primitive, report: &mut Report) {
     }
 }
 
-/// Returns the nodes that a device can fence, each with its plug from `pcmk_host_map`. If the device lists no
-/// nodes, these are `nodes_with_device_in_level`. An empty result has been reported as an error.
+/// Returns the nodes that a device can fence, each with its plug from `pcmk_host_map`, which is the device's
+/// own name for the node. If the device lists no nodes, these are `nodes_with_device_in_level`. An empty
+/// result has been reported as an error.
 fn fenceable_nodes<'a>(
     cluster: &'a Cluster,
     primitive: &'a Primitive,
@@ -323,7 +327,7 @@ fn translate_device(
     let object = format!("fence device {}", primitive.id);
     let mut device = Device { agent: primitive.kind.clone(), ..Device::default() };
 
-    // A value that the input hides is probably a password too, whatever its name.
+    // A value that the input masks, for example as `******`, is probably a password too, whatever its name.
     for (name, value) in primitive.parameters.iter().filter(|(name, value)| is_for_agent(name, value)) {
         if is_secret(name) || is_hidden(value) {
             device.secrets.push((name.clone(), secrets.add(&format!("{}-{name}", primitive.id), value)));

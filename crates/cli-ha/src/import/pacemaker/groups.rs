@@ -4,6 +4,9 @@
 //! A ban of hosts where a health check fails becomes `prefers`. This differs on purpose in one case: if the
 //! check fails on all hosts, for example because a switch or the pinged peer is down, Pacemaker stops the
 //! group, but the HA manager leaves it running.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,6 +94,9 @@ fn group(
     notes.iter().for_each(|note| report.warn(format!("group {root}: {note}")));
 
     let mut settings = Vec::new();
+
+    // Pacemaker fails back if the score of the home host outweighs the resources' stickiness. This also
+    // reports a stickiness that it cannot parse.
     if fails_back(&members, home, other_hosts, report) {
         settings.push(("auto_failback", "true".to_owned()));
     }

@@ -1,5 +1,8 @@
 //! Translates a primitive: its resource agent, the timeouts and intervals of its operations, and its reaction
 //! to failures.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
 
 use std::time::Duration;
 
@@ -61,7 +64,7 @@ pub(super) fn translate_primitive(
     report: &mut Report,
 ) -> Resource {
     let id = &primitive.id;
-    // An export can hide secret values.
+    // An export can mask secret values, for example as `******`.
     for (name, _) in primitive.parameters.iter().filter(|(_, value)| is_hidden(value)) {
         report.error(format!("resource {id}: the input hides the value of {name}; set it by hand"));
     }
@@ -154,7 +157,7 @@ fn enabled_operations(
         ));
     }
 
-    // The caller imports only the first operation.
+    // The caller takes the timeout and the interval from the first operation, and `on-fail` from all.
     all.sort_by_key(|settings| repeat_interval(settings).unwrap_or(Duration::MAX));
     if all.is_empty() {
         all.push(cluster.operation_defaults.clone());

@@ -1,5 +1,8 @@
 //! Classifies cluster properties, meta attributes and node attributes (`lib/common/options.c`, Pacemaker
 //! 3.0). A property or meta attribute that is not listed here is an error.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
 
 use super::cluster::{Pairs, Primitive};
 use super::values::{self, boolean};

@@ -1,4 +1,7 @@
 //! Translates order and colocation constraints. Resources that must share a host form one resource group.
+//!
+//! An error in the report does not stop the translation. It means that the result lacks a resource or a
+//! restriction of the input, and makes the import fail at its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,7 +143,8 @@ impl<'a> Relations<'a> {
     }
 
     /// Translates one order constraint: inside a group into a dependency, between groups into a start order,
-    /// and after a clone into `prefers`. Any other order is reported as lost. The groups must be complete.
+    /// and after a clone into `prefers`. Any other order is left out and reported. The groups must be
+    /// complete.
     fn add_order(&mut self, order: &OrderConstraint, clones: &Clones<'a>, report: &mut Report) {
         let OrderConstraint { label, first, then, .. } = order;
         // `first` and `then` can be Pacemaker groups. The order then links the last resource of one to the

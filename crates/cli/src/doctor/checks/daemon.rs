@@ -120,6 +120,8 @@ fn store_fix(alert: &Alert) -> &'static str {
 fn mover_findings(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
     // The daemon also lists clients that are connected only to query its status.
     let movers: Vec<&Mover> = status.movers.iter().filter(|mover| mover.is_mover).collect();
+
+    // A class is one action for one archive id.
     let with_requests = status.top.classes.iter().filter(|class| class.load.waiting + class.load.running > 0);
     let mut used_ids: BTreeSet<u32> = with_requests.map(|class| class.archive_id).collect();
     used_ids.extend(movers.iter().flat_map(|mover| &mover.archive_ids));

@@ -1,4 +1,7 @@
 //! Judges the outcome of a round trip and of its cleanup.
+//!
+//! The *round trip* of `ctool doctor --round-trip` archives, releases, restores, compares and removes a
+//! scratch file.
 
 use std::io;
 

@@ -282,7 +282,7 @@ fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certif
         }),
     }
 
-    // `PskChoice` has no effect on a configuration with certificates.
+    // The argument only selects a pre-shared key, and has no effect on a configuration with certificates.
     if options.includes(Part::Hsm)
         && let Ok(Some(Credentials::Certificate { authority, certificate, .. })) =
             settings.security.credentials(PskChoice::Anybody)

@@ -72,7 +72,8 @@ pub(super) async fn daemon(
     let socket = local_daemon.socket.clone().map_or_else(|| find_local_socket(settings, fsname), Ok);
     let configured_hosts = which_daemon::api_of_configured_hosts(local_daemon, certificate);
     Ok(match (socket, configured_hosts) {
-        // A daemon that has a socket here must offer the API.
+        // `if_not_served` is the state to report if the daemon does not offer the API. One that has a socket
+        // here must offer it.
         (Ok(socket), _) => {
             let if_not_served = None;
             query_daemon(

@@ -3,6 +3,8 @@
 //! A file name may contain any byte but NUL, so every line could be a name exactly as written. A line is
 //! therefore cleaned up step by step, and the first spelling that exists wins. NUL-terminated names are never
 //! changed.
+//!
+//! A *spelling* is the name that a line has after some of these steps, such as removing quotes or padding.
 
 use std::path::{Path, PathBuf};
 

@@ -37,6 +37,8 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
     let mut remote_mdts = Vec::new();
     for mdt in lustre.mdts()? {
         let name = lustre.mdt_name(mdt);
+
+        // The cursor shows how far the engine has read this changelog. It is empty before the first start.
         let cursor = load_cursor(config, lustre, mdt);
         check_changelog_user(config, &cursor, mdt, &name, findings);
 

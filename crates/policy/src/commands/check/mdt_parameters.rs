@@ -42,7 +42,8 @@ impl MdtParameters {
     /// checked only if the policy has a user for this MDT, and its mask is skipped if that user is not
     /// registered. `name` is the MDT's full name, such as `lustre-MDT0000`.
     pub(super) fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
-        // With this parameter, the MDT removes a copy at once, whatever grace period a remove rule has.
+        // With this parameter, the MDT removes a copy at once, however long the `grace` of a remove rule
+        // would keep it.
         let has_grace_period =
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
         if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {

@@ -165,10 +165,14 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     let policy = &site.config.policy;
     let now = site.now;
     let changes_applied_until = site.indexer()?.changes_applied_until;
+
+    // `forecast` calls the closure for now, and for each later time at which the verdict can change. That
+    // time is `decider.now`.
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
         Subject::Living { file, .. } => decider.decide_from_lustre(file),
         Subject::Deleted(file) => {
-            // The changelogs confirm a recent deletion within seconds.
+            // The changelogs confirm a recent deletion within seconds, so assume that they have. Also assume
+            // that the indexer keeps pace with the time.
             let evidence =
                 if file.evidence == Evidence::Pending { Evidence::PathProven } else { file.evidence };
             decider.decide_for_deleted(

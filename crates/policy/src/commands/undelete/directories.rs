@@ -107,7 +107,7 @@ impl<'a> Directories<'a> {
     ) -> Result<()> {
         let original = self.load_original(original_fid)?;
         let original_owner = original.as_ref().map(|original| original.attributes.uid);
-        let directory = match self.use_existing(path, original.as_ref())? {
+        let directory = match self.find_or_complete_existing(path, original.as_ref())? {
             Some(directory) => directory,
             None => self.create(path, original, child_owner, report)?,
         };
@@ -144,7 +144,13 @@ impl<'a> Directories<'a> {
         })
     }
 
-    fn use_existing(&self, path: &[u8], original: Option<&Original>) -> Result<Option<Directory>> {
+    /// Returns the directory at `path`, or `None` if there is none. If an interrupted undelete has created
+    /// it, this first gives it the attributes of `original`.
+    fn find_or_complete_existing(
+        &self,
+        path: &[u8],
+        original: Option<&Original>,
+    ) -> Result<Option<Directory>> {
         if let Some(directory) = self.unfinished.get(path) {
             return Ok(Some(directory.clone()));
         }

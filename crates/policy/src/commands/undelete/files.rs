@@ -27,8 +27,8 @@ enum VersionOutcome {
 }
 
 impl FileRecreator<'_> {
-    /// Brings back the newest deleted file of a path. If that one has no copy, this tries the earlier
-    /// versions of the path, newest first. A refusal is returned as `Outcome::Failed`.
+    /// Recreates the newest deleted file of a path. If that one has no copy, this tries the earlier versions
+    /// of the path, newest first. A refusal is returned as `Outcome::Failed`.
     pub(super) fn recreate(&self, item: &PathToRecreate) -> Result<Outcome> {
         let mut outcome = self.try_version(&item.file, &item.target)?;
 

@@ -66,7 +66,8 @@ pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
     }
     let is_index_complete = freshness::warn_and_check_complete(&site)?;
 
-    // `--fid` selects one record, and a path selects all records at or below it.
+    // A record is the index's entry for a deleted file. `--fid` selects one record, and a path selects all
+    // records at or below it.
     let record_of_fid = fid.map(|fid| record_of(&site, fid)).transpose()?;
     let old_path = selected_path.or_else(|| record_of_fid.as_ref()?.path.clone());
     // The empty path is the root of the file system.

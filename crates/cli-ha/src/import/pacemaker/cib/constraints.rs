@@ -1,5 +1,8 @@
 //! Reads `<constraints>`, and expands resource sets into pairs (`pcmk_sched_ordering.c` and
 //! `pcmk_sched_colocation.c`, Pacemaker 3.0).
+//!
+//! `Element::read` and `Element::ignore` mark an attribute as handled. Any attribute without that mark is
+//! later reported as unsupported.
 
 use super::super::cluster::{Colocation, OrderConstraint};
 use super::super::element::Element;

@@ -1,4 +1,7 @@
 //! Reads location constraints and their rules (`pcmk_sched_location.c`, Pacemaker 3.0).
+//!
+//! `Element::read` and `Element::ignore` mark an attribute as handled. Any attribute without that mark is
+//! later reported as unsupported.
 
 use super::super::cluster::Location;
 use super::super::element::Element;

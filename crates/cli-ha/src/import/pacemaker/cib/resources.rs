@@ -1,4 +1,7 @@
 //! Reads `<resources>`, and applies templates and inheritance.
+//!
+//! `Element::read` and `Element::ignore` mark an attribute as handled. Any attribute without that mark is
+//! later reported as unsupported.
 
 use super::super::cluster::{Container, Operation, Pairs, Primitive};
 use super::super::element::Element;

@@ -137,7 +137,7 @@ fn related(
 fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>> {
     let mut sets = Vec::new();
     while let Some((first, rest)) = words.split_first() {
-        // The marker only shows that sets follow, and is not a resource.
+        // crmsh prints `SET_MARKER` only to show that sets follow. It is not a resource.
         if first.is(SET_MARKER) {
             words = rest;
             continue;
