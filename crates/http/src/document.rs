@@ -119,6 +119,8 @@ impl Operation {
         in_path.chain(in_query).collect()
     }
 
+    /// Returns the `responses` object of the operation: 200, `default` for all errors, and 202 if it runs in
+    /// the background. Adds the named types of their bodies to `generator`.
     fn responses(&self, generator: &mut SchemaGenerator) -> Value {
         let success = "Success: the requested data, the result of the action, or the planned consequences \
                        of a dry run";
@@ -127,6 +129,7 @@ impl Operation {
                        stopping";
         let mut responses = json!({"200": {"description": success}, "default": {"description": failure}});
 
+        // The envelope is the JSON object that the routes under `/api/` put around each result or error.
         if self.has_envelope() {
             responses["default"]["content"] =
                 json_content(generator.subschema_for::<ErrorEnvelope>().to_value());

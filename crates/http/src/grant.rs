@@ -55,7 +55,8 @@ impl Grant {
         self.permission
     }
 
-    /// Authorizes a request. Returns the caller's name for the history, or the reason for the refusal.
+    /// Authorizes a request. Returns the name under which the service records the caller's actions, or the
+    /// reason for the refusal.
     pub(super) fn admit(
         &self,
         peer: &Peer,

@@ -244,7 +244,11 @@ async fn find_plugins(readings: Readings, options: Options) {
     }
 }
 
-/// Polls one source periodically. Returns only if the source is a plugin whose file was removed.
+/// Reads a built-in source or a plugin again and again, and stores each result in `readings`. The period is
+/// the pause between the end of one reading and the start of the next.
+///
+/// When a plugin's file has been removed, this removes its state from `readings` and returns. It must not be
+/// called for the kernel log or the probe, for which it would do so immediately.
 async fn poll_source(readings: Readings, origin: Origin, options: Options) {
     // The file in which one reader process leaves its counters for the next. Only some sources use it.
     let mut baseline = None;

@@ -112,11 +112,13 @@ pub struct Config {
     pub(crate) hsm: BTreeSet<Vec<HostPort>>,
     /// One entry per file system, with the addresses of all its policy engines.
     pub(crate) policy: BTreeSet<Vec<HostPort>>,
+    /// The client certificate with which the web UI identifies itself to the services that it polls.
     pub(crate) certificate: PathBuf,
     /// The file that lists the receivers of notifications.
     pub(crate) notify: Option<PathBuf>,
     pub(crate) public_url: Option<String>,
     pub(crate) listen: Option<SocketAddr>,
+    /// The server certificate that browsers see.
     pub(crate) https_certificate: Option<PathBuf>,
     pub(crate) https_key: Option<PathBuf>,
     pub(crate) proxy_socket: Option<PathBuf>,
@@ -132,8 +134,11 @@ impl Config {
     /// of `path`.
     ///
     /// # Errors
-    /// Returns all errors, one per line, each with its file name and line number.
+    /// Returns all invalid lines, each with its number. If there are none, fails if `https_key` is set
+    /// without `https_certificate`, or if there is nothing to monitor.
     pub fn parse(path: &Path, content: &[u8]) -> Result<Self, ConfigError> {
+        // `certificate` identifies the web UI to the services that it polls. It is unrelated to
+        // `https_certificate` and `https_key`, which are for browsers.
         let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
 
         let mut problems = Vec::new();
@@ -163,6 +168,7 @@ impl Config {
         Ok(config)
     }
 
+    /// Returns whether an HA manager, an HSM daemon or a policy engine is configured.
     pub(crate) fn has_apis(&self) -> bool {
         !(self.ha.is_empty() && self.hsm.is_empty() && self.policy.is_empty())
     }
@@ -171,7 +177,7 @@ impl Config {
     /// are resolved against the directory of `path`.
     fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), LineError> {
         match key {
-            // What to monitor.
+            // What to monitor, and the client certificate for those connections.
             "observe" => {
                 for word in value.split_whitespace() {
                     self.add_servers(word.trim_matches(','))?;

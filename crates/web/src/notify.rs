@@ -24,7 +24,7 @@ use crate::time::{self, nanoseconds};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new incident is announced after this time. Every observer is polled once more by then, so symptoms on
 /// different servers have usually been joined under their cause.
-const SETTLING_SECONDS: u64 = SLOT_SECONDS;
+const ANNOUNCEMENT_DELAY_SECONDS: u64 = SLOT_SECONDS;
 
 /// Reads the receivers from the file that `notify` in web.conf names.
 pub(crate) fn read_receivers(config: &Config) -> io::Result<Vec<Arc<Notify>>> {
@@ -56,6 +56,8 @@ pub(crate) fn start(receivers: Vec<Arc<Notify>>, web_url: Option<String>, state:
     tokio::spawn(notify_forever(receivers, announcer, host, state));
 }
 
+/// Passes the announced incidents to each receiver once per `POLL_INTERVAL`. The receiver sends a message for
+/// those that have begun or ended. A failed delivery becomes an alert. `host` is the name of the sender.
 async fn notify_forever(
     mut receivers: Vec<Receiver>,
     mut announcer: Announcer,
@@ -66,6 +68,7 @@ async fn notify_forever(
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let snapshot = state.snapshot();
+        // Until every service has been polled once, the cause of an incident may still be missing.
         if !snapshot.site.is_complete() {
             continue;
         }
@@ -129,13 +132,13 @@ impl Announcer {
 
         let waiting_before = std::mem::take(&mut self.waiting_since);
         for incident in open {
-            if !self.is_news(incident) {
+            if !self.needs_announcement(incident) {
                 continue;
             }
 
             let id = incident.record.id;
             let since = waiting_before.get(&id).copied().unwrap_or(now);
-            if now.abs_diff(since) < SETTLING_SECONDS {
+            if now.abs_diff(since) < ANNOUNCEMENT_DELAY_SECONDS {
                 self.waiting_since.insert(id, since);
             } else {
                 self.announce(incident, now);
@@ -180,9 +183,10 @@ impl Announcer {
         });
     }
 
-    fn is_news(&self, incident: &Incident) -> bool {
+    /// Returns whether an incident needs attention, and has not been announced yet or has become more urgent.
+    fn needs_announcement(&self, incident: &Incident) -> bool {
         let mut earlier = self.announcements.iter().filter(|one| one.incidents.contains(&incident.record.id));
-        incident.alerts.is_new() && earlier.all(|earlier| Urgency::of(incident) < earlier.urgency)
+        incident.alerts.needs_attention() && earlier.all(|earlier| Urgency::of(incident) < earlier.urgency)
     }
 
     /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of
@@ -197,19 +201,22 @@ impl Announcer {
 }
 
 impl Announcement {
+    /// Describes the incident as it is at `now`, in the form of an HA manager's alert, which the receivers
+    /// take. The id includes `now`, so that a later announcement of the same incident is a new alert for
+    /// them.
     fn new(incident: &Incident, web_url: Option<&str>, now: u64) -> Self {
         let Incident { record, alerts } = incident;
 
         // If the cause is planned work, the receiver needs to know what else has happened.
-        let main = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
+        let main_alert = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
         let mut alert = DetailedAlert::from(status::Alert {
             severity: match alerts.severity() {
                 Severity::Critical => status::Severity::Critical,
                 Severity::Warning => status::Severity::Warning,
             },
-            object: main.subject.clone(),
-            text: describe(incident, main),
-            command: main.command(),
+            object: main_alert.subject.clone(),
+            text: describe(incident, main_alert),
+            command: main_alert.command(),
             since: nanoseconds(record.began),
             kind: AlertKind::Unknown,
         });
@@ -217,7 +224,7 @@ impl Announcement {
 
         Self {
             alert,
-            extras: extras(incident, main, web_url),
+            extras: extras(incident, main_alert, web_url),
             urgency: Urgency::of(incident),
             incidents: [record.id].into(),
             alert_keys: alerts.iter().map(|alert| alert.incident_key.clone()).collect(),

@@ -25,7 +25,8 @@ fn without_empty_clauses(definition: &str) -> String {
     clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line)).collect::<Vec<_>>().join("; ")
 }
 
-/// Describes the amount that the rule's latest dry run has selected.
+/// Returns a sentence with the number and size of the files that the rule's last run has selected, if that
+/// was a dry run. Otherwise the sentence explains why there is no amount.
 pub(crate) fn amount(rule: &RuleStatus) -> String {
     let run = match &rule.state.last {
         Some(run) if run.end == Some(RunEnd::DryRun) => run,

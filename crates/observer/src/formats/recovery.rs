@@ -63,14 +63,18 @@ fn is_mdt_index(word: &str) -> bool {
 }
 
 impl Recovery {
-    /// Parses the contents of a `recovery_status` file.
+    /// Parses the contents of a `recovery_status` file. Ignores unknown lines. A number that is missing or
+    /// invalid is `None`.
     pub fn parse(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines() {
             let Some((name, value)) = line.split_once(':') else { continue };
             let value = value.trim();
-            let (number, of) = value.split_once('/').unwrap_or((value, ""));
+
+            // A count of clients can have the form `3/10`, where 10 is the total.
+            let (number, total) = value.split_once('/').unwrap_or((value, ""));
             let number = number.trim().parse().ok();
+
             match name.trim() {
                 "status" => value.clone_into(&mut found.status),
                 "recovery_start" => found.started_at = number,
@@ -86,8 +90,9 @@ impl Recovery {
                 }
                 _ => {}
             }
+
             if name.ends_with("_clients") {
-                found.total_clients = of.trim().parse().ok().or(found.total_clients);
+                found.total_clients = total.trim().parse().ok().or(found.total_clients);
             }
         }
         found

@@ -99,11 +99,14 @@ pub(super) struct Fault {
 }
 
 impl Fault {
-    /// Returns the fault that a kernel message with this syslog priority reports.
+    /// Returns the fault that a kernel message with this syslog priority reports, or `None` if it reports
+    /// none.
     pub(super) fn of(text: &str, priority: u8) -> Option<Self> {
+        // A lower number is a more urgent priority.
         if priority > LOG_WARNING {
             return None;
         }
+
         let known =
             MESSAGES.iter().find(|(_, start, phrase)| text.starts_with(start) && text.contains(phrase));
         let kind = match known {

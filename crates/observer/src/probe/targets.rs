@@ -28,8 +28,10 @@ pub(super) struct Target {
     pub directory: PathBuf,
 }
 
-/// Returns the active targets of the file systems that contain `directories`. Records a problem for a
-/// directory that is not on Lustre.
+/// Returns the targets of the file systems that contain `directories`, sorted by name. Targets that are
+/// deactivated on this client are left out, but disconnected ones are not.
+///
+/// Records a problem in `parameters` for a directory that is not on Lustre.
 pub(super) fn find<'a>(
     parameters: &Parameters,
     root: &Path,

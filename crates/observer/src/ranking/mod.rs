@@ -114,7 +114,9 @@ impl Ranker {
         Self { host_field, ..self }
     }
 
-    /// Ranks the entries of a target. `now` is the time on the monotonic clock.
+    /// Returns the busiest entries (jobs or clients) of a target. Also adds the rates of all entries to the
+    /// sums of the current file system, and keeps their counters for the next reading. `now` is the time on
+    /// the monotonic clock.
     ///
     /// # Errors
     /// Returns the first error in `entries`. The target then has no rates in the next reading either.
@@ -128,7 +130,8 @@ impl Ranker {
         let before = self.before.0.remove(target).filter(|before| before.read_at < now);
         let interval = before.as_ref().map(|before| Interval::since(before, now));
 
-        // The entries are streamed. Only their counters, the sums and the candidates stay in memory.
+        // The entries are streamed. Only their counters, the sums and the candidates for the list of the
+        // busiest entries stay in memory.
         let mut next = TargetBaseline { read_at: now, ..TargetBaseline::default() };
         let mut keys = Keys::default();
         let mut candidates = Candidates::default();

@@ -27,14 +27,15 @@ pub(crate) fn read(
     mut read_target: impl FnMut(&Target, &mut Ranker, Duration) -> Option<Value>,
 ) -> Value {
     let mut by_file_system = BTreeMap::<String, Vec<Target>>::new();
-    for (component, kind) in [("mdt", "mdt"), ("ost", "obdfilter")] {
-        for name in parameters.names(kind) {
+    for (component, subsystem) in [("mdt", "mdt"), ("ost", "obdfilter")] {
+        for name in parameters.names(subsystem) {
             let Some((file_system, _)) = name.rsplit_once('-') else { continue };
             let targets = by_file_system.entry(file_system.to_owned()).or_default();
-            targets.push(Target { directory: format!("{kind}/{name}"), name, component });
+            targets.push(Target { directory: format!("{subsystem}/{name}"), name, component });
         }
     }
 
+    // The ranker keeps the sums of one file system at a time, so the targets of each are read together.
     let mut ranker = Ranker::new(std::mem::take(baseline), job_id_format.and_then(UserField::of))
         .with_host_field(job_id_format.and_then(HostField::of));
     let mut targets = Vec::new();

@@ -225,10 +225,10 @@ fn read_target(
     let labels = [("component", component), ("target", &*name)];
 
     // The parameter directory of the target's backing device (OSD).
-    let disk = format!("osd-{backend}/{name}");
+    let osd = format!("osd-{backend}/{name}");
     let [available, free, size, free_inodes, inodes] =
-        export_numbers(parameters, &disk, &SPACE, &labels, metrics);
-    let bulk_io = operations::add_bulk_io_metrics(parameters, &disk, &labels, metrics);
+        export_numbers(parameters, &osd, &SPACE, &labels, metrics);
+    let bulk_io = operations::add_bulk_io_metrics(parameters, &osd, &labels, metrics);
 
     // The parameter directory of the service that clients connect to.
     let service = match component {
@@ -244,13 +244,14 @@ fn read_target(
     // lustre/obdclass/lprocfs_status_server.c).
     let [evictions] = export_numbers(parameters, &service, &EVICTIONS, &labels, metrics);
 
+    // An MDT counts its metadata operations in a separate file.
     let stats_file = if component == "mdt" { "md_stats" } else { "stats" };
     let stats = parameters.text(&format!("{service}/{stats_file}"));
     match component {
         "ost" => {
             export_numbers(parameters, &service, &GRANTS, &labels, metrics);
-            let disk_stats = parameters.text(&format!("{disk}/stats")).unwrap_or_default();
-            operations::add_cache_metrics(&disk_stats, &name, metrics);
+            let osd_stats = parameters.text(&format!("{osd}/stats")).unwrap_or_default();
+            operations::add_cache_metrics(&osd_stats, &name, metrics);
             operations::add_ost_metrics(stats.as_deref().unwrap_or_default(), &name, metrics);
         }
         "mdt" => operations::add_mdt_metrics(stats.as_deref().unwrap_or_default(), &name, metrics),
@@ -262,7 +263,7 @@ fn read_target(
         recovery.measure(component, &name, metrics);
     }
 
-    let device = parameters.text(&format!("{disk}/mntdev")).map(|text| text.trim().to_owned());
+    let device = parameters.text(&format!("{osd}/mntdev")).map(|text| text.trim().to_owned());
     let mounted_on = device.as_deref().and_then(|device| mount_point(mounts, device));
     Target {
         component,
@@ -279,7 +280,7 @@ fn read_target(
         operations: stats.as_deref().and_then(operation_totals),
         dirty_bytes: parameters.number(&format!("{service}/tot_dirty")),
         pending_bytes: parameters.number(&format!("{service}/tot_pending")),
-        flags: allocation::flags(parameters, &service, &disk),
+        flags: allocation::flags(parameters, &service, &osd),
         bulk_io,
         changelog: if component == "mdt" { read_changelog(parameters, &name, metrics) } else { None },
         recovery,

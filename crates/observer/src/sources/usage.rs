@@ -73,8 +73,9 @@ fn read_usage(
     }
 }
 
-/// Adds the quota limits of one pool. `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or
-/// for example `dt-flash` for an OST pool.
+/// Adds the quota limits of one pool to `quotas` and to `metrics`. `master` is the name of the quota master.
+/// `directory` is `dt-0x0` for space on all OSTs, `md-0x0` for inodes, or for example `dt-flash` for an OST
+/// pool. Any other directory is ignored.
 fn read_limits(
     parameters: &Parameters,
     master: &str,

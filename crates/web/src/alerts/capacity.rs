@@ -52,7 +52,7 @@ fn nearly_full(target: &Target, resource: Resource) -> Option<Alert> {
     Some(alert.with_advice(advice).with_command(command))
 }
 
-/// Returns the advice and the command that it ends with.
+/// Returns the advice for a target that is running out of `resource`, and the command that lists its files.
 fn advice_for_full(target: &Target, resource: Resource) -> (String, String) {
     // ZFS has no fixed number of inodes. Lustre estimates it from the free space (`osd_objset_statfs`,
     // lustre/osd-zfs/osd_handler.c).
@@ -118,6 +118,8 @@ pub(super) fn exceeded_quotas(site: &Site) -> impl Iterator<Item = Alert> {
     site.exceeded_quotas.iter().filter_map(|exceeded| quota_alert(site, exceeded))
 }
 
+/// Returns the one alert for all owners in `exceeded`, or `None` if there are none. Its command shows the
+/// quota of the first owner.
 fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     let ExceededQuotas { file_system, kind, master, owners } = exceeded;
     let descriptions = owners.iter().map(|(id, resource)| {

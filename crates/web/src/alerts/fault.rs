@@ -96,7 +96,8 @@ impl Fault {
     /// Returns the faults that can cause this one, most likely first. A fault that lists itself is grouped
     /// with others of its type that have no known cause, so that 200 full OSTs are one incident.
     ///
-    /// Each comes with the type of object that both alerts must have in common.
+    /// Each comes with the type of object that both alerts must have in common. For example, `(Storage,
+    /// Target)` is a storage alert that involves one of the same targets.
     pub(crate) fn causes(self) -> &'static [(Self, Shared)] {
         use Fault::*;
         use Shared::{FileSystem, Server, Target};

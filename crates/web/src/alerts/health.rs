@@ -44,7 +44,7 @@ fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
         let target = site.targets.get(name)?;
         let alert = match impairment {
             Impairment::Stalled(stall) => stalled(target, stall),
-            Impairment::Slow(measure, comparison) => slow(target, health, measure, comparison),
+            Impairment::Slow(measure, comparison) => slow_target(target, health, measure, comparison),
         };
         Some(alert.with_since(since))
     })
@@ -152,7 +152,7 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
 
 /// Returns the alert for a target that was already found to be slow. The advice depends on whether the
 /// target's load explains its latency.
-fn slow(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
+fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
     let mut text = format!("target is slow: it takes {} per {}", latency(comparison.latency), measure.noun());
     if let Some(peers) = comparison.faster_peers() {
         text += &format!("; its peers take {}", latency(peers));
@@ -191,7 +191,8 @@ fn load_relative_to_peers(target: &Target, health: &TargetHealth) -> Option<f64>
     Some(own / health.peers.request_rate(own)?)
 }
 
-/// Returns the alert for a state that `servers` report for a target, unless another rule covers that state.
+/// Returns the alert for a state that `servers` report for a target, or `None` if another rule covers that
+/// state.
 fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> Option<Alert> {
     let (rule, text) = match state {
         ReportedState::DiskReadOnly => {
@@ -287,7 +288,8 @@ fn eviction_storms(site: &Site) -> impl Iterator<Item = Alert> {
     by_file_system.into_iter().filter_map(|(file_system, targets)| eviction_storm(file_system, &targets))
 }
 
-/// The alert describes the target that has evicted the most clients.
+/// Returns the alert for the `targets` of a file system that are evicting many clients, or `None` if there
+/// are none. It describes the target that has evicted the most.
 fn eviction_storm(file_system: &str, targets: &[(&Target, &Burst)]) -> Option<Alert> {
     let since = targets.iter().filter_map(|(_, evictions)| evictions.since()).min()?;
     let (worst, evictions) = targets.iter().max_by_key(|(_, evictions)| evictions.count())?;

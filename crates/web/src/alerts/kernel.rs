@@ -67,8 +67,10 @@ fn targets_of<'a>(site: &'a Site, server: &str, fault: &'a KernelFault) -> BTree
     }
 }
 
+/// Returns the one alert for all `faults` of one kind on the server `name`. It lists their devices and
+/// targets, and begins at the time of the oldest message.
 fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[&KernelFault]) -> Alert {
-    let Description { fault, severity, rule, problem, advice } = describe(kind);
+    let Description { fault: alert_kind, severity, rule, problem, advice } = describe(kind);
     let mut text = problem.to_owned();
     let devices: BTreeSet<_> = faults.iter().filter_map(|fault| fault.device.clone()).collect();
     if !devices.is_empty() {
@@ -89,7 +91,7 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
     let age = faults.iter().map(|fault| fault.age_seconds).max().unwrap_or(0);
     let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
     AlertSubject::server(name)
-        .alert(fault, severity, rule, text)
+        .alert(alert_kind, severity, rule, text)
         .with_since(server.read_at("kernel").saturating_sub(age))
         .with_advice(format!("{advice} To read the messages, run on {name}:"))
         .with_command("journalctl -k -p warning")
@@ -106,11 +108,14 @@ struct Description {
     advice: &'static str,
 }
 
-/// The observer's `logs/faults.rs` lists the messages of each kind, with their places in the sources.
+/// Returns the properties and the texts of the alert for a kind of kernel fault. The observer's
+/// `logs/faults.rs` lists the messages of each kind, with their places in the sources.
 fn describe(kind: Kind) -> Description {
     const REBOOT: &str = "The thread is lost and keeps its locks. Save the log for a bug report, then reboot \
                           the host. Its targets may not unmount.";
+
     let (fault, severity, rule, problem, advice) = match kind {
+        // The kernel and the host as a whole.
         Kind::Lbug => (Fault::Kernel, Critical, "lbug", "Lustre hit an internal error (LBUG)", REBOOT),
         Kind::ZfsPanic => (Fault::Kernel, Critical, "zfs panic", "ZFS hit an internal error", REBOOT),
         Kind::KernelBug => (Fault::Kernel, Critical, "oops", "the kernel hit an internal error", REBOOT),
@@ -142,6 +147,8 @@ fn describe(kind: Kind) -> Description {
             "kernel threads have been blocked for a long time",
             "The stack traces show whether they wait for a disk, a lock or another server.",
         ),
+
+        // The network and the storage.
         Kind::NetworkAdapter => (
             Fault::Network,
             Warning,
@@ -164,6 +171,8 @@ fn describe(kind: Kind) -> Description {
             "By default, ldiskfs then makes the target read-only. Repair the storage, then stop the target \
              and check it with e2fsck.",
         ),
+
+        // Lustre's own logs on disk, such as the changelog.
         Kind::CatalogFull => (
             Fault::Kernel,
             Critical,
@@ -179,6 +188,8 @@ fn describe(kind: Kind) -> Description {
             "an MDT cannot store changelog records",
             "Check the MDT's free space, and the consumers in mdd.*.changelog_users.",
         ),
+
+        // An eviction, as the server and as the client logs it.
         Kind::LockEviction => (
             Fault::Evictions,
             Warning,
@@ -193,6 +204,7 @@ fn describe(kind: Kind) -> Description {
             "this client was evicted and lost its unwritten data",
             "The log of the target's server has the reason.",
         ),
+
         Kind::Emergency => (
             Fault::Kernel,
             Warning,

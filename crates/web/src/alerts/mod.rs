@@ -57,7 +57,7 @@ pub(crate) struct AlertLedger {
     /// Acknowledged alerts that have not been found again since the restart, each with the time until which
     /// it is kept.
     #[serde(skip)]
-    awaited: BTreeMap<String, u64>,
+    kept_after_restart: BTreeMap<String, u64>,
 }
 
 impl AlertLedger {
@@ -65,7 +65,8 @@ impl AlertLedger {
     /// alerts again, and clearing those alerts in the meantime would discard their acknowledgements.
     pub(crate) fn restarted(mut self, now: u64) -> Self {
         let acknowledged = self.silenced.iter().filter(|(_, silence)| silence.muted_until.is_none());
-        self.awaited = acknowledged.map(|(key, _)| (key.clone(), now + REDETECTION_SECONDS)).collect();
+        self.kept_after_restart =
+            acknowledged.map(|(key, _)| (key.clone(), now + REDETECTION_SECONDS)).collect();
         self
     }
 
@@ -80,9 +81,9 @@ impl AlertLedger {
         }
 
         let present: BTreeSet<_> = alerts.iter().map(|alert| &alert.key).collect();
-        // `awaited` has the acknowledged alerts from before a restart. They are not cleared until the rules
-        // have had time to find them again.
-        self.awaited.retain(|key, until| now < *until && !present.contains(key));
+        // An alert that was acknowledged before a restart is not cleared until the rules have had time to
+        // find it again.
+        self.kept_after_restart.retain(|key, until| now < *until && !present.contains(key));
         let mut events = if is_complete { self.clear_all_except(&present, now) } else { Vec::new() };
 
         // A mute ends at its time, and an acknowledgement with its alert.
@@ -101,15 +102,16 @@ impl AlertLedger {
             alert.silence = self.silenced.get(&alert.key).cloned();
         }
 
+        // The worst severity sorts first. Within a severity, acknowledged alerts come last.
         alerts.sort_by_key(|alert| (alert.is_muted(), alert.severity, alert.silence.is_some()));
         events
     }
 
-    /// Clears the alerts that are neither `present` nor awaited, and returns an event for each.
+    /// Clears the alerts that are neither `present` nor in `kept_after_restart`, and returns their events.
     fn clear_all_except(&mut self, present: &BTreeSet<&String>, now: u64) -> Vec<Event> {
         let mut events = Vec::new();
         self.raised.retain(|key, raised| {
-            let is_kept = present.contains(key) || self.awaited.contains_key(key);
+            let is_kept = present.contains(key) || self.kept_after_restart.contains_key(key);
             if !is_kept {
                 events.push(Event { at: now, what: "cleared".to_owned(), ..raised.clone() });
             }

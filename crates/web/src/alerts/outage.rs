@@ -115,7 +115,8 @@ fn steps(outage: &Outage<'_>) -> Vec<Step> {
     steps
 }
 
-/// Adds the next step: first to get the targets back, and then the server.
+/// Adds the advice and the suggested command to the alert of an outage. They are about the failover while any
+/// target is unavailable, and afterwards about starting the server again.
 fn with_next_step(alert: Alert, outage: &Outage<'_>) -> Alert {
     const WAITING: &str = "Clients wait for these targets. Do not mount them by hand.";
     const REDUNDANCY: &str = "Find the cause in the server's log, then power it on to restore redundancy";

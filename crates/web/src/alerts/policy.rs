@@ -14,7 +14,8 @@ pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
     site.engine_groups().into_values().flat_map(|engines| of_group(&engines))
 }
 
-/// Returns the alerts for the engines of one file system.
+/// Returns the alerts for the policy engines of one file system: those that the engines report, and those for
+/// a missing active engine or an unreachable standby.
 fn of_group(engines: &[&Engine]) -> Vec<Alert> {
     // This is the active engine, or else the one that was active last.
     let Some(main) = engines.iter().max_by_key(|engine| engine.rank()) else { return Vec::new() };

@@ -29,7 +29,8 @@ struct Simulation {
     phase_start: u64,
 }
 
-/// A key that ends with `+` has the increase of a counter within one reading.
+/// Returns the readings of a site without faults, by host and source. A key that ends with `+` has the
+/// increase of a counter within one reading.
 fn healthy_facts() -> Value {
     let target = |name, operation: &str| {
         json!({"name": name, "size_kilobytes": 100, "available_kilobytes": 70, "backend": "zfs",
@@ -177,6 +178,7 @@ fn set_quota(facts: &mut Value, used_kilobytes: u64, is_enforced: bool) {
 
 #[test]
 fn each_fault_is_one_incident_within_90_seconds() {
+    // Each case is a change to the healthy readings, and the kind, subject and severity of its incident.
     let cases: &[(Change, Fault, &str, Severity)] = &[
         (|facts| fail_probe(facts, 2, "write"), Fault::ProbeFailed, OST1, Critical),
         (
@@ -273,6 +275,7 @@ fn each_fault_is_one_incident_within_90_seconds() {
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
     ];
+
     for (number, (change, kind, subject, severity)) in cases.iter().enumerate() {
         let mut simulation = Simulation::new();
         assert_eq!(simulation.run(90, change), [(*kind, (*subject).to_owned(), *severity)], "case {number}");
@@ -380,6 +383,7 @@ fn a_parallel_job_is_added_up_over_its_nodes() {
 
 #[test]
 fn advice_fits_the_kind_of_target_and_of_fault() {
+    // Each case is a change to the healthy readings, and a phrase that the first alert must contain.
     let cases: &[(Change, &str)] = &[
         (|facts| target(facts, 0)["available_kilobytes"] = json!(1), "changelog"),
         (|facts| target(facts, 1)["available_kilobytes"] = json!(1), "Snapshots"),
@@ -397,6 +401,7 @@ fn advice_fits_the_kind_of_target_and_of_fault() {
             "Another server may have imported",
         ),
     ];
+
     for (change, expected) in cases {
         let mut simulation = Simulation::new();
         simulation.run(10, change);

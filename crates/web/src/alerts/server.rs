@@ -155,8 +155,10 @@ fn pool_states(server: &Server) -> BTreeMap<&str, &str> {
     states
 }
 
-/// The advice follows `status_callback` (cmd/zpool/zpool_main.c) and `zfs_ioc_clear`
-/// (module/zfs/zfs_ioctl.c) of OpenZFS.
+/// Returns the alert for a ZFS pool in this `state`, or `None` if it is online and has no data errors.
+///
+/// The advice follows `status_callback` (cmd/zpool/zpool_main.c) and `zfs_ioc_clear` (module/zfs/zfs_ioctl.c)
+/// of OpenZFS.
 fn pool_alert(about: &AlertSubject<'_>, server: &Server, pool: &str, state: &str) -> Option<Alert> {
     let details = server.components.get(LINUX_SOURCE).and_then(|components| components.pool(pool));
     let suspended_by = details.and_then(|pool| pool.attributes.get("suspended_by")?.as_str());

@@ -61,7 +61,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 }
 
 /// Returns whether a symptom has lasted long enough, while the target should have been serving clients.
-fn is_unexpected(site: &Site, target: &str, symptom: Period) -> bool {
+fn deserves_alert(site: &Site, target: &str, symptom: Period) -> bool {
     let has_lasted = symptom.to.saturating_sub(symptom.from) >= MIN_SYMPTOM_SECONDS;
     has_lasted && site.targets.get(target).is_none_or(|target| should_serve_at(site, target, symptom.to))
 }
@@ -99,6 +99,8 @@ fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text:
         .with_file_systems(split_name(target).map(|(_, file_system)| file_system))
 }
 
+/// Returns an alert for each target that clients or MDTs cannot connect to, for each target and client on
+/// which it is deactivated, and for each host that has lost the targets of several servers.
 fn lost_connections(site: &Site) -> Vec<Alert> {
     let mut found = Vec::new();
     let mut symptoms = Symptoms::new();
@@ -106,12 +108,13 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
             let period = Period { from: connection.since, to: host.read_at("network") };
-            if !is_unexpected(site, target, period) {
+            if !deserves_alert(site, target, period) {
                 continue;
             }
             // An MDT that has just started is still trying the NIDs of each target.
             if connection.owner == ConnectionOwner::Mdt
-                && split_name(target).is_some_and(|(_, name)| !mdts_should_serve_at(site, name, period.to))
+                && split_name(target)
+                    .is_some_and(|(_, file_system)| !mdts_should_serve_at(site, file_system, period.to))
             {
                 continue;
             }
@@ -175,6 +178,8 @@ fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert
     Some(alert)
 }
 
+/// Returns one alert for each target whose probe fails, however many clients report that. Opening a file
+/// needs only MDTs, so if the file on an OST cannot be opened, the alert is about the file system instead.
 fn failed_probes(site: &Site) -> Vec<Alert> {
     let mut of_targets = Symptoms::new();
     let mut of_file_systems = Symptoms::new();
@@ -184,12 +189,13 @@ fn failed_probes(site: &Site) -> Vec<Alert> {
             let Some((kind, file_system)) = split_name(&result.target) else { continue };
             let to = client.read_at("probe");
             let from = to.saturating_sub(failure.lasted_seconds);
-            if !is_unexpected(site, &result.target, Period { from, to }) {
+            if !deserves_alert(site, &result.target, Period { from, to }) {
                 continue;
             }
 
             match (failure.step, kind) {
-                // This usually means that the probe is not set up correctly. The checks show it as unknown.
+                // This usually means that the probe is not set up correctly. `Site::checks` reports the state
+                // of the probe as unknown.
                 (ProbeStep::Create, _) => {}
                 // The path of a probe's file can lead through any MDT.
                 (ProbeStep::Open, _) if !mdts_should_serve_at(site, file_system, to) => {}
@@ -251,7 +257,7 @@ fn slow_probes(site: &Site) -> Vec<Alert> {
     let mut symptoms = Symptoms::new();
     for ((client, target), check) in &site.health.probes {
         if let Some((period, evidence)) = check.slow()
-            && is_unexpected(site, target, period)
+            && deserves_alert(site, target, period)
         {
             symptoms.add(target, client, period.from, evidence);
         }

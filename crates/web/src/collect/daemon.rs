@@ -28,16 +28,16 @@ const FAILED_LIST_PERIOD_SECONDS: u64 = 30;
 /// A single daemon counts as lost at the first error. A group counts as lost only after `TAKEOVER_GRACE`, and
 /// when each of its daemons has failed.
 pub(crate) async fn poll_forever(at: String, mut connection: Connection, state: Arc<SharedState>) {
-    let mut known = Daemon::default();
+    let mut previous = Daemon::default();
     let mut revision = 0;
     let mut outage = None;
     loop {
-        let next = match poll_once(&mut connection, &known, &mut revision).await {
+        let next = match poll_once(&mut connection, &previous, &mut revision).await {
             Ok(next) => {
                 outage = None;
                 next
             }
-            Err(error) if !connection.has_standbys() => known.lost(error.to_string()),
+            Err(error) if !connection.has_standbys() => previous.lost(error.to_string()),
             // The address may belong to a standby, or a takeover may be in progress. Try the next daemon.
             Err(error) => {
                 let outage = outage.get_or_insert_with(Outage::new);
@@ -47,18 +47,18 @@ pub(crate) async fn poll_forever(at: String, mut connection: Connection, state: 
                     tokio::time::sleep(TAKEOVER_POLL_DELAY).await;
                     continue;
                 }
-                known.lost(outage.describe())
+                previous.lost(outage.describe())
             }
         };
 
-        if let (Some(before), Some(status)) = (&known.status, &next.status) {
+        if let (Some(before), Some(status)) = (&previous.status, &next.status) {
             let events = events_of_movers(before, status).into_iter().chain(takeover_event(before, status));
             state.add_events(events);
         }
         state.change_metrics(|site| site.daemons.insert(at.clone(), next.clone()));
-        known = next;
+        previous = next;
 
-        let delay = if known.connection == ConnectionState::Responding { POLL_DELAY } else { RETRY_DELAY };
+        let delay = if previous.connection == ConnectionState::Responding { POLL_DELAY } else { RETRY_DELAY };
         tokio::time::sleep(delay).await;
     }
 }

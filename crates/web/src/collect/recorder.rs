@@ -43,9 +43,11 @@ fn run(state: &SharedState, history: &History, tls: Option<&Endpoint>) {
 
         let snapshot = state.snapshot();
         let slot_end = now() / SLOT_SECONDS * SLOT_SECONDS;
-        let metrics = record(&snapshot.site, &before.site, history, slot_end.saturating_sub(SLOT_SECONDS));
-        let rankings = activity::recorder::record(&snapshot.site, &before.site, &history.activity, now());
-        let error = metrics.and(rankings).err();
+        let metrics_result =
+            record(&snapshot.site, &before.site, history, slot_end.saturating_sub(SLOT_SECONDS));
+        let rankings_result =
+            activity::recorder::record(&snapshot.site, &before.site, &history.activity, now());
+        let error = metrics_result.and(rankings_result).err();
         let problem = error.map(|error| format!("cannot write the metric history: {error}"));
         state.set_internal_problem("history", problem);
 

@@ -145,7 +145,8 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
     let result = action.submit(&request.app.apis, &request.user.name, typed_name, reason).await;
     let response = result.map_err(|error| SubmitError::of_request(action, error))?;
 
-    // An HA manager carries out the action in the background, and returns the id of that command.
+    // An HA manager carries out the action in the background, and returns the id of that command. The holds
+    // end when a start has succeeded or a stop has failed. They stay after a successful stop.
     if let Some(command_id) = response["command"].as_u64() {
         hsm_daemons.end_holds_after(action, command_id);
     }

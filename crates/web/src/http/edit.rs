@@ -56,8 +56,8 @@ pub(crate) async fn incident(request: UserRequest) -> HandlerResult {
         .await
 }
 
-/// Applies the form field `do` to an alert and its effects. It is `acknowledge`, `undo` or the mute duration
-/// in seconds.
+/// Acknowledges, mutes or reopens an alert and its effects, records an event, and redirects to `next_page`.
+/// The form field `do` is `acknowledge`, `undo` or the mute duration in seconds.
 fn apply_silence_form(
     request: &UserRequest,
     alert: &Alert,
@@ -78,8 +78,10 @@ fn apply_silence_form(
             ));
         }
     };
+
     let alerts: Vec<_> = effects.iter().chain([alert]).collect();
     request.app.state.silence(&alerts, silence)?;
+
     let text = if note.is_empty() { alert.text.clone() } else { format!("{note} ({})", alert.text) };
     record_and_redirect(
         request,
@@ -165,6 +167,8 @@ pub(crate) async fn forget(request: UserRequest) -> HandlerResult {
     request.respond_blocking(forget_targets).await
 }
 
+/// Removes the target that `name` in the URL selects, or the targets of that file system, and deletes their
+/// metric history. Mounted targets are kept. Fails with "not found" if there is nothing to remove.
 fn forget_targets(request: &UserRequest, view: &View<'_>) -> HandlerResult {
     let name = request.url.get("name");
     let named =
@@ -175,8 +179,8 @@ fn forget_targets(request: &UserRequest, view: &View<'_>) -> HandlerResult {
         return Err(ErrorPage::not_found());
     }
 
-    // Publish the removal first. The recorder writes the history of each target in the published site, and
-    // would create the files again.
+    // Publish the removal first, which `record_and_redirect` does. The recorder writes the history of each
+    // target in the published site, and would create the files again.
     request.app.state.change(|site| {
         for target in &missing {
             site.targets.remove(target.name());

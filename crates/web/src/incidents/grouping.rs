@@ -34,7 +34,7 @@ impl AlertGroup {
     }
 
     /// Returns whether an alert of the group is neither acknowledged, muted nor planned.
-    pub(crate) fn is_new(&self) -> bool {
+    pub(crate) fn needs_attention(&self) -> bool {
         self.iter().any(|alert| alert.silence.is_none() && !alert.is_planned())
     }
 
@@ -43,8 +43,8 @@ impl AlertGroup {
     }
 }
 
-/// Returns the groups with the highest impact first. The time is linear in the number of alerts, apart from
-/// sorting.
+/// Groups each alert under its cause, and returns the most urgent group first. The time is linear in the
+/// number of alerts, apart from sorting.
 pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
     // `Fault` declares causes before their effects, so each alert comes after all that can explain it.
     alerts.sort_by_key(|alert| (alert.kind, alert.is_muted(), alert.severity, alert.since()));
@@ -53,6 +53,7 @@ pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
         grouping.add(alert);
     }
 
+    // Muted and planned alerts and groups come last. The worst severity and the highest impact sort first.
     let mut groups = grouping.groups;
     for group in &mut groups {
         group
@@ -66,7 +67,7 @@ pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
             group.is_muted(),
             group.is_planned(),
             group.severity(),
-            !group.is_new(),
+            !group.needs_attention(),
             impact,
             Reverse(targets.len()),
         )

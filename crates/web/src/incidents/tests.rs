@@ -85,7 +85,7 @@ fn a_muted_cause_does_not_hide_a_new_effect() {
     let disk = muted(alert("disk", Fault::Storage, Warning, "x/0"));
     assert!(group(vec![disk.clone()])[0].is_muted());
     let groups = group(vec![disk, alert("down", Fault::TargetDown, Critical, "x/0")]);
-    assert!(groups[0].is_new() && !groups[0].is_muted() && groups[0].severity() == Critical);
+    assert!(groups[0].needs_attention() && !groups[0].is_muted() && groups[0].severity() == Critical);
 }
 
 #[test]

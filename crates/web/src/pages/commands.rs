@@ -68,7 +68,8 @@ pub(crate) fn queries(url: &Url) -> Vec<Query> {
     std::iter::once(Query::Jobs(command)).chain(output).collect()
 }
 
-/// Renders the page of one command.
+/// Renders the page of the command `id` in the URL, with the output of its `step` if the URL has one. Returns
+/// `None` if the manager is unknown or the URL has no valid id.
 pub(crate) fn one(view: &View<'_>) -> Option<Page> {
     let (address, manager) = view.site.manager(view.url)?;
     let id = view.url.number("id")?;

@@ -73,15 +73,18 @@ fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Mark
     chart(view, &format!("{} by job", measure.title), &series, measure.unit, &grid)
 }
 
+/// Renders the targets in `scope` that have evicted clients since they were mounted. The target with the most
+/// recent eviction comes first.
 fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
-    let last: HashMap<_, _> = view
+    // The events are in order of time, so the latest one of each target replaces the others.
+    let last_eviction: HashMap<_, _> = view
         .events
         .iter()
         .filter(|event| event.what == EVICTED_EVENT)
         .map(|event| (&*event.subject, event.at))
         .collect();
     let mut rows: Vec<_> = scope.targets.iter().filter(|target| target.facts.evictions > Some(0)).collect();
-    rows.sort_by_key(|target| std::cmp::Reverse((last.get(target.name()), target.facts.evictions)));
+    rows.sort_by_key(|target| std::cmp::Reverse((last_eviction.get(target.name()), target.facts.evictions)));
 
     view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"])
         .with_short_pages()
@@ -93,7 +96,7 @@ fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
                     Cell::header(link("/target", target.name())),
                     Cell::plain(link("/server", &target.server)),
                     Cell::optional_count(target.facts.evictions),
-                    Cell::time(last.get(target.name()).copied()),
+                    Cell::time(last_eviction.get(target.name()).copied()),
                 ]
             },
         )

@@ -21,11 +21,19 @@ const MENU: [(&str, &[(&str, &str)]); 5] = [
     ("Setup", &[("/planned", "Planned work"), ("/configure", "Configure"), ("/accounts", "Accounts")]),
 ];
 
+/// Renders the menu, without the pages that the user's role may not open.
+///
+/// The entry Incidents has a badge with the number of open incidents that need attention: those with an alert
+/// that is neither acknowledged, muted nor planned. Its color shows their worst severity. Without such
+/// incidents, there is no badge.
 pub(crate) fn menu(view: &View<'_>) -> Markup {
-    let new = view.incidents.open.iter().filter(|incident| incident.alerts.is_new());
-    let worst = new.clone().map(|incident| incident.alerts.severity()).min();
-    let current = menu_entry(view.url.path());
+    let needing_attention = view.incidents.open.iter().filter(|incident| incident.alerts.needs_attention());
+    // The worst severity sorts first.
+    let worst = needing_attention.clone().map(|incident| incident.alerts.severity()).min();
+
+    let current_entry = menu_entry(view.url.path());
     let is_allowed = |path: &str| path != "/accounts" || view.role == Role::Administrator;
+
     html! {
         nav aria-label="Pages" {
             b { "coordinatool" }
@@ -35,10 +43,10 @@ pub(crate) fn menu(view: &View<'_>) -> Markup {
                 div role="group" aria-label=(group) {
                     small aria-hidden="true" { (group) } " "
                     @for &(path, title) in pages.iter().filter(|(path, _)| is_allowed(path)) {
-                        a href=(path) aria-current=[(path == current).then_some("page")] {
+                        a href=(path) aria-current=[(path == current_entry).then_some("page")] {
                             (title)
                             @if let ("/incidents", Some(worst)) = (path, worst) {
-                                " " span.badge.(severity_name(worst)) { (new.clone().count()) }
+                                " " span.badge.(severity_name(worst)) { (needing_attention.clone().count()) }
                             }
                         } " "
                     }

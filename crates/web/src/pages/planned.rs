@@ -54,6 +54,8 @@ fn cells(user: &User, work: &ScheduledWork) -> Vec<Cell> {
     ]
 }
 
+/// Renders the fields of the form that schedules work. They are filled in from `entered`, the fields of a
+/// rejected form.
 fn fields(entered: &Url) -> Markup {
     html! {
         div.card.stack {

@@ -61,8 +61,8 @@ impl Row {
 }
 
 /// Renders the latencies and the load of a target next to those of its peers, which are the similar targets
-/// of its file system. Renders nothing for a target that is unmounted or has not been assessed, which has
-/// neither.
+/// of its file system. Renders nothing if the target is unmounted, or if the health rules have not run for it
+/// yet.
 pub(crate) fn comparison(view: &View<'_>, target: &Target) -> Markup {
     if target.state == MountState::Unmounted {
         return html! {};

@@ -39,7 +39,7 @@ struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Returns the maintenance periods of the cluster, of its hosts and of its groups.
     fn maintenance(&self) -> Vec<Downtime<'a>> {
-        let period = |name: &str, until: i64| Downtime {
+        let downtime_until = |name: &str, until: i64| Downtime {
             description: format!("maintenance of {name}"),
             ends: Some(seconds(until)),
             ..Downtime::default()
@@ -47,23 +47,23 @@ impl<'a> Cluster<'a> {
 
         let mut found = Vec::new();
         if let Some(until) = self.status.maintenance_until {
-            let period = period(&self.status.cluster, until);
-            found.push(Downtime { servers: self.all_servers(), targets: self.all_targets(), ..period });
+            let downtime = downtime_until(&self.status.cluster, until);
+            found.push(Downtime { servers: self.all_servers(), targets: self.all_targets(), ..downtime });
         }
         for host in &self.status.hosts {
             let Some(until) = host.maintenance_until else { continue };
             let on_host = self.groups(|group| *group.location.as_ref().unwrap_or(&group.home) == host.id);
             found.push(Downtime {
                 servers: server_names(self.site, [host.id.as_str()]),
-                targets: self.with_targets(on_host),
-                ..period(host.id.as_str(), until)
+                targets: self.group_and_target_names(on_host),
+                ..downtime_until(host.id.as_str(), until)
             });
         }
         for group in &self.status.groups {
             let Some(until) = group.maintenance_until else { continue };
             found.push(Downtime {
-                targets: self.with_targets(vec![group]),
-                ..period(group.id.as_str(), until)
+                targets: self.group_and_target_names(vec![group]),
+                ..downtime_until(group.id.as_str(), until)
             });
         }
         found
@@ -137,7 +137,8 @@ impl<'a> Cluster<'a> {
         targets
             .retain(|name| !self.site.targets.get(*name).is_some_and(|target| self.is_back(target, began)));
         for failure in later_events.iter().filter(|event| event.kind() == EventKind::Failed) {
-            for name in self.with_targets(self.groups(|group| has_resource(group, &failure.object))) {
+            for name in self.group_and_target_names(self.groups(|group| has_resource(group, &failure.object)))
+            {
                 targets.remove(name);
             }
         }
@@ -151,7 +152,8 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Returns `None` if the command interrupts no target.
+    /// Returns the names of the targets and resource groups that a command interrupts, or `None` for a kind
+    /// of command that interrupts none. `later_events` show which groups it has already moved.
     fn targets_of_command(
         &self,
         command: &DetailedEvent,
@@ -187,7 +189,7 @@ impl<'a> Cluster<'a> {
             SiteShutdown | SiteStart => return Some(self.all_targets()),
             _ => return None,
         };
-        Some(self.with_targets(groups))
+        Some(self.group_and_target_names(groups))
     }
 
     /// Returns whether a target was mounted after `began`, and has been serving clients for a while.
@@ -230,7 +232,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns the names of the groups and of the targets that they mount.
-    fn with_targets(&self, groups: Vec<&'a GroupStatus>) -> BTreeSet<&'a str> {
+    fn group_and_target_names(&self, groups: Vec<&'a GroupStatus>) -> BTreeSet<&'a str> {
         let mut names = BTreeSet::new();
         for group in groups {
             names.insert(group.id.as_str());

@@ -63,7 +63,8 @@ struct Downtime<'a> {
     ends: Option<u64>,
 }
 
-/// Sets [`Alert::planned`]. The alerts must already have their start times.
+/// Sets [`Alert::planned`] for each alert that planned work explains, also if that work has overrun. If there
+/// are several explanations, the one that ends last is used. The alerts must already have their start times.
 pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: u64) {
     if alerts.is_empty() {
         return;
@@ -73,25 +74,28 @@ pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: 
     downtimes.extend(manager::downtimes(site, now));
     downtimes.extend(pacemaker::downtimes(site, now));
 
-    // No plan includes the loss of data.
+    // A double mount destroys data, so it is never planned.
     for alert in alerts.iter_mut().filter(|alert| alert.kind != Fault::DoubleMount) {
-        let mut candidates = Vec::new();
+        // Each explanation is a description of the work, and the time by which the alert should clear.
+        // Scheduled work covers any alert of its objects. A downtime explains only the effects of their being
+        // out of service.
+        let mut explanations = Vec::new();
         for work in schedule.begun(now).filter(|work| work.covers(alert)) {
-            candidates.push((work.description(), work.until));
+            explanations.push((work.description(), work.until));
         }
         for downtime in downtimes.iter().filter(|downtime| downtime.explains(alert, site)) {
             let until = downtime.ends.unwrap_or_else(|| default_deadline(alert, site));
-            candidates.push((downtime.description.clone(), until));
+            explanations.push((downtime.description.clone(), until));
         }
         if alert.is_deliberate {
-            candidates.push(("an operator's command".to_owned(), default_deadline(alert, site)));
+            explanations.push(("an operator's command".to_owned(), default_deadline(alert, site)));
         }
 
         // Work that had ended before the alert began has not overrun. It is unrelated.
-        candidates.retain(|(_, until)| alert.since() < *until);
-        let longest = candidates.into_iter().max_by_key(|(_, until)| *until);
+        explanations.retain(|(_, until)| alert.since() < *until);
+        let last_to_end = explanations.into_iter().max_by_key(|(_, until)| *until);
         alert.planned =
-            longest.map(|(description, until)| Planned { description, until, has_overrun: now >= until });
+            last_to_end.map(|(description, until)| Planned { description, until, has_overrun: now >= until });
     }
 }
 
@@ -180,7 +184,7 @@ impl Downtime<'_> {
 }
 
 /// Returns whether a target is not known to be mounted, is in recovery, or has only just completed one.
-fn is_in_transit(target: &Target, now: u64) -> bool {
+fn is_down_or_recovering(target: &Target, now: u64) -> bool {
     target.state != MountState::Mounted
         || target.recovery().is_some()
         || recovery_end(target).is_some_and(|end| now < end.saturating_add(CATCH_UP_SECONDS))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Downtime, is_in_transit, server_names};
+use super::{Downtime, is_down_or_recovering, server_names};
 use crate::site::Site;
 use crate::site::report::{Pacemaker, PacemakerHost};
 use crate::site::target::{MountState, Target};
@@ -14,9 +14,16 @@ use crate::site::target::{MountState, Target};
 /// because Pacemaker may merely not have noticed that the target is gone.
 const MAX_UNEXPLAINED_UNMOUNT_SECONDS: u64 = 300;
 
+/// Returns one downtime for each cluster with nodes in standby or maintenance. It includes the cluster's
+/// interrupted targets, unless a failure could be their cause. In a cluster without such nodes and without
+/// failures, each interrupted target gets its own downtime, as a probable move.
 pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
-    let in_transit: Vec<&Target> =
-        site.targets.values().map(|target| &**target).filter(|target| is_in_transit(target, now)).collect();
+    let interrupted: Vec<&Target> = site
+        .targets
+        .values()
+        .map(|target| &**target)
+        .filter(|target| is_down_or_recovering(target, now))
+        .collect();
 
     let mut found = Vec::new();
     for cluster in site.pacemakers() {
@@ -24,9 +31,9 @@ pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
         let out_of_service = server_names(site, out_of_service.map(|node| node.name.as_str()));
         let nodes = server_names(site, cluster.hosts.iter().map(|node| node.name.as_str()));
 
-        // A target whose state is unknown is on a silent server. Only one that is out of service may be
-        // silent.
-        let moving = in_transit.iter().copied().filter(|target| {
+        // A target's state is unknown if its server's observer has no current data. That is expected only of
+        // a server that is out of service.
+        let moving = interrupted.iter().copied().filter(|target| {
             let possible_servers = if target.state == MountState::Unknown { &out_of_service } else { &nodes };
             possible_servers.contains(target.server.as_str())
         });

@@ -7,7 +7,7 @@ use coordinatool_base::duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Downtime, is_in_transit};
+use super::{Downtime, is_down_or_recovering};
 use crate::alerts::Alert;
 use crate::site::Site;
 use crate::time::{self, DAY};
@@ -119,7 +119,8 @@ impl WorkForm<'_> {
 }
 
 impl Schedule {
-    /// Adds the work that `user` has entered, and drops the entries that ended long ago.
+    /// Adds the work that `user` has entered, and returns the new entry. Also drops the entries that ended
+    /// long ago. The caller must save the schedule.
     pub(crate) fn add(
         &mut self,
         form: WorkForm<'_>,
@@ -138,6 +139,7 @@ impl Schedule {
             return Err(ScheduleError::TooManyEntries);
         }
 
+        // Remember the servers' targets now, because they may move to other servers during the work.
         let hosted = site.targets.values().filter(|target| objects.contains(&target.server));
         let hosted_targets = hosted.map(|target| target.name().to_owned()).collect();
         self.last_id += 1;
@@ -179,7 +181,7 @@ impl Schedule {
                 let is_involved = work.hosted_targets.contains(target.name())
                     || work.objects.contains(target.name())
                     || work.objects.contains(&target.server);
-                is_involved && is_in_transit(target, now)
+                is_involved && is_down_or_recovering(target, now)
             });
 
             found.push(Downtime {

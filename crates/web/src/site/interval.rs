@@ -230,6 +230,8 @@ impl Disks {
             }
         }
 
+        // A target on ZFS has a pool instead of one disk. Its commit is stuck if the pool has been writing
+        // the same transaction group (txg) for too long.
         let mut syncing_since = BTreeMap::new();
         for (target, pool) in &latest.pools {
             let devices = components.map(|all| all.devices_of_pool(&pool.name)).unwrap_or_default();

@@ -200,6 +200,8 @@ impl Table {
     }
 }
 
+/// Returns the users, groups or projects (`kind`) whose writes fail because of a quota, each with the limit
+/// that it has reached. An owner who has reached both limits is listed only for space.
 fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(QuotaId, QuotaResource)> {
     /// Each OST holds back at least 1 MiB of an owner's quota (`qpi_least_qunit`, lustre/quota/qmt_pool.c),
     /// so writes can fail before the usage has reached the limit.

@@ -1,4 +1,7 @@
 //! Detects metadata storms: one job that sends most of an MDT's operations, at a high rate.
+//!
+//! A window is the time between two readings of the job statistics, about a minute. The MDT's own rate is
+//! read more often, so it shows the onset of a storm, which is the time at which it began.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -65,7 +65,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
         let table = view.table("Targets", &columns).render(
             targets,
-            |target| text(target),
+            |target| search_text(target),
             |target| row(view, cluster, system, target),
         );
 
@@ -151,7 +151,7 @@ pub(crate) fn mgts(view: &View<'_>) -> Option<Page> {
             ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
         let table = view.table("MGTs", &columns).render(
             find_mgts(&file_systems),
-            |mgt| text(mgt.target),
+            |mgt| search_text(mgt.target),
             |mgt| {
                 let mut cells = facts(view, mgt.target);
                 cells.push(Cell::plain(list(mgt.serves.iter().map(|name| link_to(cluster, name)))));
@@ -288,7 +288,7 @@ fn import_button(view: &View<'_>, cluster: &Cluster<'_>, name: &str) -> Markup {
     }
 }
 
-fn text(target: &TargetStatus) -> String {
+fn search_text(target: &TargetStatus) -> String {
     let hosts: Vec<_> = target.location.iter().chain(&target.hosts).map(HostId::as_str).collect();
     let serial = target.serial.as_deref().unwrap_or("");
     format!("{} {} {} {} {serial}", target.name, target.state, hosts.join(" "), target.device)

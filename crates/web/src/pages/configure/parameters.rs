@@ -45,9 +45,9 @@ pub(crate) fn queries(url: &Url) -> Vec<Query> {
 /// Renders the parameter list. Parameters whose live value differs from their setting come first, followed by
 /// the others that are set.
 pub(crate) fn all(view: &View<'_>) -> Option<Page> {
-    let system = view.url.get("name");
+    let file_system = view.url.get("name");
     let query = query(view.url);
-    page_with_tabs(view, &format!("Parameters of {system}"), |cluster| {
+    page_with_tabs(view, &format!("Parameters of {file_system}"), |cluster| {
         let ParametersStatus { mut parameters, warnings, method, .. } = view.parsed_reply(&query)?;
         let mgs_settings = MgsSettings::of(method);
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
@@ -64,10 +64,10 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
             section.card #summary {
                 header {
                     p {
-                        (link_to(cluster, system))
+                        (link_to(cluster, file_system))
                         @if mgs_settings == MgsSettings::Read { (counts(&parameters)) }
                     }
-                    @if may_set(view) { (other_parameter_form(cluster, system)) }
+                    @if may_set(view) { (other_parameter_form(cluster, file_system)) }
                 }
             }
             (table)

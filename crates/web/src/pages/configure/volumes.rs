@@ -44,7 +44,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
                     @if view.role >= draft::REQUIRED_ROLE { (draft_form(cluster, free)) }
                 }
             }
-            (table.render(&volumes, |volume| text(volume), |volume| row(cluster, volume)))
+            (table.render(&volumes, |volume| search_text(volume), |volume| row(cluster, volume)))
             (query_time_note(view, &DEVICE_QUERY))
         })
     })
@@ -118,7 +118,7 @@ impl VolumeState {
     }
 }
 
-fn text(volume: &Volume<'_>) -> String {
+fn search_text(volume: &Volume<'_>) -> String {
     let seen = volume
         .seen
         .iter()

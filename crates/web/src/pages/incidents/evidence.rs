@@ -76,7 +76,8 @@ fn current_state(view: &View<'_>, record: &IncidentRecord, target: Option<&Targe
     }
 }
 
-/// Returns the URLs of the charts that show an incident.
+/// Returns the URLs of the charts that show an incident. An HSM incident gets the charts of the queue. Any
+/// other gets two charts for its `target`, and the load of its server, as far as these are known.
 fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
     let cause = &record.cause;
     if cause.subsystem == Subsystem::Hsm {
@@ -86,7 +87,7 @@ fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
 
     let mut widgets = Vec::new();
     if let Some(target) = target {
-        let (compared_with_peers, own) = match (target.kind, cause.fault) {
+        let (metric_with_peers, metric_alone) = match (target.kind, cause.fault) {
             (ObjectKind::Ost, Fault::TargetFull | Fault::TargetImbalance) => ("space", "write"),
             (
                 ObjectKind::Ost,
@@ -96,9 +97,8 @@ fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
             (_, Fault::TargetFull | Fault::ChangelogBacklog) => ("mdt_space", "inodes"),
             _ => ("mdt_latency", "operations"),
         };
-        widgets
-            .push(widget(compared_with_peers, "target", &target.file_system).with("include", target.name()));
-        widgets.push(widget(own, "site", target.name()));
+        widgets.push(widget(metric_with_peers, "target", &target.file_system).with("include", target.name()));
+        widgets.push(widget(metric_alone, "site", target.name()));
     }
     if let Some(server) = &cause.server {
         widgets.push(widget("load", "site", server));
@@ -106,6 +106,8 @@ fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
     widgets
 }
 
+/// Returns the URL of a chart of `metric` for the objects in `only`. The grouping `site` combines them in one
+/// series, and `target` shows each target separately.
 fn widget(metric: &str, grouping: &str, only: &str) -> Url {
     Url::new("/widget").with("figure", metric).with("by", grouping).with("only", only)
 }

@@ -120,6 +120,7 @@ pub(crate) fn form(view: &View<'_>, user: &User) -> Option<Page> {
     Some(Page::new(format!("Acknowledge incident {}", incident.record.id), form))
 }
 
+/// Renders an open incident in a few lines: its cause, its first effects, the advice and its duration.
 fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     let Incident { record, alerts } = incident;
     let severity = severity_name(alerts.severity());

@@ -90,10 +90,11 @@ impl ProbeCheck {
 /// The checks by the names of the client and of the target.
 pub(crate) type ProbeChecks = BTreeMap<(String, String), ProbeCheck>;
 
-/// Checks the attempts that are new since the last call, and drops the checks of targets that are no longer
-/// probed.
+/// Updates `checks` with the probe attempts that have ended since the last call, to find the slow ones. Drops
+/// the checks of targets that are no longer probed.
 pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
-    // The targets of a server can share their disks. Those of a file system share the client's network.
+    // Load raises the time limits. The targets of a server can share their disks, so a busy one delays the
+    // writes to all of them. Those of a file system share the client's network, which delays requests.
     let mut busy_file_systems = HashSet::new();
     let mut targets_of_busy_servers = HashSet::new();
     for server in servers.values().filter(|server| server.is_fresh("targets")) {
@@ -106,10 +107,10 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
     let mut before = std::mem::take(checks);
     for (name, client) in servers {
         for result in &client.probe.targets {
-            let is_busy =
+            let is_file_system_busy =
                 split_name(&result.target).is_some_and(|(_, name)| busy_file_systems.contains(name));
             let mut limits = QUIET_LIMITS;
-            if is_busy {
+            if is_file_system_busy {
                 limits.request = BUSY_LIMITS.request;
             }
             if targets_of_busy_servers.contains(&result.target) {

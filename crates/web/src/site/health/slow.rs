@@ -1,4 +1,7 @@
 //! The rule for slow targets.
+//!
+//! An interval is the time between two readings. An [`Episode`] is a series of slow intervals, and is
+//! confirmed once it has lasted long enough for an alert.
 
 use super::episode::Episode;
 use crate::site::interval::Period;

@@ -33,7 +33,11 @@ pub(crate) struct StallCheck {
 }
 
 impl StallCheck {
-    /// Applies the rules of `Stall` to the latest intervals of a target and of its disk.
+    /// Applies the rules of `Stall` to the latest intervals of a target and of its disk. Each rule has an
+    /// `Episode`, which records for how long its condition has held.
+    ///
+    /// `mdts_send_statfs` is whether the target should get regular `statfs` requests from the MDTs. Only then
+    /// is an interval without any request a sign of a stall.
     pub(crate) fn observe(
         &mut self,
         target: Option<&TargetInterval>,
