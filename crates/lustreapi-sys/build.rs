@@ -6,6 +6,8 @@ fn main() {
     generate();
 }
 
+/// Writes the bindings for Lustre's HSM types to `system.rs` in `OUT_DIR`. Errors are reported to cargo,
+/// which then fails the build.
 #[cfg(feature = "bindgen")]
 fn generate() {
     println!("cargo::rerun-if-env-changed=LUSTRE_INCLUDE");

@@ -257,11 +257,17 @@ impl Engine {
         any
     }
 
+    /// Carries out one effect of the state machine.
+    ///
+    /// Calls that can block on an MDT are only added to `blocking_tasks`, so that they run without the
+    /// engine's lock. A lookup of the daemon's host names is postponed unless `name_lookup` allows it.
     fn apply_effect(&mut self, handle: &'static Handle, effect: Effect, name_lookup: NameLookup) {
         match effect {
             Effect::Resolve if name_lookup == NameLookup::Allowed => self.resolve_names(),
             Effect::Resolve => self.has_deferred_lookup = true,
             Effect::Connect { conn, server } => self.connect(handle, conn, server),
+
+            // An effect for a connection that has already been replaced is ignored.
             Effect::Send { conn, bytes } => {
                 if let Some(socket) = self.socket.as_mut().filter(|socket| socket.conn == conn) {
                     socket.send(&bytes);
@@ -273,8 +279,13 @@ impl Engine {
                     self.close(handle);
                 }
             }
+
+            // `refuse` stops all attempts at a request and blocks new ones. `revive` allows new ones again.
             Effect::Refused { key } => handle.shared.refuse(&key),
             Effect::Revived { key } => handle.shared.revive(&key),
+
+            // Both concern a request that the copytool has read but never begun. The probe checks whether its
+            // file still exists.
             Effect::Probe { key } => self.blocking_tasks.push(BlockingTask::Probe(key)),
             Effect::EndAtLustre { item, errno } => {
                 self.blocking_tasks.push(BlockingTask::ReportFailure(item, errno))

@@ -586,7 +586,8 @@ fn archive_ids(archives: &[c_int]) -> Result<Vec<u32>, c_int> {
     Ok(ids)
 }
 
-/// Returns the name of the file system mounted at `mnt`, using liblustreapi.
+/// Returns the name of the file system mounted at `mnt`, using liblustreapi. An error is logged, and returned
+/// as a negative errno.
 fn search_fsname(mnt: &CStr) -> Result<String, c_int> {
     let Some(search) = real::search_fsname() else {
         log::line(

@@ -215,9 +215,9 @@ pub unsafe extern "C" fn llapi_hsm_copytool_recv(
 /// An action list and its length in bytes.
 type ActionList = (*mut hsm_action_list, usize);
 
-/// Drives the connection until an action list is available, and makes the calling process its owner. Fails
-/// with `-ESHUTDOWN` after unregistering, and with `-EAGAIN` instead of waiting if the copytool is
-/// non-blocking. Name lookups and calls to an MDT can block even then.
+/// Drives the connection until an action list is available, and makes the calling process the owner of the
+/// connection. Fails with `-ESHUTDOWN` after unregistering, and with `-EAGAIN` instead of waiting if the
+/// copytool is non-blocking. Name lookups and calls to an MDT can block even then.
 fn recv(handle: &'static Handle) -> Result<ActionList, c_int> {
     let _call = handle.enter();
     // The copytool may have daemonized since it registered, so the calling process takes over the connection.
@@ -340,8 +340,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
     })
 }
 
-/// Lets an attempt begin, or returns the negative errno for the copytool. A request that this mover cannot
-/// run any more goes back to the daemon.
+/// Lets an attempt (one run of a request by the copytool) begin, or returns the negative errno for the
+/// copytool. A request that this mover cannot run any more goes back to the daemon.
 ///
 /// A cancel is always admitted. For other actions, this can block for up to `LEASE_WAIT_TIMEOUT` while the
 /// lease is expired.
@@ -597,10 +597,12 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
     }
 
+    // Another mover may have the request by now, and this result could end its attempt at the MDT.
     if stop_if_not_assigned(attempt, errval) {
         return Some(Withhold::Stopped);
     }
 
+    // The error would fail the blocked readers, although another mover may find the copy.
     if action == abi::HSMA_RESTORE && is_missing_copy(attempt, errno) {
         return Some(Withhold::NoCopy);
     }

@@ -105,6 +105,7 @@ impl Record {
 
         let flags = take_u32(&mut rest)?;
         let cancel = flags & CANCEL_FLAG != 0;
+        // The MDT has rejected the completion.
         let unheard = flags & UNHEARD_FLAG != 0;
         Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, cancel, pid })
     }

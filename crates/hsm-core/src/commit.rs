@@ -1,5 +1,8 @@
 //! Holds effects back until their commit is durable. An effect for a peer waits in that peer's [`Outbox`], so
 //! that one peer never waits for the commits of another. All other effects wait in the commit gate.
+//!
+//! A *commit* is the numbered set of store changes from one event. A *probe* tests whether a peer's
+//! connection is still alive.
 
 use coordinatool_base::commit::{Gate, Route};
 use coordinatool_hsm_protocol::message::{Reply, StatusCursor};
@@ -24,7 +27,7 @@ impl<P: Peers> Route<P> for Effect {
 
     /// Puts an effect into its peer's outbox or into `gate`, where it waits until its commit is durable. Only
     /// a probe starts at once. Output for a peer that has disconnected is dropped. If that output is a
-    /// `status` reply, its cursor is returned, so that the caller can release it.
+    /// `status` reply, its cursor is returned, so that the caller can free the state of that reply.
     ///
     /// `commit` is the number of the commit that the effect's own step has written, and `fsname` is the name
     /// that work lists carry.

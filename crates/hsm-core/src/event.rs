@@ -62,7 +62,7 @@ pub enum Event {
         requests: Vec<(ActionItem, Option<String>)>,
         /// Whether a mover may be running requests that the store lists as unassigned. This is possible after
         /// an unclean stop with a store that does not order assignments. Such requests are held back for the
-        /// settling time.
+        /// claim period (`settle_ms`).
         suspect: bool,
     },
     /// Store records as (name, value) pairs. This follows all [`Event::Recovered`] and precedes every other

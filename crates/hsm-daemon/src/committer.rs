@@ -3,6 +3,9 @@
 //!
 //! Operations that cannot be written are kept in memory and retried in order. All later operations queue
 //! behind them, so the store never has a gap.
+//!
+//! A *commit* is the numbered set of store operations from one step of the core. A *snapshot* is a copy of
+//! all requests, which the store asks for when it must rebuild its data.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;

@@ -101,8 +101,8 @@ pub fn bind(host: &str, port: &str, log_label: &str) -> io::Result<std::net::Tcp
 /// [`bind`].
 ///
 /// Without a match, it closes the inherited sockets that have the configured port, and can block for 10 s
-/// until the port is free. The other inherited sockets stay in `inherited`.
-/// `log_label` is either empty or "for TLS ".
+/// until the port is free. The other inherited sockets stay in `inherited`. `log_label` is either empty or
+/// "for TLS ".
 pub fn adopt_or_bind(
     inherited: &mut Inherited,
     host: &str,

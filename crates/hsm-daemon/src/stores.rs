@@ -1,4 +1,7 @@
 //! Selects and opens the store, and recovers its requests at startup.
+//!
+//! The *spill* directory buffers changes on the local disk while redis is unavailable. *Notes* are the stored
+//! records that are not requests, such as the drained movers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -247,7 +250,8 @@ fn open_redis(
         Err(error) => return Ok(Err(error)),
     };
 
-    // The marker keeps a later run from silently starting without the requests in this redis.
+    // This file names the redis server. It keeps a later run from silently starting without the requests in
+    // that redis.
     if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{description}\n")) {
         tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
     }
@@ -312,7 +316,7 @@ pub fn read(
     })?;
     log_recovery(store, &recovery);
 
-    // Notes are the stored records that are not requests, such as the drained movers.
+    // Add the journal's requests and notes, and deliver the requests that were collected.
     let mut notes = store.take_notes();
     if let Some(directory) = leftover_journal {
         migrate_journal(directory, store, &mut collected, &mut notes)?;

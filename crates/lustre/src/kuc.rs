@@ -342,6 +342,8 @@ impl PipeReader {
     ///
     /// On the way, it replaces the registration and its pipe when a renewal is requested, and registers again
     /// if the pipe closes unexpectedly.
+    ///
+    /// A handover passes the pipe to the next run of the daemon. After any other stop, the result is `None`.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
             // The next process cannot get the start of a frame that this one has read, so finish the frame

@@ -183,8 +183,8 @@ struct RenewalPolicy {
 
 impl RenewalPolicy {
     /// Returns why the registration must be renewed now, and assumes that the caller then renews it. Returns
-    /// `None` while any MDT's coordinator is stopped. A requested renewal is remembered until the next one.
-    /// `now` is the time since the prober started.
+    /// `None` while any MDT's coordinator is stopped. A request for a renewal is remembered until a renewal
+    /// happens. `now` is the time since the prober started.
     fn decide_renewal(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
         self.is_renewal_requested |= probe.is_renewal_requested;
         let known_mdts = self.mdts.get_or_insert_with(|| probe.mdts.clone());
@@ -239,8 +239,8 @@ impl Directories {
         self.by_mdt.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt).collect()
     }
 
-    /// Looks for one directory on each MDT. Searches breadth-first, since directories are usually spread over
-    /// the MDTs near the root.
+    /// Looks for one directory on each MDT, through which that MDT's HSM coordinator can be tested. Searches
+    /// breadth-first, since directories are usually spread over the MDTs near the root.
     ///
     /// Adds them to `by_mdt`. The search gives up after `MAX_DIRECTORIES`, so it can succeed without a
     /// directory for every MDT.

@@ -97,8 +97,9 @@ impl Volatile {
         }
     }
 
-    /// Creates the volatile file on the MDT of the released file, and with its owner and group. Unlike
-    /// `create`, this does not check that the MDT will accept `layout` at the end of the restore.
+    /// Creates the volatile file: the nameless file into which a restore writes the data. It is on the MDT of
+    /// the released file, and has its owner and group. Unlike `create`, this does not check that the MDT will
+    /// accept `layout` at the end of the restore.
     fn with_layout(
         mount: &Mount,
         released_fid: Fid,

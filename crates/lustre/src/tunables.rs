@@ -127,6 +127,7 @@ pub fn enable_advice(mdt: &str) -> String {
 }
 
 impl fmt::Display for MdtWarning {
+    /// Describes the problem with an MDT's settings in one line, and names the parameter to check.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotEnabled(mdt, control) => write!(

@@ -1,4 +1,7 @@
 //! Admission of requests from Lustre, from `queue` messages, and from movers that are already running them.
+//!
+//! A request is *detached* while it is neither waiting nor running, which never outlasts one event. The
+//! caller then queues it or starts it.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 use coordinatool_hsm_protocol::message::{Queue, Reply};
@@ -167,8 +170,9 @@ impl Coordinator {
 
     /// Adds a new request to the table and the store, and leaves it detached. An existing timestamp is kept.
     ///
-    /// Returns `None` for a cancel or an invalid FID. The request must not be in the table yet.
-    /// `origin_flags` are set on the request, and record whether it is a fresh delivery from the MDT.
+    /// Returns the request's handle, or `None` for a cancel or an invalid FID. The request must not be in the
+    /// table yet. `origin_flags` are set on the request, and record whether it is a fresh delivery from the
+    /// MDT.
     pub(super) fn admit(
         &mut self,
         mut item: ActionItem,
@@ -202,6 +206,7 @@ impl Coordinator {
             self.store(handle, item, effects);
         }
 
+        // Notify the log, the event feed and the user's reporting file.
         self.views.announce_request(&self.cx, handle, RequestChange::Admitted);
         self.write_report_line(handle, ReportLine::New, effects);
         Some(handle)

@@ -84,7 +84,7 @@ impl Coordinator {
     fn restore_found_no_copy(&mut self, handle: Handle, mover: MoverId, done: Done, effects: &mut Effects) {
         let key = self.cx.table.at(handle).key();
         let tried = self.tried_movers(handle);
-        self.dispatch.movers.record_done(&mut self.cx, handle, done.status);
+        self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, done.status);
         self.update_mover_health(handle, done.status, ArchiveAtFault::No);
 
         // One miss proves nothing: the archive may only be unmounted on this mover.
@@ -94,6 +94,7 @@ impl Coordinator {
                 %key, mover = %self.dispatch.movers.at(mover).id, status = done.status,
                 "mover found no usable copy; trying another mover"
             );
+            // Remember the movers without a copy, and direct the restore to another one.
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
             // The next attempt also serves a second delivery of the request, so that needs no further one.
@@ -107,8 +108,9 @@ impl Coordinator {
         self.take_from_mover(handle);
         self.views.set_outcome(handle, Outcome::Done, done.status);
         self.dispatch.movers.count_done(&mut self.cx, mover, Kind::Restore);
-        // Record the failure, and query whether the file is still released. The reply continues the search.
-        self.mdt.search_on_if_copy_missing(&mut self.cx, search, effects);
+        // Record the failure, and query whether the file is still released. If it is, the restore is
+        // resubmitted once another mover can try, or the copy is recorded as lost.
+        self.mdt.continue_search_if_copy_missing(&mut self.cx, search, effects);
         self.remove_request(handle, effects);
     }
 

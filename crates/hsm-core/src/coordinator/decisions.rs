@@ -1,4 +1,8 @@
 //! Handles replies from the MDTs and carries out the resulting decisions.
+//!
+//! An *investigation* is a series of queries that finds out whether an MDT still has a request, and resubmits
+//! the request if necessary. A restore is *bound* to a mover if the MDT accepts its completion only from that
+//! mover. An *unbound* restore can run on any mover.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::errno::ECANCELED;

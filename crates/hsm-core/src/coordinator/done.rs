@@ -1,4 +1,8 @@
 //! Handles `done`, with which a mover reports that it has finished a request.
+//!
+//! A mover completes a request at the MDT before it sends `done`. The MDT can *reject* that completion, for
+//! example after its restart. An *investigation* is a series of queries that finds out whether an MDT still
+//! has a request, and resubmits the request if necessary.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS, NO_COPY};
@@ -80,7 +84,7 @@ impl Coordinator {
 
         self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
         // `done.status` is the MDT's error. For the mover, the request counts as a success.
-        self.dispatch.movers.record_done(&mut self.cx, handle, SUCCESS);
+        self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, SUCCESS);
         self.update_mover_health(handle, SUCCESS, ArchiveAtFault::No);
         // The copy is gone, so a second delivery of the request must not run on a mover either.
         self.cx.table.clear_flags(handle, REDELIVERED);
@@ -122,15 +126,16 @@ impl Coordinator {
     /// Handles the result of a request that the sender is running. The request either completes, or stays in
     /// the table because it must run again or the MDT may still be waiting for it.
     ///
-    /// The request must be running. ENOSYS from a mover that has received a cancel is not a result: it means
-    /// that the mover cannot cancel, and the request keeps running.
+    /// The request must be running. `at_mdt` tells whether the mover has reported that the MDT rejected its
+    /// completion. ENOSYS from a mover that has received a cancel is not a result: it means that the mover
+    /// cannot cancel, and the request keeps running.
     fn handle_result(&mut self, handle: Handle, done: Done, at_mdt: CompletionAtMdt, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
         let mover = request.mover;
 
-        // Read this first: `record_done` drops the cancel.
+        // Read this first: `record_done_and_drop_cancel` drops the cancel.
         let cancel = self.cancel_state(handle);
         if cancel == CancelState::Sent && done.status == ENOSYS {
             tracing::info!(
@@ -142,7 +147,7 @@ impl Coordinator {
 
         tracing::debug!(%key, mover = %self.dispatch.movers.at(mover).id, status = done.status, "done");
         self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
-        self.dispatch.movers.record_done(&mut self.cx, handle, done.status);
+        self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, done.status);
 
         // The file may have a copy again, even if an earlier one is remembered as removed: a mover that could
         // not be stopped may have written it after that removal.
@@ -165,6 +170,7 @@ impl Coordinator {
         }
 
         if done.status == SUCCESS {
+            // Movers are told which archive ids have ever held a copy.
             self.archive_usage.mark_used(self.cx.table.archive_id(handle));
         }
 
@@ -183,6 +189,7 @@ impl Coordinator {
                 self.investigate_completion(handle, investigation, effects)
             }
             AfterCompletion::Requeue => self.requeue(handle, effects),
+            // The MDT accepts this restore only from the mover that began it, so it needs a new request.
             AfterCompletion::FailAndResubmit => self.fail_and_resubmit_bound(handle, effects),
         }
     }
@@ -224,9 +231,10 @@ impl Coordinator {
         }
 
         match (cancel, at_mdt) {
+            // If this is a restore that found no copy, another mover may still find one.
             (CancelState::NotCancelled, CompletionAtMdt::NoRejection) => {
                 let search = CopySearch { handle, tried: &tried, status };
-                self.mdt.search_on_if_copy_missing(&mut self.cx, search, effects);
+                self.mdt.continue_search_if_copy_missing(&mut self.cx, search, effects);
             }
             // The MDT rejected the completion of a request that was being cancelled, so it may still be
             // waiting for one.

@@ -51,7 +51,8 @@ impl Coordinator {
         });
 
         Drain {
-            running: self.cx.counts.running.iter().sum::<u64>() + u64::from(self.cx.table.settling().len),
+            running: self.cx.counts.running.iter().sum::<u64>()
+                + u64::from(self.cx.table.awaiting_claim().len),
             lock: self.cx.lock.into(),
             holds: holds.collect(),
         }

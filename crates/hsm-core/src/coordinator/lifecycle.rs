@@ -1,4 +1,8 @@
 //! State transitions of a request: start, stop, requeue and removal.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. A mover *claims* a
+//! request by listing it in its `ehlo` as one that it is still running. An *investigation* is a series of
+//! queries that finds out whether an MDT still has a request, and resubmits the request if necessary.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -38,8 +42,9 @@ impl Coordinator {
         self.cx.counts.pending[kind.array_index()] += 1;
     }
 
-    /// Takes a request from its mover and queues it again. The requests that were waiting for its file may
-    /// return to their queues too.
+    /// Takes a request from its mover and queues it again, or sets it aside if it must first wait for a
+    /// mover's claim or for the MDT. The requests that were waiting for its file may return to their queues
+    /// too.
     pub(super) fn requeue(&mut self, handle: Handle, effects: &mut Effects) {
         let request = self.cx.table.at(handle);
         let fid = request.fid;
@@ -47,8 +52,8 @@ impl Coordinator {
         let is_unknown_to_mdt = request.has(UNKNOWN_TO_MDT);
         let mover = self.dispatch.movers.at(request.mover).id.clone();
 
-        // A restore may be bound to this mover at the MDT. The flag helps to interpret the next mover's
-        // error.
+        // The MDT may accept the completion of a restore only from this mover, which has begun it. The flag
+        // helps to interpret the next mover's error.
         self.cx.table.set_flags(handle, RAN_ON_OTHER_MOVER);
         self.take_from_mover(handle);
         // A running request keeps its class, so the class may be outdated by now.

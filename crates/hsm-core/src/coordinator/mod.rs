@@ -118,7 +118,8 @@ impl Coordinator {
 
         self.serve_movers(effects);
 
-        // The shell does not carry out lookups while it reads the store, so they are postponed.
+        // Lookups find the owner, size or tape of a file. The daemon's I/O code does not carry them out while
+        // it reads the store, so they are postponed.
         if self.dispatch.has_lookups() {
             if is_from_store {
                 self.cx.request_next_step();

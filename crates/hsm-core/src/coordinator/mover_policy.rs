@@ -60,7 +60,7 @@ impl Coordinator {
     }
 
     /// Updates the pause state of an archive with the result of a request. Returns whether the archive is to
-    /// blame for an error.
+    /// blame for an error. A new pause also schedules retries for the earlier failures that led to it.
     pub(super) fn update_archive_health(
         &mut self,
         handle: Handle,
@@ -73,7 +73,7 @@ impl Coordinator {
             return ArchiveAtFault::No;
         }
         match self.dispatch.movers.update_archive_health(&mut self.cx, handle, errno) {
-            ArchiveHealth::Unchanged(archive_at_fault) => archive_at_fault,
+            ArchiveHealth::NeitherPausedNorResumed(archive_at_fault) => archive_at_fault,
             ArchiveHealth::Paused(requests) => {
                 self.mdt.retry_given_up(&self.cx, &requests, effects);
                 ArchiveAtFault::Yes

@@ -1,4 +1,7 @@
 //! Moves waiting requests between classes.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. Its requests have the
+//! same kind, archive id, flags, eligible hosts, batch tag, priority, share and tape.
 
 use coordinatool_hsm_protocol::action::RequestKey;
 
@@ -37,6 +40,7 @@ impl Coordinator {
                 // The request may have been blocked only by its predecessor in the old class.
                 self.dispatch.requeue_file_waiters(&mut self.cx, fid);
             }
+            // It was recovered, and a mover may still report that it is running it.
             State::AwaitingClaim => self.cx.table.hold_for_claims(handle),
             State::Checking => self.mdt.set_aside_for_check(&mut self.cx, handle, effects),
             _ => {

@@ -1,4 +1,7 @@
 //! Recovers requests and records from the store after a restart.
+//!
+//! A mover *claims* a request by listing it in its `ehlo` as one that it is still running. The *claim period*
+//! is the time after the start (`settle_ms`) that movers get to do so.
 
 use coordinatool_hsm_protocol::action::{ActionItem, Kind};
 use coordinatool_hsm_protocol::message::Lock;
@@ -74,6 +77,7 @@ impl Coordinator {
             item.timestamp = self.cx.next_timestamp();
         }
         self.cx.recovered_timestamp(item.timestamp);
+        // The stored item also records whether the MDT has yet to confirm that the request exists.
         let is_unconfirmed = take_unconfirmed_mark(&mut item);
 
         // Look for another request with this cookie now, because `insert` makes the new one the latest.
@@ -120,12 +124,12 @@ impl Coordinator {
     /// Queues the recovered requests that were held back. Each goes to the front, newest first, so that they
     /// keep their order and precede later arrivals.
     pub(super) fn queue_unclaimed_slice(&mut self, budget: &mut usize, effects: &mut Effects) {
-        if self.cx.table.settling().is_empty() || self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
+        if self.cx.table.awaiting_claim().is_empty() || self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
             return;
         }
-        while *budget > 0 && !self.cx.table.settling().is_empty() {
+        while *budget > 0 && !self.cx.table.awaiting_claim().is_empty() {
             *budget -= 1;
-            let handle = self.cx.table.settling().tail;
+            let handle = self.cx.table.awaiting_claim().tail;
             self.detach_waiting(handle);
             self.queue_again(handle, QueuePosition::Front, effects);
         }

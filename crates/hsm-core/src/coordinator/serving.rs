@@ -1,4 +1,8 @@
 //! Sends work to movers that are waiting in `recv`.
+//!
+//! A *work list* is the reply to one `recv`. A request is *set aside* when it leaves its queue to wait for
+//! something other than a mover. A request is *detached* while it is neither waiting nor running, which never
+//! outlasts one event.
 
 use coordinatool_hsm_protocol::action::{ActionItem, KINDS, Kind};
 use coordinatool_hsm_protocol::message::{Lock, WorkList};
@@ -44,12 +48,13 @@ impl Coordinator {
         // waiting ones.
         let Some(reply) = self.dispatch.movers.begin_recv_reply(&mut self.cx, mover) else { return false };
         let RecvReply { conn, max_bytes, waiting_since, cancels } = reply;
+        // Limit the number of pre-dispatch checks that are started for this mover.
         self.mdt.reset_check_budget();
 
         // Cancels are sent even while dispatch is locked, because they stop work. They get a list of their
         // own, so that the mover does not process new requests before them.
         let items = if cancels.is_empty() && self.cx.effective_lock() == Lock::Unlocked {
-            self.draft_work(mover, max_bytes, effects)
+            self.build_and_start_work_list(mover, max_bytes, effects)
         } else {
             cancels
         };
@@ -61,6 +66,7 @@ impl Coordinator {
             return false;
         };
 
+        // Only some movers can receive request data that is not text.
         let binary_data = self.dispatch.movers.at(mover).features.binary_data;
         if !binary_data {
             self.warn_about_binary_data(mover, &items);
@@ -87,7 +93,12 @@ impl Coordinator {
     ///
     /// The returned requests already count as running on the mover, so the caller must send them. Candidates
     /// that cannot run yet are set aside, and the list may be empty.
-    fn draft_work(&mut self, mover: MoverId, max_bytes: u64, effects: &mut Effects) -> Vec<ActionItem> {
+    fn build_and_start_work_list(
+        &mut self,
+        mover: MoverId,
+        max_bytes: u64,
+        effects: &mut Effects,
+    ) -> Vec<ActionItem> {
         let mut draft = WorkListDraft::new(mover, max_bytes);
         let mut items = Vec::new();
 

@@ -1,4 +1,8 @@
 //! Handles movers that connect, claim their running requests, and disconnect.
+//!
+//! A mover *claims* a request by listing it in its `ehlo` as one that it is still running. If the daemon
+//! rejects the claim, the mover must abandon the request. A mover is *named* if its `ehlo` has an id, and
+//! *anonymous* otherwise.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind, RequestKey};
 
@@ -105,7 +109,8 @@ impl Coordinator {
         // The mover's `done` will use this data FID.
         self.cx.table.add_alias(handle, item.dfid);
         if state == State::Running {
-            // `check_claim` has shown that it runs on this mover. Keep it from being requeued as unclaimed.
+            // `check_claim` has shown that it runs on this mover. Keep it from being requeued as unclaimed,
+            // and send its cancel again if it has one.
             self.dispatch.movers.confirm_still_running(&mut self.cx, handle, mover);
         } else {
             self.take_from_queue(handle);
@@ -232,7 +237,7 @@ impl Coordinator {
         if self.dispatch.movers.at(mover).is_connected() {
             return;
         }
-        if self.dispatch.movers.mark_for_reclaim(mover, self.cx.table.sequence()) {
+        if self.dispatch.movers.mark_for_requeue(mover, self.cx.table.sequence()) {
             let mut budget = SLICE_SIZE;
             self.reclaim_requests_slice(&mut budget, effects);
             if budget == 0 {

@@ -2,6 +2,8 @@
 //!
 //! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like
 //! any that the MDT has forgotten. A running one is first taken from its mover.
+//!
+//! A mover *claims* a request by listing it in its `ehlo` as one that it is still running.
 
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 
@@ -36,9 +38,9 @@ impl Coordinator {
     /// Stops a running request whose cookie a restarted MDT has given to the restore of another file. The MDT
     /// would take the request's success for that of the restore, and swap the data of the two files.
     ///
-    /// Does nothing for any other request. A mover with our
-    /// library is disconnected, and its claim is rejected when it reconnects. Any other mover is sent a
-    /// cancel. In both cases, the request still counts as running when this returns.
+    /// Does nothing for any other request. A mover with our library is disconnected, and its claim is
+    /// rejected when it reconnects. Any other mover is sent a cancel. In both cases, the request still counts
+    /// as running when this returns.
     pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle, effects: &mut Effects) {
         let Some(taken) = self.mdt.taken_cookie(handle) else { return };
         let request = self.cx.table.at(handle);

@@ -1,6 +1,9 @@
 //! Merges the timers of all parts into one sequence.
 //!
 //! Each part keeps its own timers in a private field, so no part can set or receive the timers of another.
+//!
+//! The *parts* are the components of the coordinator: the movers, the scheduler (`dispatch`), the dealings
+//! with the MDTs (`mdt`), and the views.
 
 use coordinatool_base::time::Mono;
 

@@ -2,6 +2,8 @@
 //!
 //! Until its result arrives, a request belongs to the share `unknown`, which takes turns like any other. The
 //! lookup itself therefore never delays a request.
+//!
+//! A request's *class* is its queue, which depends on its share among other things.
 
 use std::collections::VecDeque;
 
@@ -51,7 +53,8 @@ impl Dispatch {
         self.lookups.waiting.push_back((handle, generation));
     }
 
-    /// Returns the next requests whose files should be looked up, and the attributes that are needed.
+    /// Returns the next requests whose files should be looked up, and the attributes that are needed, or
+    /// `None` if no lookup can start now.
     ///
     /// The requests leave the waiting list, and count as in progress until `lookup_answered` gets their
     /// results. At most `MAX_LOOKUPS_IN_PROGRESS` are in progress at a time.
@@ -79,7 +82,7 @@ impl Dispatch {
             // The request may have completed, and its handle may have been reused.
             let request = cx.table.at(handle);
             let is_same_request = request.generation == generation && request.state != State::Free;
-            if is_same_request && self.lacks_owner(cx, handle) {
+            if is_same_request && self.needs_file_lookup(cx, handle) {
                 keys.push(request.key());
             }
         }
@@ -147,7 +150,7 @@ impl Dispatch {
     }
 
     /// Returns whether the request still needs a lookup of its file.
-    pub(super) fn lacks_owner(&self, cx: &Context, handle: Handle) -> bool {
+    pub(super) fn needs_file_lookup(&self, cx: &Context, handle: Handle) -> bool {
         self.lacks_share(cx, handle)
             || (cx.config.limits_want_files() && !self.lookups.files.contains_key(&handle))
     }

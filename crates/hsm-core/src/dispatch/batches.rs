@@ -5,6 +5,8 @@
 //! the slot until it has been idle for the idle time, or until the maximum time has passed and another tag is
 //! waiting. Tags without a slot wait in FIFO order. Requests with an empty tag need not stay together, so the
 //! empty tag may hold one slot per request.
+//!
+//! A *class* is one queue of requests. A tag's requests can be in several classes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -140,7 +142,7 @@ impl Dispatch {
             return;
         }
         let idle = entry.queued == 0 && entry.running == 0;
-        self.update_waiting(cx, tag);
+        self.update_slot_waiting_list(cx, tag);
         if idle {
             self.review_tag(cx, tag);
         }
@@ -174,7 +176,7 @@ impl Dispatch {
     }
 
     /// Adds the tag to the list of tags waiting for a slot, or removes it, according to its current needs.
-    fn update_waiting(&mut self, cx: &mut Context, tag: TagId) {
+    fn update_slot_waiting_list(&mut self, cx: &mut Context, tag: TagId) {
         let entry = self.tags.at(tag);
         let key = entry.key;
         let waiting = entry.waiting;
@@ -190,7 +192,7 @@ impl Dispatch {
 
     /// Assigns free slots to the tag while it needs them.
     fn find_slots_for_tag(&mut self, cx: &mut Context, tag: TagId) {
-        self.update_waiting(cx, tag);
+        self.update_slot_waiting_list(cx, tag);
         while self.tags.at(tag).waiting.is_some() {
             let Some(mover) = self.mover_for_tag(tag) else {
                 return;
@@ -246,7 +248,7 @@ impl Dispatch {
                         && self.has_free_slot(mover)
                         && self.accepts_batches(mover, key.archive_id)
                 });
-                suitable.min_by_key(|&mover| self.free_key(mover))
+                suitable.min_by_key(|&mover| self.free_slot_sort_key(mover))
             }
         }
     }
@@ -281,14 +283,15 @@ impl Dispatch {
         entry.slots_changed_at = sequence;
         let classes = entry.classes.clone();
 
-        // Oversized requests are in no class's queue, so no class wakes the mover for them.
+        // Requests that were too large for a mover's buffer are in no class's queue, so no class wakes the
+        // mover for them.
         if !entry.run_queue.oversized[Kind::Archive.array_index()].by_size.is_empty() {
             self.changed_movers.insert(mover);
         }
 
         // The tag may need no further slot, the mover has one less, and the tag's requests can now be
         // dispatched.
-        self.update_waiting(cx, tag);
+        self.update_slot_waiting_list(cx, tag);
         self.schedule_slot_timer(cx, mover, slot);
         self.reindex_mover(cx, mover);
         self.changed_classes.extend(classes);
@@ -313,7 +316,7 @@ impl Dispatch {
         let entry = self.tags.at_mut(tag);
         entry.slots.remove(&mover);
         entry.slots_changed_at = sequence;
-        self.update_waiting(cx, tag);
+        self.update_slot_waiting_list(cx, tag);
         self.forget_tag_if_unused(cx, tag);
         self.reindex_mover(cx, mover);
     }
@@ -344,7 +347,7 @@ impl Dispatch {
     /// tag's requests have changed.
     ///
     /// The slot may go to another tag. Does nothing for a slot that is already free.
-    pub(super) fn slot_expired(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
+    pub(super) fn review_slot(&mut self, cx: &mut Context, mover: MoverId, slot: usize) {
         let now = cx.now.mono;
         let Some(&entry) = self.capacities.at(mover).slots.get(slot) else {
             return;
@@ -393,7 +396,7 @@ impl Dispatch {
         for (mover, slot) in self.tags.at(tag).first_slots() {
             let entry = self.capacities.at(mover).slots[slot];
             if entry.tag == tag && entry.idle_deadline <= cx.now.mono {
-                self.slot_expired(cx, mover, slot);
+                self.review_slot(cx, mover, slot);
             }
         }
     }
@@ -447,7 +450,7 @@ impl Dispatch {
             self.reindex_mover(cx, mover);
         }
         for mover in self.movers.everyone() {
-            if self.movers.at(mover).is_present() {
+            if self.movers.at(mover).is_connected_mover() {
                 self.fill_slots(cx, mover);
             }
         }

@@ -158,7 +158,7 @@ impl Dispatch {
     /// Updates a mover's allowance, availability and batch slots from its archive ids and its policy.
     pub(crate) fn update_mover_availability(&mut self, cx: &mut Context, mover: MoverId) {
         self.review_allowance(cx, mover);
-        if self.movers.at(mover).is_present() {
+        if self.movers.at(mover).is_connected_mover() {
             let keeps_own_tags = true;
             self.give_up_slots(cx, mover, keeps_own_tags);
             self.fill_slots(cx, mover);
@@ -246,7 +246,7 @@ impl Dispatch {
     }
 
     /// Returns the mover's sort key among the movers with a free slot.
-    pub(super) fn free_key(&self, mover: MoverId) -> (u64, u64) {
+    pub(super) fn free_slot_sort_key(&self, mover: MoverId) -> (u64, u64) {
         let used = self.capacities.at(mover).slots.iter().filter(|slot| !slot.is_free()).count();
         (used as u64, u64::MAX - self.movers.at(mover).order)
     }
@@ -276,7 +276,7 @@ impl Dispatch {
     /// Returns the keys under which the mover should be indexed now.
     fn availability(&self, mover: MoverId) -> Availability {
         let entry = self.movers.at(mover);
-        if !entry.is_present() {
+        if !entry.is_connected_mover() {
             return Availability::default();
         }
 
@@ -289,7 +289,7 @@ impl Dispatch {
             }
         }
         if self.has_free_slot(mover) {
-            availability.free = Some(self.free_key(mover));
+            availability.free = Some(self.free_slot_sort_key(mover));
         }
         availability
     }

@@ -2,6 +2,10 @@
 //!
 //! The choice has two stages. The most urgent request of all determines the archive id and the flags of the
 //! mover's work list. The list is then filled from the *sources* that have requests with these values.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. A *run queue* orders
+//! classes by their first requests. A class is *plain* if it has the default priority and no share or tape.
+//! The classes that differ from it only in these form its *group*.
 
 use coordinatool_hsm_protocol::action::{KINDS, Kind};
 
@@ -295,7 +299,10 @@ impl Dispatch {
         }
     }
 
-    /// Returns the class that goes next among all that the sources offer.
+    /// Returns the class whose first request goes next, and the source that has it. Returns `None` if the
+    /// mover may take no request from any source.
+    ///
+    /// `blocked` returns whether a request must stay queued for a reason outside the scheduler.
     pub(super) fn best_offer(
         &self,
         cx: &Context,

@@ -1,4 +1,7 @@
 //! Adds requests to their queues and removes them.
+//!
+//! A request's queue is called its *class*. A request is *detached* while it is neither waiting nor running,
+//! which never outlasts one event.
 
 use lustreapi_sys::Fid;
 
@@ -51,11 +54,15 @@ impl Dispatch {
 
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
+
+        // Update the counts of its share, tag and tape, and the position of the class among the other
+        // classes.
         self.count_in_share(cx, class, 1);
         self.resort_class(cx, class);
         self.count_queued(cx, class, 1);
         let key = self.classes.at(class).key;
-        self.tape_queued(cx, &key, handle);
+        self.add_to_tape_queue(cx, &key, handle);
+        // This makes the scheduler look for a waiting mover that can take the request.
         self.changed_classes.insert(class);
     }
 
@@ -77,7 +84,7 @@ impl Dispatch {
                 self.count_in_share(cx, class, -1);
                 self.count_queued(cx, class, -1);
                 let key = self.classes.at(class).key;
-                self.tape_unqueued(cx, &key, handle);
+                self.remove_from_tape_queue(cx, &key, handle);
             }
             State::Oversized => self.list_oversized(cx, handle, false),
             _ => self.leave_limited(cx, handle),

@@ -1,4 +1,8 @@
 //! Checks the scheduler's invariants, for tests and simulations.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. A class is *plain* if
+//! it has the default priority and no share or tape. The *run queues* order the classes by their first
+//! requests, so that the most urgent class is found quickly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +30,8 @@ impl Dispatch {
     }
 
     /// Checks the request counts of each fair share, and of each group of classes that differ only in
-    /// priority, share or tape, against the table. Oversized requests count as queued. Requests on a tape
-    /// count for their share, but not for their group.
+    /// priority, share or tape, against the table. Requests that are too large for a mover's buffer count as
+    /// queued. Requests on a tape count for their share, but not for their group.
     fn check_shares(&self, cx: &Context) {
         // Count the requests of each share and each group from scratch.
         let mut queued: BTreeMap<(ShareId, usize), u32> = BTreeMap::new();
@@ -87,9 +91,11 @@ impl Dispatch {
         self.tapes.check(&queued, &running, &mounted);
     }
 
-    /// Checks that the classes and the requests in the table agree with each other.
+    /// Checks that the classes (the scheduler's queues) agree with the requests in the table, and panics
+    /// otherwise. Every request belongs to one class, but is in that class's list only while it is queued.
     ///
-    /// Also checks the sort key of each class, and the limits of each request.
+    /// Also checks the position of each class in the run queues, and the hint and user limits of each
+    /// request.
     fn check_classes(&self, cx: &Context) {
         // Count all requests and the running requests of each class from scratch.
         let mut counted: BTreeMap<ClassId, (u32, u32)> = BTreeMap::new();
@@ -119,7 +125,8 @@ impl Dispatch {
             });
         }
 
-        // Each queued request is in one of those lists.
+        // Each queued request is in one of those lists. The class of every request has its kind, archive id
+        // and flags.
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             assert_eq!(request.state == State::Queued, queued.contains(&handle));
@@ -160,7 +167,8 @@ impl Dispatch {
             "a class must be listed exactly while it has queued requests"
         );
 
-        // The turn in a sort key may be outdated, because a class is re-sorted only when it is picked.
+        // A share's turn is its position in the fair-share order. The turn in a sort key may be outdated,
+        // because a class is re-sorted only when it is picked.
         let turn = self.shares.turn(class.key.share, class.key.priority);
         assert!(
             class.sort_key.is_none_or(|sort_key| sort_key.turn <= turn),
@@ -220,7 +228,7 @@ impl Dispatch {
         }
 
         // The search for a free slot examines a limited number of movers, so it can miss one among many.
-        if entry.is_present() && self.has_free_slot(mover) && self.available.everyone.connected < 32 {
+        if entry.is_connected_mover() && self.has_free_slot(mover) && self.available.everyone.connected < 32 {
             let waiting = self.tags.ids().find(|&tag| self.is_waiting_for(tag, mover));
             assert_eq!(waiting, None, "mover {} has a free slot while a tag is waiting for it", entry.id);
         }

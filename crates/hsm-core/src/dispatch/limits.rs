@@ -4,6 +4,9 @@
 //! aside, so that the requests behind it can proceed. Requests that are set aside keep their order of
 //! admission, and return to the head of their queues when the limit allows. A new request for the same limit
 //! joins them directly.
+//!
+//! A *group* is all requests that count against one limit: those with one hint, or those of one user. A
+//! running request is *charged* to the limits of its groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

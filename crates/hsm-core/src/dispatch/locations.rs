@@ -2,6 +2,9 @@
 //!
 //! A request waits for the result up to the configured time. After that, it is queued as if there were no
 //! locator.
+//!
+//! A request is *reclassified* when it moves to another queue (class). Its *rank* is the priority, share,
+//! tape and eligible hosts that select this queue.
 
 use std::collections::VecDeque;
 
@@ -148,7 +151,7 @@ impl Dispatch {
         RequestLocation { tape: TapeId::AWAITING_LOCATOR, host_filter: None }
     }
 
-    /// Returns the next requests to send to the locator.
+    /// Returns the next requests to send to the locator, or `None` if no query can start now.
     ///
     /// The requests leave the waiting list, and count as in progress until `locator_answered` gets their
     /// results. At most `MAX_QUERIES_IN_PROGRESS` are in progress at a time.

@@ -147,8 +147,8 @@ impl Dispatch {
         self.timers.clear(&timer);
     }
 
-    /// Adds a request to the table, assigns its class and leaves it detached. `truncated` means that only the
-    /// start of its data is known.
+    /// Adds a request to the table and assigns its class (its queue), but does not queue it yet. `truncated`
+    /// means that only the start of its data is known.
     ///
     /// Also queues a locator query and a lookup of the request's file, if the configuration needs them.
     pub(crate) fn admit(
@@ -176,7 +176,7 @@ impl Dispatch {
         if tape == TapeId::AWAITING_LOCATOR {
             self.locate_later(cx, handle);
         }
-        if self.lacks_owner(cx, handle) {
+        if self.needs_file_lookup(cx, handle) {
             self.look_up_later(cx, handle);
         }
         // The periodic scan for requests without an eligible mover runs only while the table has requests.
@@ -245,7 +245,7 @@ impl Dispatch {
         step: &mut TimerProgress,
     ) -> Option<Overdue> {
         match timer {
-            DispatchTimer::Slot(mover, slot) => self.slot_expired(cx, mover, slot as usize),
+            DispatchTimer::Slot(mover, slot) => self.review_slot(cx, mover, slot as usize),
             DispatchTimer::Limits => self.review_due_limits(cx),
             DispatchTimer::Tape(tape) => self.tape_timer_expired(cx, tape),
             DispatchTimer::NoEligibleMover => {

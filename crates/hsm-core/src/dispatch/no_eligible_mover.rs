@@ -4,6 +4,9 @@
 //! Keepalives prevent the MDT from timing these requests out, so they would occupy its `max_requests` forever
 //! and block all other requests. They are therefore shown in the status and logged, limited in number per
 //! class, and failed after a timeout. The MDT receives an error, so that users see the failure.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. All its requests
+//! therefore have the same eligible movers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

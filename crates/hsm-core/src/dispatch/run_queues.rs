@@ -1,4 +1,7 @@
 //! Creates and removes classes, and keeps them sorted in their run queues.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. A *run queue* orders
+//! classes by their first requests, so that the most urgent class is found quickly.
 
 use super::Dispatch;
 use super::priorities::Rank;

@@ -1,6 +1,10 @@
 //! Builds the reply to one `recv`: requests with the same archive id and flags, one kind after another.
 //!
 //! [`super::choice`] decides which request goes next.
+//!
+//! The *draft* is the reply that is being built. A *class* is a FIFO queue of requests that every scheduling
+//! decision treats alike. A request is *set aside* when it leaves its queue to wait for something else, such
+//! as its file or a mover with a larger buffer.
 
 use coordinatool_hsm_protocol::action::Kind;
 
@@ -119,6 +123,8 @@ impl Dispatch {
                     break (key, None);
                 }
 
+                // This request was too large for another mover. It is in no queue, so it is detached here and
+                // returned for the caller to add.
                 FirstPick::Oversized(handle) => {
                     self.restart_idle_timer_for_request(cx, draft.mover, handle);
                     self.take_out(cx, handle);
@@ -203,6 +209,7 @@ impl Dispatch {
                 self.resort_class(cx, offer.class);
                 continue;
             }
+            // The class is on a tape that no mover holds, so this mover gets the tape.
             if draft.sources[offer.source].queues == SourceKind::UnmountedTapes {
                 offer.source = self.mount_as_source(cx, draft, kind, offer.class);
             }

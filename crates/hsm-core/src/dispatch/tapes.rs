@@ -210,7 +210,7 @@ impl Dispatch {
     }
 
     /// Updates the tape of a class after a request has entered its queue.
-    pub(super) fn tape_queued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
+    pub(super) fn add_to_tape_queue(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
         let tape_position = self.tape_position(cx, handle);
         self.tapes.mounted_without_work.remove(&tape);
@@ -235,7 +235,7 @@ impl Dispatch {
     }
 
     /// Updates the tape of a class after a request has left its queue.
-    pub(super) fn tape_unqueued(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
+    pub(super) fn remove_from_tape_queue(&mut self, cx: &Context, key: &ClassKey, handle: Handle) {
         let Some(tape) = key.known_tape() else { return };
         let tape_position = self.tape_position(cx, handle);
         self.tapes.at_mut(tape).queued.remove(&(key.list_key(), tape_position));

@@ -1,4 +1,8 @@
 //! The state machine of one daemon's part in the election.
+//!
+//! An *exchange* is one call to redis, which reads the lease and may replace it. A *swap* is that
+//! replacement, and succeeds only if the lease has not changed since it was last read. A term's *permit*
+//! decides when it may dispatch removes.
 
 use std::time::Duration;
 

@@ -183,6 +183,7 @@ impl Mdt {
         let Some(bound) = self.bound_restores.by_request.get_mut(&handle) else { return Decision::NoAction };
 
         match bound.stage {
+            // The restore has not been failed yet, because its mover may still reconnect and continue it.
             UnbindStage::AwaitingClaim if is_unbound => return Decision::RequeueUnbound(handle),
             UnbindStage::AwaitingClaim => {}
 
@@ -203,7 +204,11 @@ impl Mdt {
         Decision::NoAction
     }
 
-    /// Resubmits a bound restore after the MDT has accepted or permanently rejected its completion.
+    /// Resubmits a restore that is bound to a lost mover, after the coordinator has failed it at the MDT.
+    /// `errno` is the MDT's final reply to that completion. Does nothing for any other request.
+    ///
+    /// Returns `RequeueUnbound` instead if the MDT has rejected the completion and has delivered the restore
+    /// again without the binding, because any mover can run that one.
     pub(super) fn resubmit_if_bound(
         &mut self,
         cx: &mut Context,
@@ -220,6 +225,7 @@ impl Mdt {
         else {
             return Decision::NoAction;
         };
+
         bound.stage = UnbindStage::Resubmitting;
         bound.was_unknown_when_failed = errno == ENOENT;
         if errno == 0 {
@@ -228,11 +234,12 @@ impl Mdt {
         } else if bound.was_redelivered_unbound {
             return Decision::RequeueUnbound(handle);
         }
-        self.request_again(cx, handle, effects);
+
+        self.resubmit_bound_restore(cx, handle, effects);
         Decision::NoAction
     }
 
-    fn request_again(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
+    fn resubmit_bound_restore(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         let mut item = cx.table.item(handle);
         // The blocked reader has already been woken with an error.
         item.flags &= !HSM_REQ_BLOCKING;
@@ -287,7 +294,7 @@ impl Mdt {
                 bound.stage = UnbindStage::Failing;
                 self.fail_bound_restore(cx, handle, effects);
             } else {
-                self.request_again(cx, handle, effects);
+                self.resubmit_bound_restore(cx, handle, effects);
             }
         }
         self.timers.arm(MdtTimer::Bound, self.bound_restores.next_step.next());

@@ -4,6 +4,9 @@
 //! the request is set aside, so that the requests behind it can proceed. Some of those are checked in advance
 //! too. When the replies arrive, the request returns near the head of its queue. Replies are valid only for
 //! [`CHECK_LIFETIME`]. An unresponsive MDT delays only its own requests.
+//!
+//! An *investigation* is a series of queries that finds out whether an MDT still has a request, and resubmits
+//! the request if necessary.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

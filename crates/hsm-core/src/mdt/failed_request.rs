@@ -274,7 +274,8 @@ impl Failure {
         serde_json::to_string(&record).unwrap_or_default()
     }
 
-    /// Parses a store record into a failed request and its key. A retry whose time has passed is due at once.
+    /// Parses a store record into a failed request and its key in the list (file, action and archive id). A
+    /// retry whose time has passed is due at once.
     pub(super) fn from_record(value: &str, now: Now) -> Result<(Target, Self), RecordError> {
         let record: Record = serde_json::from_str(value).map_err(RecordError::Json)?;
         if record.version != RECORD_VERSION {

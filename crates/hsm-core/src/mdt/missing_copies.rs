@@ -7,6 +7,9 @@
 //!
 //! ENOENT can also mean that the file was deleted. A copy therefore counts as lost only if the file still
 //! exists and is released. That record is kept until the file is restored or an operator forgets it.
+//!
+//! The *target* of a request is its file, action and archive id, and identifies its entry in the list of
+//! failed requests.
 
 use coordinatool_hsm_protocol::action::{Kind, Target};
 use coordinatool_hsm_protocol::errno::{ENOENT, NO_COPY};
@@ -164,7 +167,7 @@ impl Mdt {
 
     /// Call after a request has completed at its MDT. If it is a restore that found no copy, queries whether
     /// the file is still released; [`Decision::CopyNotFound`] follows if it is.
-    pub(crate) fn search_on_if_copy_missing(
+    pub(crate) fn continue_search_if_copy_missing(
         &mut self,
         cx: &mut Context,
         search: CopySearch<'_>,

@@ -12,6 +12,8 @@
 //! The record is written before the request is removed from the store, so a crash cannot lose both. Bound
 //! restores need no record, because they stay in the store until the MDT has accepted their resubmission
 //! ([`super::bound_restores`]).
+//!
+//! A restore is *bound* to a mover if the MDT accepts its completion only from that mover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -262,6 +264,7 @@ impl Mdt {
             return Decision::NoAction;
         }
 
+        // The reply is final.
         let cancelled = completion.cancelled || completion.item.action == Action::Cancel;
         self.remove_completion(key, effects);
         match errno {

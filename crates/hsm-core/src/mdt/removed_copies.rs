@@ -8,6 +8,9 @@
 //!
 //! The store keeps this fact until the MDT accepts a success, a week has passed, or an ARCHIVE of the file
 //! starts or ends. An ARCHIVE may create a new copy, which a mover must remove.
+//!
+//! The success is sent by an *investigation* ([`super::restarts`]), which repeats calls to the MDT until it
+//! has a final reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

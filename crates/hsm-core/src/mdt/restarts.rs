@@ -11,6 +11,10 @@
 //! mover and the daemon crash. The file's state is therefore checked before each step, and an action that is
 //! no longer needed is not resubmitted. This protects later user actions: a resubmitted archive could
 //! otherwise run after the user's remove.
+//!
+//! An *investigation* is a series of queries that finds out whether an MDT still has a request, and resubmits
+//! the request if necessary. Each of its *stages* makes one kind of call. A request is *unconfirmed* if only
+//! a saved list or a mover has reported it, and its MDT has not yet shown that it exists.
 
 use std::time::Duration;
 
@@ -350,7 +354,8 @@ impl Mdt {
             }
         };
 
-        // The action is done although our mover has failed, so a second copytool may have done it.
+        // The action is done although our mover has failed, so a copytool that bypasses this daemon may have
+        // done it.
         if stage == InvestigationStage::CheckFileAfterAttempt && state.is_ok() && !is_needed && !is_copy_gone
         {
             self.investigations.second_copytool.count_request_done_elsewhere(cx.now.mono);

@@ -3,6 +3,8 @@
 //! A `done` with an error has also completed the request at the MDT, so a retry submits a new request. A
 //! failure is kept until the same action succeeds for the file, is cancelled, or an operator forgets it. If
 //! the list is full, the oldest entry is dropped.
+//!
+//! The *target* of a request is its file, action and archive id. The list has one entry per target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

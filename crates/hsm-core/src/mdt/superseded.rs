@@ -96,7 +96,7 @@ impl ResubmittedRemoves {
         }
     }
 
-    fn forget_oldest(&mut self, cx: &Context, effects: &mut Effects) {
+    fn forget_expired_and_excess(&mut self, cx: &Context, effects: &mut Effects) {
         while let Some(&(_, fid)) = self.by_age.first()
             && (self.by_file.len() > MAX_ENTRIES
                 || self.by_file.get(&fid).is_some_and(|remove| remove.has_expired(cx)))
@@ -203,7 +203,7 @@ impl Mdt {
         if Kind::of(item.action) != Some(Kind::Remove) {
             return;
         }
-        self.resubmitted.forget_oldest(cx, effects);
+        self.resubmitted.forget_expired_and_excess(cx, effects);
 
         let was_resubmitted = item.extent_length == RESUBMITTED_LENGTH;
         item.extent_length = RESUBMITTED_LENGTH;
@@ -247,6 +247,6 @@ impl Mdt {
     /// Updates the state for a REMOVE that has left the table.
     pub(crate) fn remove_completed(&mut self, cx: &Context, key: RequestKey, effects: &mut Effects) {
         self.recent_changes.file_changed(key.fid, cx.now.mono);
-        self.resubmitted.forget_oldest(cx, effects);
+        self.resubmitted.forget_expired_and_excess(cx, effects);
     }
 }

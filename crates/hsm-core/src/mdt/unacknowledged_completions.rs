@@ -1,5 +1,9 @@
 //! Handles completions that the MDT may not have received, because it restarted or the mover reported to the
 //! wrong MDT.
+//!
+//! An *investigation* is a series of queries that finds out whether an MDT still has a request, and resubmits
+//! the request if necessary. A restore is *bound* to a mover if the MDT accepts its completion only from that
+//! mover.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
@@ -129,6 +133,7 @@ impl Mdt {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
+        // While the request was running, the MDT has replied to a keepalive that it does not know it.
         let lost_at_mdt = request.has(UNKNOWN_TO_MDT);
         let was_rejected = acknowledgement == Acknowledgement::Rejected;
 
@@ -274,7 +279,7 @@ impl Mdt {
         let has_store_record = self.store_completion(cx, &item, status, effects);
         // An error that came from the MDT says nothing about the copy.
         if !self.was_rejected(handle) {
-            self.search_on_if_copy_missing(
+            self.continue_search_if_copy_missing(
                 cx,
                 CopySearch { handle, tried: mover.as_slice(), status },
                 effects,
@@ -313,7 +318,11 @@ impl Mdt {
         }
 
         let (mover, status) = self.reported_failure(handle);
-        self.search_on_if_copy_missing(cx, CopySearch { handle, tried: mover.as_slice(), status }, effects);
+        self.continue_search_if_copy_missing(
+            cx,
+            CopySearch { handle, tried: mover.as_slice(), status },
+            effects,
+        );
         Decision::ErrorIsFinal(handle, status)
     }
 }

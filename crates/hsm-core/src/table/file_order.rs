@@ -1,6 +1,9 @@
 //! Serializes the requests for one file: while one runs, the others wait and then run one after another.
 //!
 //! Archives and removes also keep the order in which their MDT accepted them, which is that of their cookies.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. A request is *detached*
+//! while it is neither waiting nor running, which never outlasts one event.
 
 use std::ops::{Bound, RangeInclusive};
 

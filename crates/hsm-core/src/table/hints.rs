@@ -70,6 +70,10 @@ pub(crate) enum MappedHosts {
 /// data, the last of these mappings applies.
 ///
 /// `truncated` means that only the start of the data is known.
+///
+/// The result is one host, any host of a mapping, or `No` if no mapping applies. Mappings and hosts are given
+/// by their indexes. If the mapping replaces the tag's value by its hash, the result also has the rewritten
+/// data.
 pub(crate) fn map_hosts(mappings: &[HostMapping], data: &[u8], truncated: bool) -> MappedHosts {
     let text = without_nuls(data);
     for (index, mapping) in mappings.iter().enumerate().rev() {

@@ -1,4 +1,8 @@
 //! Checks the table's invariants, for tests and simulations.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. Of the requests of one
+//! class that have waited for the same file, only one is back in the queue at a time. It has the flag
+//! `NEXT_FOR_FILE`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +18,9 @@ impl Table {
     /// # Panics
     /// If an invariant is violated.
     pub(crate) fn check(&self) {
-        let mut settling = BTreeSet::new();
-        self.walk(self.settling, |handle| {
-            settling.insert(handle);
+        let mut awaiting_claim = BTreeSet::new();
+        self.walk(self.awaiting_claim, |handle| {
+            awaiting_claim.insert(handle);
         });
         for handle in self.handles() {
             let request = self.at(handle);
@@ -26,7 +30,7 @@ impl Table {
                 "request {} must be indexed by its key",
                 request.key()
             );
-            assert_eq!(request.state == State::AwaitingClaim, settling.contains(&handle));
+            assert_eq!(request.state == State::AwaitingClaim, awaiting_claim.contains(&handle));
             let wait = (request.fid, request.class, request.timestamp, handle);
             assert_eq!(request.state == State::WaitsForFile, self.file_waits.contains(&wait));
         }

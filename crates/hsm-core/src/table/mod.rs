@@ -62,7 +62,8 @@ pub(super) struct Table {
     /// For each file and class, the request that was requeued after waiting for the file. The others of that
     /// class wait behind it.
     next_for_file: FxHashMap<(Fid, ClassId), Handle>,
-    settling: List,
+    /// The recovered requests that are held back, because a mover may still report that it is running them.
+    awaiting_claim: List,
     /// Requests that are not stored because the store was full.
     unpersisted: BTreeSet<Handle>,
     /// The positions of suspended list scans; `None` for an unused entry.
@@ -187,7 +188,7 @@ impl Table {
             }
             State::AwaitingClaim => {
                 self.move_bookmarks(handle);
-                self.slab.unlink(&mut self.settling, handle);
+                self.slab.unlink(&mut self.awaiting_claim, handle);
             }
             State::Detached | State::Running | State::Free => {
                 unreachable!("only a waiting request can be detached")
@@ -199,11 +200,11 @@ impl Table {
     /// Holds a detached request back until movers have had time to claim it.
     pub(crate) fn hold_for_claims(&mut self, handle: Handle) {
         self.enter(handle, State::AwaitingClaim);
-        self.slab.insert_before(&mut self.settling, Handle::NONE, handle);
+        self.slab.insert_before(&mut self.awaiting_claim, Handle::NONE, handle);
     }
 
-    pub(crate) fn settling(&self) -> List {
-        self.settling
+    pub(crate) fn awaiting_claim(&self) -> List {
+        self.awaiting_claim
     }
 
     /// Remembers a request that must be stored when the store has free space again.

@@ -72,7 +72,8 @@ impl Table {
         })
     }
 
-    /// Adds a new request and leaves it detached.
+    /// Adds a new request and returns its handle. The request is left detached: the caller must queue or
+    /// start it.
     ///
     /// No request with the same FID and cookie may be in the table. The request takes over the caller's
     /// references to `class` and `data`. `queued` is its time of admission.
@@ -101,6 +102,8 @@ impl Table {
             ..*request
         };
 
+        // All requests of a class (a queue) have the same archive id and flags, so these are stored with the
+        // class.
         *self.headers.at_mut(class) = (item.archive_id, item.flags);
         self.by_file.insert(&self.slab, handle);
         self.by_cookie.insert(&self.slab, handle);

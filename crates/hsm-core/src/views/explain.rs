@@ -1,4 +1,7 @@
 //! Explains why a request is waiting, using the same state and rules as the scheduler.
+//!
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. The names in [`Reason`]
+//! are those of the API, and some differ from the names of the request's [`State`].
 
 use coordinatool_base::time::{Mono, Wall};
 use coordinatool_hsm_protocol::action::Kind;
@@ -107,16 +110,20 @@ impl Inspector<'_> {
             reasons.push(Reason::RemovesHeld);
         }
 
-        // In the first three states, it is not yet known whether the request will need a mover at all.
+        // In the first three states, the request is not yet waiting for its file or for a free mover.
         match state {
+            // After a restart, a recovered request waits for up to `settle_ms`, in case a mover reconnects
+            // and reports that it is still running it. The API calls this state `Settling`.
             State::AwaitingClaim => {
                 let until = self.wall_time(self.claim_period_end).unwrap_or(self.cx.now.wall);
                 return reasons.push(Reason::Settling { until });
             }
-            // `Doubtful` means that the MDT may have forgotten the request.
+            // The MDT may have forgotten the request, and is being queried. The API calls this `Doubtful`.
             State::Investigating => return reasons.push(Reason::Doubtful),
+            // The MDT lets only the mover that began this restore finish it, and that mover is gone. The
+            // restore is being failed and resubmitted. The API calls this `Bound`.
             State::BoundToLostMover => return reasons.push(Reason::Bound),
-            // `Asking` means that the request is waiting for its pre-dispatch check.
+            // The MDT is being queried whether the request may still run. The API calls this `Asking`.
             State::Checking => reasons.push(Reason::Asking),
             _ => {}
         }
@@ -223,9 +230,11 @@ impl Inspector<'_> {
     /// drained or paused.
     fn serving_movers(&self, key: ClassKey, reasons: &mut Vec<Reason>) -> Vec<MoverId> {
         let connected: Vec<MoverId> = match key.host_filter {
-            HostFilter::Any => {
-                self.movers.connected_movers().filter(|&mover| self.movers.at(mover).is_present()).collect()
-            }
+            HostFilter::Any => self
+                .movers
+                .connected_movers()
+                .filter(|&mover| self.movers.at(mover).is_connected_mover())
+                .collect(),
             _ => self.movers.connected_of(self.dispatch.hosts_at(&key.host_filter)).collect(),
         };
         let serving: Vec<MoverId> = connected
@@ -254,7 +263,7 @@ impl Inspector<'_> {
     fn slot_holders(&self, tag: TagId, serving: &[MoverId], reasons: &mut Vec<Reason>) -> Vec<MoverId> {
         let slots = &self.queues.tags.at(tag).slots;
         let connected: Vec<MoverId> =
-            slots.keys().copied().filter(|&mover| self.movers.at(mover).is_present()).collect();
+            slots.keys().copied().filter(|&mover| self.movers.at(mover).is_connected_mover()).collect();
 
         if slots.is_empty() {
             self.why_no_slot(serving, reasons);
@@ -265,7 +274,8 @@ impl Inspector<'_> {
         connected
     }
 
-    /// Adds the reason why each of these movers, which may all run the request, is not taking it now.
+    /// Adds the reason why each of these movers, which may all run the request, is not taking it now. Adds
+    /// none of these reasons if one of the movers can take it.
     fn add_obstacles(
         &self,
         handle: Handle,
@@ -475,6 +485,7 @@ impl Inspector<'_> {
             }
         }
 
+        // No holder of a slot and no restriction of a mover can be named.
         if reasons.len() == before {
             reasons.push(Reason::NoSlot);
         }

@@ -232,6 +232,7 @@ impl Views {
         let request = cx.table.at(handle);
         let key = self.history.flow_key(request.kind, cx.table.archive_id(handle));
         let has_succeeded = (pending_outcome.outcome, pending_outcome.status) == (Outcome::Done, 0);
+        // `paces` has the recent rates of completion, and `flows` has the totals since the start.
         self.history.paces.entry(key).or_default().add(RATE_WINDOW, cx.now.mono, has_succeeded);
 
         // Every request ends as a waiting one, because a running one is first taken from its mover.

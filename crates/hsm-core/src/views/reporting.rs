@@ -250,8 +250,8 @@ impl Views {
         }
     }
 
-    /// Handles the end of a reporting interval: removes unused files and starts to report the progress of
-    /// queued restores.
+    /// Handles the end of a reporting interval: removes the files that have been unused for long enough, and
+    /// prepares the scan with which `report_slice` reports the positions of queued restores.
     pub(crate) fn timer_expired(
         &mut self,
         cx: &Context,
@@ -260,6 +260,8 @@ impl Views {
         effects: &mut Effects,
     ) {
         let ViewTimer::Report = timer;
+
+        // `left` is the number of intervals for which an unused file is still kept.
         for id in self.reports.awaiting_removal.clone() {
             let file = self.reports.files.at_mut(id);
             file.left -= 1;

@@ -2,6 +2,10 @@
 //!
 //! A reply omits requests that entered their current list after the reply started. Each request therefore
 //! appears at most once, and always appears if it does not move.
+//!
+//! A *step* is a part of the reply that remains to be written. As in the C coordinatool, a *client* is any
+//! peer, including a mover. A *class* is a FIFO queue of requests that every scheduling decision treats
+//! alike.
 
 use std::ops::Bound::{self, Excluded, Unbounded};
 
@@ -129,15 +133,16 @@ impl Inspector<'_> {
             StatusStep::Limited(kind, from) => self.status_limited(chunk, kind, from),
             StatusStep::Investigated(kind, from) => self.status_investigated(chunk, kind, from),
 
-            // These requests are short-lived, so they are written without splitting them across
+            // Restores that are being resubmitted because their mover is gone, and recovered requests that a
+            // mover may still be running. Both states are short-lived, so these lists are not split across
             // chunks.
-            StatusStep::Bound(kind) => {
+            StatusStep::BoundToLostMover(kind) => {
                 for handle in self.mdt.bound_restores() {
                     self.status_entry(chunk, kind, handle);
                 }
             }
-            StatusStep::Settling(kind) => {
-                for handle in table.list_from(table.settling().head) {
+            StatusStep::AwaitingClaim(kind) => {
+                for handle in table.list_from(table.awaiting_claim().head) {
                     self.status_entry(chunk, kind, handle);
                 }
             }
@@ -336,9 +341,9 @@ impl Inspector<'_> {
 
         // The requests that are set aside.
         next_steps.push(StatusStep::WaitsForFile(kind, Unbounded));
-        next_steps.push(StatusStep::Settling(kind));
+        next_steps.push(StatusStep::AwaitingClaim(kind));
         next_steps.push(StatusStep::Checks(kind, Unbounded));
-        next_steps.push(StatusStep::Bound(kind));
+        next_steps.push(StatusStep::BoundToLostMover(kind));
         next_steps.push(StatusStep::Limited(kind, Unbounded));
         next_steps.push(StatusStep::Investigated(kind, Unbounded));
     }

@@ -47,13 +47,13 @@ pub(super) enum StatusStep {
     Tags(HostFilter, Bound<(u64, TagId)>),
     /// The requests that wait for their files, starting at this bound.
     WaitsForFile(Kind, Bound<FileWait>),
-    Settling(Kind),
+    AwaitingClaim(Kind),
     Checks(Kind, Bound<Handle>),
     /// The requests that wait for the limit of a hint or a user, starting at this bound.
     Limited(Kind, Bound<Handle>),
     /// The requests that their MDT may have forgotten, starting at this bound.
     Investigated(Kind, Bound<Handle>),
-    Bound(Kind),
+    BoundToLostMover(Kind),
 }
 
 /// A `status` reply in progress.

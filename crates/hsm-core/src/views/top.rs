@@ -171,6 +171,8 @@ impl Inspector<'_> {
     ///
     /// The lines of archives, movers and batches get only the age of their oldest queued request here. A
     /// mover's line covers only the requests that are queued for it alone.
+    ///
+    /// The scan starts at `from`. Returns the stage for the next step.
     fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> ScanStage {
         let end = self.queues.classes.end();
         let stop = end.min(from.advanced(MAX_SCANNED_PER_STEP));
@@ -266,7 +268,8 @@ impl Inspector<'_> {
         if last.is_some() { ScanStage::RestrictedMovers(last) } else { ScanStage::Done }
     }
 
-    /// Combines the results of the scan with the statistics of completed requests.
+    /// Builds `walk.top`, the load table, from the results of the scan and the statistics of completed
+    /// requests.
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
         // A class of `Top` is a pair of action and archive id, not a class of the scheduler.
         let classes = self.views.history.flows.iter().map(|(key @ &(kind, archive_id), flow)| {

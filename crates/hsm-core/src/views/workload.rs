@@ -45,7 +45,7 @@ impl Inspector<'_> {
             // A mover without any available destination stays connected, but stops requesting work.
             let has_stopped = is_impaired && mover.waiting.is_none() && mover.load() == 0;
             let is_drained = self.movers.policy(id).is_some_and(|policy| policy.drained);
-            if mover.is_present() && mover.is_responsive() && !has_stopped && !is_drained {
+            if mover.is_connected_mover() && mover.is_responsive() && !has_stopped && !is_drained {
                 usable.push(mover);
             }
         }

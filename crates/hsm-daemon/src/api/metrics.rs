@@ -358,7 +358,7 @@ fn running_requests(page: &mut Page, counters: &Counters) {
     }
 }
 
-/// The counters for the places where the daemon's view and an MDT's view differ.
+/// Adds the counters for the places where the daemon's view and an MDT's view differ.
 fn mdt_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (
@@ -408,7 +408,7 @@ fn mdt_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
-/// The counters for requests that were delayed or have failed.
+/// Adds the counters for requests that were delayed or have failed.
 fn retry_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (
@@ -447,7 +447,7 @@ fn retry_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
-/// The counters for requests and cancels that enter, leave or return to the queue.
+/// Adds the counters for requests and cancels that enter, leave or return to the queue.
 fn queue_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         ("lustre_hsm_admitted_total", "Requests accepted by the daemon.", counters.admitted),
@@ -488,7 +488,7 @@ fn queue_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
-/// The current numbers of requests that wait for a special reason, and of the core's other objects.
+/// Adds the current numbers of requests that wait for a special reason, and of the core's other objects.
 fn queue_gauges(page: &mut Page, counters: &Counters) {
     let gauges = [
         (

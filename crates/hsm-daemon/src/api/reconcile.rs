@@ -1,5 +1,8 @@
 //! Compares a listing of the MDTs' requests with the daemon's requests. The listing is uploaded, or comes
 //! from the configured source.
+//!
+//! A *listing* is the text of `hsm/active_requests` or `hsm/actions`. A `Session` parses it into *steps*,
+//! which are the parts in which the core receives it.
 
 use std::time::Duration;
 
@@ -54,7 +57,13 @@ impl Parameters {
 
         let source: String = self.source.unwrap_or_default().chars().take(100).collect();
         let source = if source.is_empty() { caller.to_string() } else { format!("{source}, {caller}") };
-        Ok(Plan { source, all_mdts: self.all_mdts, scope, is_settled: true, has_active_requests: false })
+        Ok(Plan {
+            source,
+            all_mdts: self.all_mdts,
+            scope,
+            is_claim_period_over: true,
+            has_active_requests: false,
+        })
     }
 }
 

@@ -150,6 +150,7 @@ impl Api {
         let context = api::Context {
             core,
             failover,
+            // The reconciler, which compares the daemon's requests with the MDTs' listings.
             intake: parts.intake,
             fsname: Arc::from(parts.fsname),
             store: Arc::from(parts.store),

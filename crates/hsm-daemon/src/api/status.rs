@@ -40,13 +40,14 @@ struct AlertInputs {
     unresponsive_movers: Vec<UnresponsiveMover>,
 }
 
-/// Returns the status without queues, movers and alerts. It is read in a single step of the main loop, so
-/// that it is consistent.
+/// Returns the status without queues, movers and alerts, and the further facts from which the alerts are
+/// derived. Both are read in a single step of the main loop, so that they are consistent.
 fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
     let store = store_status(shell);
     shell.query(|core, now| {
         let counters = core.counters();
         let overview = core.overview(now);
+        // This has the operator's lock and the holds, which are named suspensions of dispatch.
         let drain = core.drain();
         let paused = core.paused_archives();
         let (failed_permanently, failed) = core.letter_counts();
@@ -177,6 +178,7 @@ fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity
         stranded: &status.stranded,
         paused: &inputs.paused,
         now: Wall(status.now),
+        // The released files whose archived copy is lost.
         missing: (inputs.missing_copies.count, &inputs.missing_copies.files),
         waiting_at_mdts: inputs.waiting_at_mdts,
         refused: &inputs.refused_movers,

@@ -1,4 +1,7 @@
 //! The per-connection task that reads a peer's messages and writes its replies.
+//!
+//! The *shell* passes the messages to the coordinator's core, and puts its replies into the connection's
+//! *outbox*.
 
 use std::convert::Infallible;
 use std::io;
@@ -143,8 +146,8 @@ impl Task {
             if let Some(reason) = self.connection.close_reason.get() {
                 return Err(CloseCause::Closed(reason));
             }
-            // Another connection claims this mover's id. A probe shortens the TCP timeouts for a few seconds,
-            // to find out whether this peer is still alive.
+            // Another connection wants to use this mover's id. A probe shortens the TCP timeouts for a few
+            // seconds, to find out whether this peer is still alive.
             if self.connection.is_probe_requested.take() {
                 self.begin_probe();
             }
@@ -154,6 +157,7 @@ impl Task {
                 // Yield, so that a fast reader of a long reply does not starve other tasks.
                 tokio::task::yield_now().await;
             }
+            // After reading has stopped, the connection stays open only until the remaining output is sent.
             if self.has_finished_flushing() {
                 return Err(CloseCause::Peer);
             }
@@ -162,7 +166,7 @@ impl Task {
             if let Some(message) = self.deferred_message.take_if(|message| self.shell.takes_now(message)) {
                 self.shell.handle(Event::Message { conn: self.connection.id, message });
             } else if self.may_read() && self.may_have_message {
-                self.take_turn().await;
+                self.handle_messages_and_yield().await;
             } else if self.shell.store_is_behind() && self.flush_deadline.is_none() && !self.shell.stopping()
             {
                 // Stop reading, so that peers cannot produce changes faster than the store writes them.
@@ -182,7 +186,7 @@ impl Task {
     }
 
     /// Handles some of the received messages, and yields if this peer has used up its turn.
-    async fn take_turn(&mut self) {
+    async fn handle_messages_and_yield(&mut self) {
         self.handle_messages();
 
         self.turns += 1;
@@ -256,8 +260,9 @@ impl Task {
 
     /// Sends as much output as possible without blocking.
     ///
-    /// Stops early with `Partial` after `SLICES_PER_YIELD` slices of a long reply. Fails, which closes the
-    /// connection, once the failover term has ended.
+    /// Returns `Blocked` if the socket is full, and `AllForNow` if nothing more may be sent yet. Stops early
+    /// with `Partial` after `SLICES_PER_YIELD` slices of a long reply. Fails, which closes the connection,
+    /// once the failover term has ended.
     fn write(&mut self) -> Result<WriteOutcome, CloseCause> {
         let connection = &self.connection;
         let mut slices = 0;

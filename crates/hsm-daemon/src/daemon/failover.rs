@@ -1,4 +1,8 @@
 //! The life cycle with `failover on`: the daemon alternates between being a standby and serving a term.
+//!
+//! A *tenure* is a term's permission to act, which ends with its lease. A *predecessor* is an earlier daemon
+//! that did not stop cleanly. The *epoch locks* are locks on one file in Lustre, which the election calls the
+//! *witness*.
 
 use std::time::Duration;
 
@@ -379,7 +383,8 @@ fn failed_start(tenure: &Tenure, error: &DaemonError) -> Finish {
     }
 }
 
-/// Stops a term, and tells the election whether it has ended cleanly. Fails only after a second stop signal.
+/// Stops a term, ends its tenure, and tells the election whether it has ended cleanly. Fails only after a
+/// second stop signal.
 async fn stop_and_report(
     term: &mut Term,
     cause: StopCause,

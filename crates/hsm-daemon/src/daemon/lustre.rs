@@ -1,5 +1,8 @@
 //! Connects the daemon to Lustre: adopts or creates the copytool registration, starts the worker threads, and
 //! hands the registration over to the next run.
+//!
+//! A *registration* makes the MDTs send requests to a mount. It consists of the kernel pipe on which they
+//! arrive and a descriptor of the mount's root. A *run* is one process of the daemon.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! The daemon's life cycle: startup, serving and shutdown.
+//!
+//! A *run* is one process of the daemon. It can inherit the sockets and the copytool registration of the
+//! previous run. Without failover, the whole run is one term.
 
 // A `DaemonError` occurs at most once per term, so its size does not matter.
 #![allow(clippy::result_large_err)]
@@ -143,6 +146,8 @@ pub fn run(
         None => settings.fsname.clone().unwrap_or_default(),
     };
 
+    // These are the previous run's registrations that this run does not continue, each as a descriptor of its
+    // mount's root.
     let stale_registrations = inherited.old_roots();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -224,7 +229,8 @@ impl Daemon<'_> {
         let mut channel = InputChannel::new();
         let mount = self.adopt_registration(&mut channel)?;
 
-        // With failover, each term opens the store for itself.
+        // Without failover, create the core and open its outputs now: the store, the reporting files and the
+        // record files. With failover, only connect to redis, because each term opens the store for itself.
         let mode = if self.settings.failover.enabled {
             Mode::Failover(Box::new(self.join_peers()?))
         } else {

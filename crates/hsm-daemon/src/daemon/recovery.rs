@@ -47,8 +47,9 @@ pub(super) fn read_store(
     Ok((committer, recovered_parts))
 }
 
-/// Feeds the recovered requests to the core. Returns whether the store may have lost assignments. Recovery
-/// runs to the end even if a stop signal arrives in the meantime.
+/// Feeds the recovered requests to the core. Returns whether the store may have lost assignments, so that a
+/// mover may be running a request that is stored without one. Recovery runs to the end even if a stop signal
+/// arrives in the meantime.
 ///
 /// Only a second stop signal aborts it. The first one is consumed here, so the caller must check
 /// `signals.stop.was_received()`.

@@ -62,6 +62,8 @@ impl SoleDaemon {
 
             match outcome {
                 Some(ClaimOutcome::MayServe) => {
+                    // The previous run has handed over its pipe, so it has lost no requests, although it has
+                    // left its claim file behind.
                     if adopted_copytool.is_some() {
                         forget_previous_run(mount);
                     }

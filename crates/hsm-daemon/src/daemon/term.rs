@@ -1,6 +1,9 @@
 //! Starts serving the queue: recovers the store, accepts movers and registers with Lustre.
 //!
 //! A daemon without failover serves one term, which lasts as long as the process.
+//!
+//! The *shell* feeds events to the coordinator's core and carries out its effects. A *tenure* is a term's
+//! permission to act, which ends with its lease.
 
 use std::io;
 use std::path::PathBuf;
@@ -172,7 +175,8 @@ impl Daemon<'_> {
         })
     }
 
-    /// Creates the shell with its timer, and starts reading the store if there is one.
+    /// Creates the shell with its timer, and starts reading the store if there is one. The second result then
+    /// delivers the stored requests, which the caller must pass to `recover`.
     fn start_shell(
         &self,
         Outputs { mut core, store, reporting, record }: Outputs,

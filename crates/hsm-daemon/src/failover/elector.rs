@@ -1,5 +1,8 @@
 //! The shell of the election. It runs on the main thread, so a daemon whose event loop hangs stops renewing
 //! its lease. The calls to redis and to Lustre each have a thread, because they block.
+//!
+//! An *exchange* is one call to redis, which reads the lease and may replace it. The *epoch locks* are locks
+//! on one file in Lustre, which the election calls the *witness*.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

@@ -75,7 +75,8 @@ impl Phobos {
         Ok(Self { library, has_copy_name })
     }
 
-    /// Returns the host that is best placed to read this object. `focus_host` is preferred in a tie.
+    /// Returns the host that is best placed to read this object, or `None` if Phobos names no host.
+    /// `focus_host` is preferred in a tie.
     pub(super) fn locate(&self, oid: &str, focus_host: Option<&str>) -> io::Result<Option<String>> {
         let oid = CString::new(oid)?;
         let focus_host = focus_host.map(CString::new).transpose()?;

@@ -62,7 +62,7 @@ pub(super) struct Rule {
     pub predecessors: BTreeMap<Box<str>, StoreOf>,
     pub departed: BTreeSet<Box<str>>,
     /// Whether the movers have had `settle_ms` to claim the requests that they are running.
-    pub is_settled: bool,
+    pub is_claim_period_over: bool,
     /// The listing has `active_requests` of every listed MDT, so the started records in `actions` are
     /// duplicates.
     pub has_active_requests: bool,
@@ -105,7 +105,7 @@ impl Rule {
     /// Returns the rule for the core. `has_mount` is false if the daemon runs without Lustre.
     pub(super) fn for_core(&self, has_mount: bool) -> Adopt {
         match (self.scope, &self.own_uuid) {
-            (AdoptionScope::All, _) if has_mount && self.is_settled => Adopt::All,
+            (AdoptionScope::All, _) if has_mount && self.is_claim_period_over => Adopt::All,
             (AdoptionScope::None, _) | (_, None) => Adopt::Nothing,
             (AdoptionScope::Own | AdoptionScope::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
         }
@@ -127,8 +127,10 @@ impl Rule {
         }
     }
 
-    /// Updates `seen` for an active record. Requests of this daemon's own mount are not counted. For an
-    /// archive that this daemon does not serve, only the requests of predecessors are counted.
+    /// Adds a listed request that the MDT has sent to a copytool to the counts in `seen`, from which the
+    /// alerts and the next listing learn about requests without a live copytool. Requests of this daemon's
+    /// own mount are not counted. For an archive that this daemon does not serve, only the requests of
+    /// predecessors are counted.
     fn count_active_record(&mut self, record: &Listed, has_foreign_copytool: bool) {
         let agent = &record.agent;
         // `agent` is the client UUID of the copytool that has the request. `hsm.actions` does not name it.
@@ -166,7 +168,7 @@ impl Rule {
         // `hsm.actions` does not name the copytool, so the request could belong to any registered one.
         let agent = &record.agent;
         if agent.is_empty() {
-            return self.is_settled && !has_foreign_copytool;
+            return self.is_claim_period_over && !has_foreign_copytool;
         }
 
         let is_own = self.own_uuid.as_ref() == Some(agent);
@@ -179,7 +181,7 @@ impl Rule {
         // request. Running a remove twice can destroy data, so it waits for the movers' claims even with a
         // shared store.
         let was_store_shared = self.predecessors.get(agent) == Some(&StoreOf::ThisDaemon);
-        self.is_settled || (was_store_shared && record.item.action != Action::Remove)
+        self.is_claim_period_over || (was_store_shared && record.item.action != Action::Remove)
     }
 
     /// Returns whether a copytool is a predecessor or has departed. A departure counts only for a copytool in
@@ -241,7 +243,7 @@ pub(super) mod tests {
             archive_ids: vec![1],
             predecessors: [("peer".into(), StoreOf::ThisDaemon), ("claim".into(), StoreOf::Unknown)].into(),
             departed: ["departed".into()].into(),
-            is_settled: true,
+            is_claim_period_over: true,
             has_active_requests: false,
             seen: Seen::default(),
         }
@@ -276,15 +278,15 @@ pub(super) mod tests {
             ("foreign", Archive, 1, false, false),
             ("", Archive, 1, false, true),
         ] {
-            for (is_settled, expected) in [(false, early), (true, settled)] {
-                let mut rule = Rule { is_settled, ..rule() };
+            for (is_claim_period_over, expected) in [(false, early), (true, settled)] {
+                let mut rule = Rule { is_claim_period_over, ..rule() };
                 let adopted = is_adopted(&mut rule, agent, action, archive_id, &["own", "peer"]);
 
-                assert_eq!(adopted, expected, "{agent} {action} {archive_id} settled={is_settled}");
+                assert_eq!(adopted, expected, "{agent} {action} {archive_id} settled={is_claim_period_over}");
             }
         }
         assert_eq!(
-            Rule { scope: AdoptionScope::All, is_settled: false, ..rule() }.for_core(true),
+            Rule { scope: AdoptionScope::All, is_claim_period_over: false, ..rule() }.for_core(true),
             Adopt::Agent("own".into())
         );
     }

@@ -1,6 +1,10 @@
 //! Compares the daemon's requests with the MDTs' listings from the configured source: at startup, at
 //! intervals, on request, and quickly after a takeover. A predecessor is an earlier daemon that did not stop
 //! cleanly.
+//!
+//! A *round* is one such comparison. The *claim period* is the time after the start (`settle_ms`) in which
+//! movers reconnect and report the requests that they are still running. Until it is over, a request that the
+//! daemon does not know may still be running, so most are not adopted.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -47,7 +51,7 @@ enum Source<'a> {
 #[derive(Debug)]
 struct Round {
     settings: Settings,
-    is_settled: bool,
+    is_claim_period_over: bool,
     /// New requests may be going to a predecessor, so the long list `actions` is read only on request.
     is_urgent: bool,
 }
@@ -110,13 +114,12 @@ impl Periodic {
     /// Runs a round when one is scheduled or requested, when a predecessor is added, and when the settings
     /// change. Returns only when the daemon stops.
     ///
-    /// `settled_at` is when the movers have had time to claim their running requests. A change of the
-    /// settings ends that time early.
-    async fn reconcile_when_due(&self, mut settled_at: Instant) {
+    /// A change of the settings ends the claim period before `claim_period_end`.
+    async fn reconcile_when_due(&self, mut claim_period_end: Instant) {
         let predecessors = &self.reconciler.predecessors;
         let mut settings = self.reconciler.settings.clone();
         let mut history = History::default();
-        let mut next_round_at = Some(settled_at);
+        let mut next_round_at = Some(claim_period_end);
 
         loop {
             self.reconciler.add_predecessors_from_claim_files();
@@ -126,8 +129,9 @@ impl Periodic {
                 () = self.reconciler.listing_requested.notified() => {
                     history.require_listing();
                     // A requested listing waits until the movers have claimed their requests.
-                    if Instant::now() < settled_at {
-                        next_round_at = Some(next_round_at.map_or(settled_at, |at| at.min(settled_at)));
+                    if Instant::now() < claim_period_end {
+                        next_round_at =
+                            Some(next_round_at.map_or(claim_period_end, |at| at.min(claim_period_end)));
                         continue;
                     }
                 }
@@ -137,7 +141,7 @@ impl Periodic {
                         return;
                     }
                     history.require_listing();
-                    settled_at = settled_at.min(Instant::now());
+                    claim_period_end = claim_period_end.min(Instant::now());
                 }
             }
 
@@ -150,7 +154,7 @@ impl Periodic {
             let now = Instant::now();
             let round = Round {
                 settings: settings.borrow_and_update().clone(),
-                is_settled: now >= settled_at,
+                is_claim_period_over: now >= claim_period_end,
                 is_urgent: predecessors.watch(now) == Watch::Fast,
             };
             if !self.reconciler.has_listing_source() {
@@ -159,7 +163,7 @@ impl Periodic {
                 continue;
             }
             self.run_round(&round, &mut history).await;
-            next_round_at = self.next_round_at(&round, &history, settled_at);
+            next_round_at = self.next_round_at(&round, &history, claim_period_end);
         }
     }
 
@@ -173,7 +177,12 @@ impl Periodic {
     }
 
     /// Returns when the round after `previous` is due, if there is one.
-    fn next_round_at(&self, previous: &Round, history: &History, settled_at: Instant) -> Option<Instant> {
+    fn next_round_at(
+        &self,
+        previous: &Round,
+        history: &History,
+        claim_period_end: Instant,
+    ) -> Option<Instant> {
         let now = Instant::now();
         let watch = self.reconciler.predecessors.watch(now);
         let result =
@@ -181,8 +190,8 @@ impl Periodic {
         let scheduled = schedule::pause(result, watch, previous.settings.interval).map(|pause| now + pause);
 
         // An unsettled round holds back some requests, which the first settled one adopts.
-        if !previous.is_settled {
-            return Some(scheduled.map_or(settled_at, |at| at.min(settled_at)));
+        if !previous.is_claim_period_over {
+            return Some(scheduled.map_or(claim_period_end, |at| at.min(claim_period_end)));
         }
 
         // After the last urgent round, count the requests that wait at the MDTs, which those rounds left out.
@@ -194,11 +203,11 @@ impl Periodic {
 
     /// Reconciles once, and reports the result to the log, the alerts and the callers that wait for it.
     ///
-    /// A round that finds no list to read reports nothing. The callers are answered only by a settled round,
-    /// which is one that starts after the movers have had time to claim their requests.
+    /// A round that finds no list to read reports nothing. The callers are answered only by a round that
+    /// starts after the claim period.
     async fn run_round(&self, round: &Round, history: &mut History) {
-        // A caller expects a complete result, which an unsettled round cannot give.
-        let waiters = if round.is_settled { self.reconciler.take_waiters() } else { Vec::new() };
+        // A caller expects a complete result, which a round during the claim period cannot give.
+        let waiters = if round.is_claim_period_over { self.reconciler.take_waiters() } else { Vec::new() };
         let is_requested = !waiters.is_empty();
         if is_requested {
             history.require_listing();
@@ -307,7 +316,7 @@ impl Periodic {
 
         let result = self.reconcile(source, round, history).await;
         let has_left_nothing =
-            round.is_settled && result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
+            round.is_claim_period_over && result.as_ref().is_ok_and(|outcome| !outcome.needs_follow_up);
         if has_left_nothing {
             history.counts_before_listing =
                 counts.map(|counts| RequestCounts { counts, recorded_at: Instant::now() });
@@ -364,7 +373,7 @@ impl Periodic {
             source: name.to_owned(),
             all_mdts: survey.is_some_and(|survey| self.reconciler.covers_all_mdts(survey.copytools.mdts())),
             scope: None,
-            is_settled: round.is_settled,
+            is_claim_period_over: round.is_claim_period_over,
             has_active_requests: survey.is_some(),
         }
     }

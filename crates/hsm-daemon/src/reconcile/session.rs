@@ -1,5 +1,9 @@
 //! One reconciliation: converts the bytes of a listing into steps under the adoption rule, and records the
 //! result.
+//!
+//! The *adoption rule* (`adoption.rs`) decides which requests the daemon may adopt. A *predecessor* is an
+//! earlier daemon that did not stop cleanly. A copytool has *departed* if two listings show that it is no
+//! longer registered.
 
 use std::time::Instant;
 
@@ -20,8 +24,8 @@ pub(crate) struct Plan {
     pub all_mdts: bool,
     /// Overrides `reconcile_adopt`.
     pub scope: Option<AdoptionScope>,
-    /// See [`Rule::is_settled`].
-    pub is_settled: bool,
+    /// See [`Rule::is_claim_period_over`].
+    pub is_claim_period_over: bool,
     /// See [`Rule::has_active_requests`].
     pub has_active_requests: bool,
 }
@@ -51,7 +55,7 @@ impl Session {
             archive_ids: state.archive_ids.clone(),
             predecessors: reconciler.predecessors.adoptable(),
             departed: state.departures.departed(began),
-            is_settled: plan.is_settled,
+            is_claim_period_over: plan.is_claim_period_over,
             has_active_requests: plan.has_active_requests,
             seen: Seen::default(),
         };
@@ -114,7 +118,7 @@ impl Session {
         let can_adopt = self.rule.scope != AdoptionScope::None
             && (self.rule.own_uuid.is_some() || self.rule.scope == AdoptionScope::All);
         let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);
-        let is_conclusive = has_request_list && self.rule.is_settled && !is_unfinished;
+        let is_conclusive = has_request_list && self.rule.is_claim_period_over && !is_unfinished;
 
         let evidence = Evidence {
             copytools: &contents.copytools,
@@ -126,7 +130,7 @@ impl Session {
         self.reconciler.predecessors.update(&evidence, Instant::now());
 
         self.reconciler.state.lock().lacks_request_list = !has_request_list;
-        if has_request_list && self.rule.is_settled {
+        if has_request_list && self.rule.is_claim_period_over {
             let unadopted = self.reason_for_not_adopting(report, can_adopt);
             self.reconciler.state.lock().unadopted = unadopted;
         }

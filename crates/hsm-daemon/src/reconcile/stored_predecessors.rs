@@ -1,4 +1,7 @@
 //! Keeps the list of predecessors in Lustre, so that it outlasts a restart and a switchover.
+//!
+//! A *predecessor* is an earlier daemon that did not stop cleanly. The MDTs may still send requests to its
+//! mount.
 
 use std::io;
 use std::time::Duration;

@@ -132,7 +132,8 @@ impl Worker {
         }
 
         while let Some(file) = self.plan.candidate() {
-            // `None` stands for a file that is not released or was deleted, and so needs no restore.
+            // `None` stands for a file that is not released, was deleted or cannot be queried. It is not
+            // restored.
             let released_size = mount.released_size(file).unwrap_or_default();
             // This takes the file off the plan, and counts its restore as running if one is wanted.
             let is_restore_wanted = self.plan.looked(released_size);

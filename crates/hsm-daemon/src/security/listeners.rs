@@ -201,7 +201,7 @@ impl Listeners {
         if self.tls.is_some() { MAX_HANDSHAKES.min(self.peer_descriptors / 4) } else { 0 }
     }
 
-    /// Starts accepting connections.
+    /// Starts accepting connections, and passes each to `acceptor`. Dropping the result stops that.
     ///
     /// # Errors
     /// Fails if the TLS thread cannot be created or a socket cannot be registered with the runtime.

@@ -123,8 +123,8 @@ impl std::fmt::Debug for Shell {
 }
 
 impl Shell {
-    /// Creates a shell around `core`. Without a committer, nothing is stored and all effects are released
-    /// immediately.
+    /// Creates a shell around `core`. Without a committer, nothing is stored and all effects are carried out
+    /// immediately, instead of waiting until the store has made their changes durable.
     pub fn new(
         core: Coordinator,
         clock: Clock,

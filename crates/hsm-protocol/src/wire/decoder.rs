@@ -278,6 +278,9 @@ impl Decoder {
 
     /// Skips to the next byte that can change the state, and applies that byte. `from` must be below
     /// `limit_offset`.
+    ///
+    /// Returns the end of the top-level object if that byte closes it, and otherwise the offset at which to
+    /// continue.
     #[inline]
     fn scan_bytes(&mut self, from: usize, limit_offset: usize) -> Result<Scanned, DecodeError> {
         let rest = &self.buffer[from..limit_offset];
@@ -332,6 +335,9 @@ impl Decoder {
     ///
     /// The scanner must be inside an object, and not directly after a backslash. It also stops at the end of
     /// the object, and when less than a block is left before `limit_offset`, so it may make no progress.
+    ///
+    /// A block is `BLOCK_BYTES` bytes that are examined together. Returns the end of the top-level object if
+    /// it was found, and otherwise the offset at which to continue.
     fn scan_blocks(&mut self, from: usize, limit_offset: usize) -> Result<Scanned, DecodeError> {
         let mut offset = from;
         while let Some(bytes) = self.buffer[offset..limit_offset].first_chunk::<BLOCK_BYTES>() {

@@ -1,5 +1,9 @@
 //! Journal cleaning: copies the live records of the oldest segment to the end of the journal, and then
 //! deletes that segment.
+//!
+//! A record is *live* while the index refers to it, and *dead* once its request has completed or a later
+//! record has replaced it. A *frame* is a record with its header. *Spares* are empty segments that are
+//! allocated in advance.
 
 use tracing::{error, warn};
 

@@ -1,5 +1,8 @@
 //! Recovers the journal at startup: replays the frames of all segments in order, and then returns the
 //! unfinished requests.
+//!
+//! A *frame* is a record with its header and checksum. *Spares* are empty segments that are allocated in
+//! advance. A *quarantine file* keeps a copy of damaged bytes for inspection.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -126,7 +129,7 @@ impl<S: Segments> Journal<S> {
             }
             HeadFound::Bad => {
                 // Delete the segment only if a copy of its bytes exists.
-                let is_saved = self.set_aside(id, 0, &bytes, recovery);
+                let is_saved = self.save_to_quarantine_file(id, 0, &bytes, recovery);
                 if is_saved {
                     self.disk.remove(id).map_err(self.io_error("cannot remove a damaged segment"))?;
                 }
@@ -136,7 +139,7 @@ impl<S: Segments> Journal<S> {
 
         let scan = record::scan(&head, &bytes);
         for (start, end) in &scan.damaged {
-            self.set_aside(id, *start, &bytes[*start..*end], recovery);
+            self.save_to_quarantine_file(id, *start, &bytes[*start..*end], recovery);
         }
 
         let size = bytes.len() as u32;
@@ -199,7 +202,7 @@ impl<S: Segments> Journal<S> {
 
     /// Saves damaged data to a quarantine file, and reports it unless an earlier run already did. Returns
     /// whether the data is saved.
-    pub(super) fn set_aside(
+    pub(super) fn save_to_quarantine_file(
         &mut self,
         id: u32,
         offset: usize,
@@ -294,7 +297,7 @@ impl<S: Segments> Journal<S> {
             }
 
             let Ok(Record { op: StoreOp::Put(item), .. }) = record::decode(Kind::Put, payload) else {
-                self.set_aside(location.segment, location.offset as usize, payload, recovery);
+                self.save_to_quarantine_file(location.segment, location.offset as usize, payload, recovery);
                 self.remove_from_index(&key);
                 continue;
             };
@@ -323,7 +326,7 @@ impl<S: Segments> Journal<S> {
             return Ok(Some(mover));
         }
 
-        self.set_aside(assignment.segment, assignment.offset as usize, payload, recovery);
+        self.save_to_quarantine_file(assignment.segment, assignment.offset as usize, payload, recovery);
         self.index_assignment(key, None);
         Ok(None)
     }
@@ -354,8 +357,8 @@ impl<S: Segments> Journal<S> {
         Ok(buffer.get(location, len).and_then(|frame| frame.get(FRAME_HEAD..)).unwrap_or_default())
     }
 
-    /// Reads a whole segment. Unreadable pages are returned as
-    /// zeros, so that their records count as damaged and the other records survive.
+    /// Reads a whole segment. Unreadable pages are returned as zeros, so that their records count as damaged
+    /// and the other records survive.
     pub(super) fn read_segment(&mut self, id: u32) -> Result<SegmentContent, StoreError> {
         const PAGE: usize = 4096;
         let size =

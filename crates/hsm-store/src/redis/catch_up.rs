@@ -3,6 +3,11 @@
 //! The missing changes are in the spill files on the local disk. If redis returns with its data intact, they
 //! are replayed in order. If it has lost data or cannot be trusted, it is rebuilt: a snapshot of all requests
 //! is written to the spill, replayed into temporary keys, and renamed over the real keys in one transaction.
+//!
+//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
+//! stamp in redis, so an unexpected stamp reveals lost data or another daemon. *Notes* are the stored records
+//! that are not requests. The store has a *tenure* only with failover; it is the permission to write during
+//! one term.
 
 use std::time::{Duration, Instant};
 

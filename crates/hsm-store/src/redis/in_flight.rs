@@ -1,5 +1,8 @@
 //! Tracks the transactions that were sent to redis and have no reply yet. Redis replies in order, so they are
 //! pipelined: the next transaction is built while redis executes the previous one.
+//!
+//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
+//! stamp in redis, so an unexpected stamp reveals lost data or another daemon.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! The redis keys of the failover election: the lease, and one member record for each daemon.
 //!
 //! This module only transports the records. The election in `coordinatool_hsm_core::failover` reads them.
+//!
+//! An *exchange* is one call of the election, which reads these keys and may replace the lease. That
+//! replacement is a *swap*: it succeeds only if the lease has not changed since it was last read.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -153,7 +156,8 @@ impl LeaseClient {
         }
         if let Some((name, record)) = &exchange.member {
             pipe.cmd("HSET").arg(names.daemons()).arg(name).arg(record);
-            // Restores the id after redis has lost it, so that a peer that starts later gets the same one.
+            // Restores the id of the failover group after redis has lost it, so that a peer that starts later
+            // gets the same one.
             pipe.cmd("HSETNX").arg(names.lease()).arg(FIELD_GROUP).arg(&self.group);
         }
         let departed_members = &exchange.forget;

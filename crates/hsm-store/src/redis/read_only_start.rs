@@ -1,6 +1,10 @@
 //! Startup when a previous run left a spill and redis is readable but rejects writes, for example because its
 //! memory is full. The requests are recovered by merging both in memory, and redis catches up once it accepts
 //! writes.
+//!
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
+//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
+//! redis, so an unexpected stamp reveals lost data or another daemon.
 
 use std::collections::BTreeMap;
 

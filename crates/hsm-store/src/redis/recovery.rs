@@ -1,4 +1,10 @@
 //! Recovers requests, assignments and notes from redis at startup.
+//!
+//! An *assignment* records which mover runs a request. *Notes* are the stored records that are not requests.
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
+//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
+//! redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases with each
+//! run that takes over the keys.
 
 use std::collections::HashMap;
 
@@ -385,7 +391,7 @@ impl RedisStore {
                 }
             })?;
             for part in invalid.chunks(DELETE_BATCH_SIZE) {
-                self.set_aside(&key, part, recovery)?;
+                self.move_to_quarantine_hash(&key, part, recovery)?;
             }
         }
         Ok(())
@@ -396,7 +402,7 @@ impl RedisStore {
     ///
     /// Only the first `MAX_LOGGED_VALUES` values that this store finds are listed in `recovery`. It is not an
     /// error if redis rejects writes.
-    fn set_aside(
+    fn move_to_quarantine_hash(
         &mut self,
         key: &str,
         invalid: &[InvalidField],

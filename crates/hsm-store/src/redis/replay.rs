@@ -1,4 +1,9 @@
 //! Replays, at startup, the spill that a previous run could not write to redis.
+//!
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
+//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
+//! redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases with each
+//! run that takes over the keys.
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
@@ -109,7 +114,8 @@ impl RedisStore {
         };
         self.check_owner_of_spill(&spill.head)?;
 
-        // Another failover daemon has served the queue since, and may have completed the spilled requests.
+        // The plan is `Merge` if another run has written to redis since. With failover, that daemon has
+        // served the queue, and may have completed the spilled requests.
         let plan = ReplayPlan::choose(&spill, meta.stamp_if_complete());
         if plan == ReplayPlan::Merge && self.tenure.is_some() {
             self.spill.discard_as_outdated();

@@ -152,6 +152,9 @@ struct Responses {
 
 /// Waits for the queries of `sentinel_count` Sentinels, but only briefly once one of them has succeeded. Each
 /// query sends its Sentinel's index and its result, and then drops its sender.
+///
+/// Returns the number of successful queries, and one error for each Sentinel. A Sentinel that has sent no
+/// error gets a timeout as a placeholder.
 fn wait_for_reports(
     results: &mpsc::Receiver<(usize, Result<(), ConnectError>)>,
     sentinel_count: usize,

@@ -1,4 +1,9 @@
 //! [`RedisStore`] and its implementation of the [`Store`] trait.
+//!
+//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
+//! stamp in redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases
+//! with each run that takes over the keys. The *spill* is the files on the local disk that buffer changes
+//! while redis cannot accept them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -253,6 +258,8 @@ impl RedisStore {
                 batch.add(op, &mut self.request_places);
             }
 
+            // The transaction returns the previous stamp, so that its reply shows whether redis has lost
+            // data.
             self.last_sent_sequence += 1;
             let stamp = self.confirmed_stamp.at(self.last_sent_sequence);
             let mut transaction = redis::pipe();
@@ -260,6 +267,7 @@ impl RedisStore {
             batch.move_to(&mut transaction);
             meta::write_stamp(&self.names, stamp, &mut transaction);
 
+            // Remember what is needed to check the reply, and to undo the changes in memory after an error.
             self.in_flight.add(
                 stamp,
                 self.request_places.undo_position(),
@@ -305,6 +313,7 @@ impl RedisStore {
             });
         }
 
+        // Redis can evict keys when its memory is full, and leave the stamp intact.
         if fields < self.field_count.expected {
             return Ok(StampCheck::Evicted);
         }

@@ -120,8 +120,9 @@ impl Claims {
     }
 
     /// Lists the claims that conflict with this daemon's, except those of its failover peers. Also renews
-    /// this daemon's lock, deletes the claims of dead daemons for the same archive ids, and passes them to
-    /// `report_predecessor`.
+    /// this daemon's lock, deletes the claim files of dead daemons for the same archive ids, and reports
+    /// those daemons so that their requests can be adopted. The result also tells whether this daemon's own
+    /// claim file still exists.
     pub(super) fn scan_and_clean_up(&mut self) -> io::Result<ClaimScan> {
         let directory = open_directory(&self.mount.get())?;
         let own_name = self.own.file_name();

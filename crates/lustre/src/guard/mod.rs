@@ -13,6 +13,9 @@
 //! - A new daemon whose claim is not deleted waits as long as the other lock is held. If the two cannot see
 //!   each other's locks (mount options `noflock` and `localflock`), it deletes the other claim after
 //!   `RESPONSE_TIMEOUT` and serves.
+//! - Two daemons that start together and see each other's locks would wait for each other forever. After each
+//!   `RESPONSE_TIMEOUT`, a waiting daemon therefore withdraws its claim for a random time, so that the other
+//!   can find no conflict. It then publishes its claim again.
 //! - A serving daemon that finds another claim in place of its own has been replaced, and stops.
 //! - Failover peers have claims with the same group, which do not conflict. Each of them keeps its claim
 //!   while it is a standby too, so a takeover needs no access to the directory. That access could block until
@@ -174,9 +177,9 @@ impl ClaimHolder {
 
     /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
     ///
-    /// This publishes the daemon's claim, and blocks without a time limit while a rival holds its lock and
-    /// does not respond. `report` gets only `ClaimOutcome::HolderNotResponding`; the final outcome is
-    /// returned.
+    /// This publishes the daemon's claim file, and blocks without a time limit while a rival holds its lock
+    /// and does not respond. During that wait, the claim is repeatedly withdrawn for a moment. `report` gets
+    /// only `ClaimOutcome::HolderNotResponding`; the final outcome is returned.
     fn acquire(&mut self, report: &dyn Fn(ClaimOutcome)) -> io::Result<Option<ClaimOutcome>> {
         // The claim comes before the listing, so that two daemons that start together cannot both miss each
         // other.
@@ -196,17 +199,19 @@ impl ClaimHolder {
                 // Give the other daemon time to reject our claim.
                 (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match scan.rivals.iter().find(|rival| rival.holds_lock) {
-                    // A daemon that holds its lock may still serve, so it is never replaced.
+                    // A daemon that holds its lock may still serve, so it is never replaced. It may also be
+                    // starting and waiting for this one, so let it go first.
                     Some(holder) => {
                         report(ClaimOutcome::HolderNotResponding(holder.claim.clone()));
-                        if self.back_off()?.is_break() {
+                        if self.withdraw_and_republish_claim()?.is_break() {
                             return Ok(None);
                         }
                         published_at = Instant::now();
                     }
-                    // No rival has a visible lock, and none has responded in time.
+                    // No rival has a visible lock, and none has responded in time. Delete their claims, and
+                    // list the directory again at once.
                     None => {
-                        self.take_over_from(&scan.rivals)?;
+                        self.delete_claims_of(&scan.rivals)?;
                         pause = Duration::ZERO;
                     }
                 },
@@ -218,9 +223,10 @@ impl ClaimHolder {
         }
     }
 
-    /// Withdraws the claim for a random time. The other daemon may also be starting and waiting for this one,
-    /// and one of them must go first. Breaks if this daemon is stopping.
-    fn back_off(&mut self) -> io::Result<ControlFlow<()>> {
+    /// Deletes this daemon's claim, sleeps for a random time, and publishes the claim again. The other daemon
+    /// may also be starting and waiting for this one, and one of them must go first. Breaks, without a
+    /// published claim, if this daemon is stopping.
+    fn withdraw_and_republish_claim(&mut self) -> io::Result<ControlFlow<()>> {
         self.claims.withdraw()?;
         if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
             return Ok(ControlFlow::Break(()));
@@ -230,7 +236,7 @@ impl ClaimHolder {
     }
 
     /// Deletes the claims of daemons that have neither a visible lock nor rejected our claim in time.
-    fn take_over_from(&self, rivals: &[Rival]) -> io::Result<()> {
+    fn delete_claims_of(&self, rivals: &[Rival]) -> io::Result<()> {
         for rival in rivals {
             tracing::warn!(
                 "{} left a claim file but holds no lock on it and is not responding; taking over the file \

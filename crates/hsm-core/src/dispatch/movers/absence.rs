@@ -53,13 +53,13 @@ impl Movers {
         let (conn, ehlo, _) = self.claims.remove(&host)?;
         self.timers.clear(&MoverTimer::Probe(host));
         let accepted = self.take_mover_name(self.peer(conn)?, host, ehlo);
-        self.store_library_kind(cx, accepted.peer.mover, effects);
+        self.store_whether_restores_can_move(cx, accepted.peer.mover, effects);
         Some(accepted)
     }
 
     /// Marks the requests that the mover received up to the sequence number `up_to` for requeuing. Returns
     /// `false` if it runs no requests.
-    pub(crate) fn mark_for_reclaim(&mut self, mover: MoverId, up_to: u64) -> bool {
+    pub(crate) fn mark_for_requeue(&mut self, mover: MoverId, up_to: u64) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.active.is_empty() {
             return false;

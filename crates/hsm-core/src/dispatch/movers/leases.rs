@@ -56,7 +56,12 @@ impl Movers {
 
     /// Stores whether the restores of a newly identified mover can be moved, so that this is known after a
     /// restart.
-    pub(super) fn store_library_kind(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
+    pub(super) fn store_whether_restores_can_move(
+        &mut self,
+        cx: &Context,
+        mover: MoverId,
+        effects: &mut Effects,
+    ) {
         let entry = self.entries.at(mover);
         if !cx.config.ask_lustre
             || entry.host.is_none()

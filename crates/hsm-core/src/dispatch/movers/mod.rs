@@ -170,7 +170,7 @@ impl Movers {
 
     /// Records a mover's `done` for a request, with any status. A pending cancel is dropped, because it is
     /// too late.
-    pub(crate) fn record_done(&mut self, cx: &mut Context, handle: Handle, status: i32) {
+    pub(crate) fn record_done_and_drop_cancel(&mut self, cx: &mut Context, handle: Handle, status: i32) {
         let has_succeeded = status == SUCCESS;
         self.drop_cancel(cx, handle);
         let entry = self.entries.at_mut(cx.table.at(handle).mover);

@@ -111,7 +111,7 @@ impl Pause {
     }
 
     /// Allows a trial for the mover whose last trial is oldest, and for the other movers shortly afterwards.
-    fn open_in_turn(&mut self, now: Mono) {
+    fn allow_trials_in_turn(&mut self, now: Mono) {
         let has_several_movers = self.movers.len() > 1;
         match self.movers.values_mut().min_by_key(|failed| failed.tried) {
             Some(first) if has_several_movers && !first.may_try => {
@@ -147,10 +147,11 @@ pub(crate) struct Pauses {
     pub review: bool,
 }
 
-/// The change in an archive's state after a request has completed.
+/// The effect of a request's result on the movers that are paused for its archive.
 pub(crate) enum ArchiveHealth {
-    /// The set of failed movers is unchanged.
-    Unchanged(ArchiveAtFault),
+    /// No mover was paused or resumed, although an existing pause may have been extended. The value tells
+    /// whether the archive has caused the request's error.
+    NeitherPausedNorResumed(ArchiveAtFault),
     /// The mover was paused. The listed requests are now known to have failed because of the archive.
     Paused(Vec<Target>),
     /// The pause has ended, and the listed movers may write to the archive again.
@@ -163,6 +164,10 @@ impl Movers {
     ///
     /// The request must still be on its mover, and `errno` is 0 for a success. Only ARCHIVEs count, and only
     /// if `archive_pause_ms` is not 0. A successful trial on one paused mover ends the pause for all movers.
+    ///
+    /// Returns whether movers were paused or resumed. If neither happened, the result tells whether the
+    /// archive has caused the error. Such an error counts neither toward the mover's quarantine nor against
+    /// `retry_limit`.
     pub(crate) fn update_archive_health(
         &mut self,
         cx: &mut Context,
@@ -176,12 +181,12 @@ impl Movers {
             || cx.config.archive_pause.is_zero()
             || (is_all_well && errno == SUCCESS)
         {
-            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
+            return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::No);
         }
 
         let archive_id = cx.table.archive_id(handle);
         let mover: Box<str> = (*self.entries.at(request.mover).id).into();
-        // This is `None` unless this mover is among those that have failed to write to the archive.
+        // This is `None` unless this mover is paused for the archive.
         let pause =
             self.pauses.by_archive.get_mut(&archive_id).filter(|pause| pause.movers.contains_key(&mover));
         let started_after_pause =
@@ -194,14 +199,17 @@ impl Movers {
                 tracing::info!(archive_id, "archive is writable again; resuming ARCHIVE requests");
                 return ArchiveHealth::Resumed(self.end_pause(archive_id));
             }
-            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
+            return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::No);
         }
 
         // These errors say nothing about the archive. EBUSY means that the file changed while it was
         // archived.
         if [ECANCELED, EBUSY, ENOSYS].contains(&errno) {
-            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
+            return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::No);
         }
+
+        // A mover that is not paused yet is paused by one error such as ENOSPC, or by several that could also
+        // be caused by single files.
         let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
 
         // The mover is already paused. To recognize a trial, also compare the handle: another mover may have
@@ -219,8 +227,14 @@ impl Movers {
             self.pause_changed(archive_id);
         }
 
+        // An error such as EACCES can also be caused by a single file. On a mover that is already paused, it
+        // is attributed to the archive.
         let points_to_archive = is_archive_error(errno) || AMBIGUOUS_ERRNOS.contains(&errno);
-        ArchiveHealth::Unchanged(if points_to_archive { ArchiveAtFault::Yes } else { ArchiveAtFault::No })
+        ArchiveHealth::NeitherPausedNorResumed(if points_to_archive {
+            ArchiveAtFault::Yes
+        } else {
+            ArchiveAtFault::No
+        })
     }
 
     /// Handles the error of an ARCHIVE on a mover that is not paused.
@@ -237,10 +251,10 @@ impl Movers {
                 self.pauses.ambiguous_failures.entry((mover.clone(), archive_id)).or_default();
             ambiguous_failures.push(cx.table.target(handle));
             if ambiguous_failures.len() < AMBIGUOUS_ERROR_THRESHOLD {
-                return ArchiveHealth::Unchanged(ArchiveAtFault::Perhaps);
+                return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::Perhaps);
             }
         } else if !is_archive_error(errno) {
-            return ArchiveHealth::Unchanged(ArchiveAtFault::No);
+            return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::No);
         }
 
         let failed = self.pauses.ambiguous_failures.remove(&(mover.clone(), archive_id)).unwrap_or_default();
@@ -388,8 +402,8 @@ impl Movers {
         self.pauses.ambiguous_failures.retain(|(mover, _), _| **mover != *name);
     }
 
-    /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. A pause ends if all its
-    /// failed movers have disconnected.
+    /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. A pause ends instead if all
+    /// its paused movers have disconnected.
     pub(super) fn allow_due_trials(&mut self, cx: &Context) {
         let now = cx.now.mono;
         let connected: BTreeSet<&str> =
@@ -397,16 +411,16 @@ impl Movers {
         let mut expired = Vec::new();
         for (&archive_id, pause) in &mut self.pauses.by_archive {
             if pause.next_trial_at.is_some_and(|at| at <= now) {
-                // Forget the failed movers that have disconnected. Of the others, the one whose last trial is
+                // Forget the paused movers that have disconnected. Of the others, the one whose last trial is
                 // oldest gets a head start for the next trial.
                 pause.movers.retain(|name, _| connected.contains(&**name));
-                pause.open_in_turn(now);
+                pause.allow_trials_in_turn(now);
                 expired.push((archive_id, pause.movers.is_empty()));
             }
         }
 
-        for (archive_id, has_no_failed_mover) in expired {
-            if has_no_failed_mover {
+        for (archive_id, has_no_paused_mover) in expired {
+            if has_no_paused_mover {
                 tracing::info!(
                     archive_id,
                     "resuming the archive: all movers that could not write to it have disconnected"

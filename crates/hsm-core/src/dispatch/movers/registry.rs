@@ -72,7 +72,7 @@ impl Mover {
     }
 
     /// Returns whether this is a connected mover, as opposed to a disconnected one or a client.
-    pub(crate) fn is_present(&self) -> bool {
+    pub(crate) fn is_connected_mover(&self) -> bool {
         self.is_connected() && self.is_mover
     }
 

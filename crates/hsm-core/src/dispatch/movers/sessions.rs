@@ -1,4 +1,7 @@
 //! Handles the `ehlo` and `recv` messages of peers.
+//!
+//! With `ehlo`, a peer introduces itself, and with `recv`, a mover asks for work. A *probe* tests whether an
+//! existing connection is still alive.
 
 use std::time::Duration;
 
@@ -87,13 +90,13 @@ impl Movers {
         let Some(holder_conn) = holder_conn else {
             // If a disconnected mover has this id, the peer continues as that mover, with its requests.
             let accepted = self.take_mover_name(peer, host, ehlo);
-            self.store_library_kind(cx, accepted.peer.mover, effects);
+            self.store_whether_restores_can_move(cx, accepted.peer.mover, effects);
             return Some(accepted);
         };
 
-        // Only one connection at a time may wait for an id. A further one is refused, but not reported as a
-        // second copytool: while the daemon is stopped, one mover leaves several abandoned connections in the
-        // listen queue.
+        // `claims` has the connections that wait for an id which is in use. Only one at a time may wait for
+        // an id. A further one is refused, but not reported as a second copytool: while the daemon is
+        // stopped, one mover leaves several abandoned connections in the listen queue.
         if self.claims.contains_key(&host) {
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
@@ -188,7 +191,8 @@ impl Movers {
     }
 
     /// Confirms that a reconnected mover still runs a request. The request gets a new sequence number and
-    /// moves to the end of the mover's list, so that it is not requeued.
+    /// moves to the end of the mover's list, so that it is not requeued. If it is being cancelled, the cancel
+    /// is sent again.
     pub(crate) fn confirm_still_running(&mut self, cx: &mut Context, handle: Handle, mover: MoverId) {
         let active = &mut self.entries.at_mut(mover).active;
         cx.table.unlink(active, handle);
@@ -216,7 +220,7 @@ impl Movers {
         effects: &mut Effects,
     ) {
         let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
-        self.mark_for_reclaim(mover, before);
+        self.mark_for_requeue(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
 
         // Only a mover with our library understands these fields.

@@ -3,6 +3,9 @@
 //! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease
 //! expires. Its connection stays open until it sends again, because that shows that the process can still
 //! resume.
+//!
+//! A mover that has lost requests in this way is called *evicted*. This is unrelated to Lustre's eviction of
+//! a client.
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
@@ -92,7 +95,7 @@ impl Movers {
             self.confirm_still_running(cx, handle, mover);
         }
         self.entries.at_mut(mover).liveness = Liveness::Evicted;
-        self.mark_for_reclaim(mover, sequence_at_eviction);
+        self.mark_for_requeue(mover, sequence_at_eviction);
     }
 
     /// Ends the silence of a mover that renews its lease. Returns whether it was silent.

@@ -110,11 +110,14 @@ impl Shim {
             Event::Ended(completion) | Event::Withheld(completion)
                 if self.stopped_requests.contains(&completion.key) => {}
             Event::Ended(completion) => self.completed(completion, effects),
+            // The completion was kept from the MDT, so that the daemon can let another mover look for the
+            // copy.
             Event::Withheld(completion) => self.in_flight.queue_completion(completion, MdtReport::Withheld),
+            // The copytool will not run this request, so the daemon must dispatch it again.
             Event::Abandoned { key } => self.return_to_daemon(now, key),
             // The copytool has read this request but not begun it in time, so its file was looked up.
             Event::Probed { key, gone: is_file_gone } => {
-                if self.was_dropped(&key, is_file_gone) {
+                if self.was_dropped_by_copytool(&key, is_file_gone) {
                     self.fail_dropped(&key, is_file_gone, effects);
                 }
             }

@@ -144,7 +144,7 @@ impl Shim {
     /// Returns whether the copytool has silently dropped a request that it read. This is assumed if the file
     /// no longer exists (except for a REMOVE, where that is normal), or if the copytool has been idle for too
     /// long to have the request in an internal queue.
-    pub(super) fn was_dropped(&self, key: &RequestKey, is_file_gone: bool) -> bool {
+    pub(super) fn was_dropped_by_copytool(&self, key: &RequestKey, is_file_gone: bool) -> bool {
         let Some(item) = self.in_flight.read_but_not_begun(key) else { return false };
         is_file_gone && item.action != Action::Remove
             || self.in_flight.idle_timeouts(key) >= MAX_IDLE_TIMEOUTS

@@ -1,5 +1,8 @@
 //! The mover's session with the daemon: the handshake, the messages in both directions, and the end of a
 //! connection.
+//!
+//! A mover *claims* a request by listing it in its `ehlo` as one that it still has. The daemon takes back the
+//! requests that are not claimed, so this is also how a mover returns a request that it has *abandoned*.
 
 use std::time::Duration;
 
@@ -98,7 +101,8 @@ impl Shim {
         }
     }
 
-    /// Sends the new completions, a lease renewal and a request for work, as far as they are due.
+    /// Sends the completions that have not been sent on this connection, a lease renewal and a request for
+    /// work, as far as they are due.
     ///
     /// A completion stays queued until the daemon acknowledges it, and is sent again on the next connection
     /// otherwise.
