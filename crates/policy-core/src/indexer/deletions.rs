@@ -129,6 +129,7 @@ impl Recorder<'_> {
     ) -> Result<()> {
         // All other states are final for the indexer. A removal or an undelete has taken the copy, or the
         // file has moved to another MDT, which a changelog record that is applied out of order must not undo.
+        // A removal or an undelete can also take the copy right now, so compare and set.
         let can_change = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
         if let Some(reported) = copy_state_from_changelog(changes)
             && can_change
@@ -147,9 +148,9 @@ impl Recorder<'_> {
             self.start_grace_period(&mut record, last_name);
         }
 
+        // This unlink can be that of another hard link, whose path must be searched. A `Pending` record, which
+        // a new grace period also produces, gets that search anyway from `queue_path_searches`.
         if has_unlink(changes) && record.evidence != Evidence::Pending {
-            // The file's own path is final, but this unlink can be that of another hard link, which needs its
-            // own record.
             transaction.enqueue(Queue::PathSearches, &[Change::ReadAgain(record.fid)]);
         }
 

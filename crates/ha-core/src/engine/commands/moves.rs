@@ -69,6 +69,7 @@ impl View<'_> {
     fn check_deactivation_strands_nothing(&self, now: Now, host: &HostId) -> Result<(), Denial> {
         let deactivate = DeniedOperation::Deactivate { host: host.clone() };
 
+        // HALO rejects this even if no group runs on the host. Scripts may match its message, so keep that too.
         let partners = self.partners(host);
         if !partners.is_empty() && partners.iter().all(|partner| !self.is_activated(partner)) {
             return Err(deactivate.because(

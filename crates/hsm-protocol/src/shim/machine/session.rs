@@ -54,8 +54,7 @@ enum SessionError {
 
 impl Shim {
     /// Starts the handshake on a new connection by sending `ehlo`. Does nothing unless `conn` is the
-    /// connection attempt in progress. If a lease from a failover daemon has expired, the removes that have
-    /// not begun are given up first.
+    /// connection attempt in progress.
     pub(super) fn begin_handshake(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
         let State::Connecting { conn: current, .. } = self.link.state else { return };
         if current != conn {
@@ -63,9 +62,12 @@ impl Shim {
         }
         self.decoder = Decoder::new(Self::limits(&self.config));
 
+        // With `failover on`, another mover may have received our removes after the lease expired, and a remove
+        // that runs twice can destroy data.
+        self.drop_expired_removes(now, effects);
+
         // Claim the requests that this mover still has, so that the daemon does not give them to another
         // mover.
-        self.drop_expired_removes(now, effects);
         let claims: Vec<ActionItem> = self.in_flight.claims().cloned().collect();
         if !claims.is_empty() {
             log(
