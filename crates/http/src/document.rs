@@ -9,6 +9,8 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
+use crate::schema_forms;
+
 /// Names of body members or query parameters, with their schema types. A type of several words, such as `"on
 /// off"`, is a string enum of those words.
 pub type Members = &'static [(&'static str, &'static str)];
@@ -96,7 +98,7 @@ impl Operation {
 
     fn request_body(&self, generator: &mut SchemaGenerator) -> Option<Value> {
         if let Some(request_type) = self.request_type {
-            return Some(request_type(generator).to_value());
+            return Some(simplified(request_type(generator)));
         }
         if self.body.is_empty() {
             return None;
@@ -135,7 +137,7 @@ impl Operation {
                 json_content(generator.subschema_for::<ErrorEnvelope>().to_value());
         }
         if let Some(response_type) = self.response_type {
-            let response = response_type(generator).to_value();
+            let response = simplified(response_type(generator));
             let body = if self.has_envelope() { success_envelope(response) } else { response };
             responses["200"]["content"] = json_content(body);
         }
@@ -165,13 +167,18 @@ impl Schemas {
             .with(|settings| settings.definitions_path = "/components/schemas".into());
         let mut schemas = Self {
             requests: requests.for_deserialize().into_generator(),
-            responses: responses.for_serialize().into_generator(),
+            responses: responses.for_serialize().with_transform(schema_forms::simplify).into_generator(),
         };
 
         // The first type with a name keeps it, and clients rely on the name `Error`.
         schemas.responses.subschema_for::<ErrorEnvelope>();
         schemas
     }
+}
+
+fn simplified(mut schema: Schema) -> Value {
+    schema_forms::simplify(&mut schema);
+    schema.to_value()
 }
 
 fn json_content(schema: Value) -> Value {
@@ -233,6 +240,9 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
         path[one.method] = one.describe(&mut schemas);
     }
 
+    let mut named_schemas = schemas.responses.take_definitions(true);
+    schema_forms::name_variants(&mut named_schemas);
+
     Json(json!({
         "openapi": "3.1.0",
         "info": {
@@ -243,7 +253,7 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
                  {\"errors\": [], \"response\": ..., \"success\": true}.",
         },
         "paths": paths,
-        "components": {"schemas": schemas.responses.take_definitions(true)},
+        "components": {"schemas": named_schemas},
     }))
 }
 

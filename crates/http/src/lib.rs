@@ -17,6 +17,7 @@ pub mod grant;
 pub mod local_socket;
 pub mod remote;
 pub mod revision;
+mod schema_forms;
 pub mod serve;
 mod stall;
 pub mod stream;

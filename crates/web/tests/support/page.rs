@@ -79,7 +79,7 @@ impl WebUi {
             format!("{}:{}", self.directory.join("bin").display(), std::env::var("PATH").unwrap()),
         );
         let process = self.process.insert(spawn("web", command, self.directory.path()));
-        self.url = logged(process, "listening on ", "/\n");
+        self.url = format!("https://{}", logged(process, "https://", "/\n"));
     }
 
     /// Sends a request with the additional curl arguments `more`, and returns the response headers and body.

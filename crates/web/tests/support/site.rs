@@ -341,7 +341,7 @@ impl Servers {
                 command.env("PATH", root.join("bin")).args(["--listen", address, "--root"]).arg(&root);
                 command.arg("--certificate").arg(self.directory.join(format!("ca/{name}.crt")));
                 command.args(self.plan.short_periods.then_some("--period=5"));
-                logged(observer.insert(spawn(name, command, &self.directory)), "listening", "\n");
+                logged(observer.insert(spawn(name, command, &self.directory)), "://", "/metrics");
             }
             if HOSTS.contains(&&**name)
                 && !cluster.is_off(name)
