@@ -3,12 +3,17 @@
 
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
-use crate::adoption::alerts;
+use crate::adoption::{alerts, status_json};
 
 /// Runs the client and returns its stdout followed by its stderr.
 fn client_output(bed: &Testbed, arguments: &[&str]) -> String {
     let output = bed.client(arguments, "");
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+/// Returns the number of failed requests that the daemon keeps.
+fn failed_requests(bed: &Testbed) -> u64 {
+    status_json(bed)["dead_letters"].as_u64().unwrap()
 }
 
 /// A missing copy means lost data. The alert persists, even across daemon restarts, until an operator
@@ -26,9 +31,9 @@ fn missing_copy_raises_the_first_alert_until_acknowledged() {
     std::fs::remove_dir_all(mover.archive()).unwrap();
     std::fs::create_dir(mover.archive()).unwrap();
     files.part(0..2).restore(&Request::default());
-    bed.wait("the status reports the missing copies", || {
-        client_output(&bed, &["status"]).contains("no copy of 2 released files")
-    });
+    bed.wait("both restores have failed", || failed_requests(&bed) == 2);
+    let status = client_output(&bed, &["status"]);
+    assert!(status.contains("no copy of 2 released files"), "{status}");
     let name = |number| files.path(number).file_name().unwrap().to_str().unwrap().to_owned();
     daemon.restart();
     let status = client_output(&bed, &["status"]);
@@ -110,9 +115,7 @@ fn failed_restore_of_a_deleted_file_is_not_data_loss() {
     std::fs::remove_file(files.path(0)).unwrap();
     daemon.lock(0);
     daemon.wait_known(0);
-    bed.wait("no failed request is kept", || {
-        client_output(&bed, &["dead-letters"]).contains("no failed request")
-    });
+    bed.wait("no failed request is kept", || failed_requests(&bed) == 0);
     assert!(!daemon.log().contains("DATA LOST"));
 }
 

@@ -159,8 +159,10 @@ fn observers_recover_a_takeover_and_explain_waiting_requests() {
         waiting.archive(&Request::archive(1));
         bed.wait("status counts the waiting request", || {
             assert_eq!(request_run(&bed), 202);
-            text(&bed, &["status"]).contains("1 request waiting at the MDTs")
+            !alerts(&bed, "waiting_at_mdts").is_empty()
         });
+        let status = text(&bed, &["status"]);
+        assert!(status.contains("1 request waiting at the MDTs"), "{status}");
         let why = text(&bed, &["explain", &waiting.fids()[0]]);
         assert!(why.contains("the HSM coordinator of testfs0-MDT0000 is disabled"), "{why}");
     });

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_tls::mover::psk;
 use coordinatool_tls::pki::authority::Request as CertificateRequest;
 use coordinatool_tls::pki::{Authority, Role};
+use harness::log::has_warning;
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, copies};
 use serde_json::json;
 
@@ -121,11 +122,16 @@ fn a_pre_shared_key_is_enough() {
     // A mover without the key logs why it was refused, and keeps retrying without flooding its log.
     let refused = MoverSettings::new(&bed, "agent_3", 3).variable("COORDINATOOL_TLS", "off").start(&bed);
     bed.wait("the refusal is in both logs", || {
-        refused.log().contains(
-            "WARN: cannot connect to the coordinator: the coordinator rejected this mover's \
-                 handshake: not permitted for the role read_only",
-        ) && daemon.log().contains("ehlo as \"agent_3\" refused: not permitted for the role read_only")
+        has_warning(&refused.log(), "read_only") && has_warning(&daemon.log(), "agent_3")
     });
+    let log = refused.log();
+    assert!(
+        log.contains("WARN: cannot connect to the coordinator: the coordinator rejected this mover's"),
+        "{log}"
+    );
+    assert!(log.contains("handshake: not permitted for the role read_only"), "{log}");
+    let log = daemon.log();
+    assert!(log.contains("ehlo as \"agent_3\" refused: not permitted for the role read_only"), "{log}");
     daemon.stop();
 }
 
@@ -139,9 +145,12 @@ fn mover_id_must_match_its_certificate() {
     let mover = certified(&bed, &dir, "agent_1", MOVER_1);
     let posing = mover.clone().variable("COORDINATOOL_CLIENT_ID", "agent_2").start(&bed);
     bed.wait("the id is refused in both logs", || {
-        posing.log().contains("rejected this mover's handshake: the mover id does not match")
-            && daemon.log().contains("ehlo as \"agent_2\" refused: the mover id does not match")
+        has_warning(&posing.log(), "handshake") && has_warning(&daemon.log(), "agent_2")
     });
+    let log = posing.log();
+    assert!(log.contains("rejected this mover's handshake: the mover id does not match"), "{log}");
+    let log = daemon.log();
+    assert!(log.contains("ehlo as \"agent_2\" refused: the mover id does not match"), "{log}");
     assert!(daemon.mover_status("agent_2").is_none());
     drop(posing);
 
@@ -157,9 +166,14 @@ fn mover_id_must_match_its_certificate() {
     authority.issue(&old).unwrap();
     let mut running = mover.start(&bed);
     bed.wait("the certificate is refused in both logs", || {
-        running.log().contains("the server rejected this client's certificate or key")
-            && daemon.log().contains("refused: invalid peer certificate: ")
+        has_warning(&running.log(), "certificate") && has_warning(&daemon.log(), "TLS:")
     });
+    assert!(
+        running.log().contains("the server rejected this client's certificate or key"),
+        "{}",
+        running.log()
+    );
+    assert!(daemon.log().contains("refused: invalid peer certificate: "), "{}", daemon.log());
     let files = FileSet::create(&bed, 0..3);
     files.archive(&Request::default());
     authority
@@ -203,6 +217,7 @@ fn our_mover_needs_a_certificate_from_the_same_authority() {
     let stranger = certified(&bed, &other, "stranger", MOVER_2).native().own_archive(&bed).start(&bed);
     let _mover = certified(&bed, &dir, "agent_1", MOVER_1).native().start(&bed);
     check_all_actions(&FileSet::create(&bed, 0..10), &Request::default());
-    bed.wait("the stranger is rejected", || stranger.log().contains("cannot connect to the coordinator"));
+    bed.wait("the stranger is rejected", || has_warning(&stranger.log(), "coordinator"));
+    assert!(stranger.log().contains("cannot connect to the coordinator"), "{}", stranger.log());
     assert!(!stranger.log().contains("accepted the handshake"));
 }

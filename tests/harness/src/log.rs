@@ -16,6 +16,11 @@ pub fn has_event(log: &str, name: &str) -> bool {
     !events(log, name).is_empty()
 }
 
+/// Returns whether a warning names `subject`, such as a mover or a setting.
+pub fn has_warning(log: &str, subject: &str) -> bool {
+    log.lines().any(|line| line.contains("WARN") && line.contains(subject))
+}
+
 /// Returns the value of a field that has no spaces and no quotes.
 pub fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line.rsplit(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))

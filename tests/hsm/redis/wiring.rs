@@ -140,8 +140,14 @@ fn unsafe_redis_settings_cause_warnings() {
     let daemon = start_without_lustre(&bed, &redis, &Settings::new());
     bed.wait("the daemon logs both warnings", || {
         let log = daemon.log();
-        log.contains("`appendonly` is off") && log.contains("`maxmemory-policy` is `allkeys-lru`")
+        harness::log::has_warning(&log, "`appendonly`")
+            && harness::log::has_warning(&log, "`maxmemory-policy`")
     });
+    let log = daemon.log();
+    assert!(
+        log.contains("`appendonly` is off") && log.contains("`maxmemory-policy` is `allkeys-lru`"),
+        "{log}"
+    );
 }
 
 #[test]
