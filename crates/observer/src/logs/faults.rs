@@ -47,28 +47,30 @@ impl FaultKind {
 }
 
 /// The kind of fault, the start of its message, and a phrase that the message also contains. The start is
-/// checked because messages can contain names that users have chosen.
+/// checked because messages can contain names that users have chosen, such as job ids and file names.
+type Pattern = (FaultKind, &'static str, &'static str);
+
+/// The messages of Lustre and LNet, without their labels. See [`lustre_fault`].
 #[rustfmt::skip]
-const MESSAGES: &[(FaultKind, &str, &str)] = &[
-    // `lbug_with_loc` and `LASSERT` in libcfs
-    (FaultKind::Lbug, "LustreError", "()) LBUG"),
-    (FaultKind::Lbug, "LustreError", "()) ASSERTION("),
-    (FaultKind::Lbug, "LNetError", "()) LBUG"),
-    (FaultKind::Lbug, "LNetError", "()) ASSERTION("),
+const LUSTRE_MESSAGES: &[Pattern] = &[
+    // lustre/ptlrpc/service.c; in 2.12 libcfs/watchdog.c
+    (FaultKind::HungThreads, "service thread pid ", " was inactive for "),
+    (FaultKind::HungThreads, "Service thread pid ", " was inactive for "),
+    // lustre/obdclass/llog_cat.c and lustre/mdd/mdd_dir.c
+    (FaultKind::CatalogFull, "there are no more free slots in catalog", ""),
+    (FaultKind::ChangelogFailed, "cannot store changelog record", ""),
+    // lustre/ldlm/ldlm_lockd.c and lustre/ptlrpc/import.c
+    (FaultKind::LockEviction, "lock callback timer expired", ""),
+    (FaultKind::LockEviction, "A client on nid ", "was evicted due to a lock"),
+    (FaultKind::Evicted, "This client was evicted by", ""),
+];
+
+#[rustfmt::skip]
+const OTHER_MESSAGES: &[Pattern] = &[
     // module/os/linux/spl/spl-err.c of OpenZFS
     (FaultKind::ZfsPanic, "VERIFY", " failed"),
     (FaultKind::ZfsPanic, "PANIC at ", ""),
     (FaultKind::ZfsPanic, "PANIC: ", ""),
-    // lustre/ptlrpc/service.c; in 2.12 libcfs/watchdog.c
-    (FaultKind::HungThreads, "Lustre", " was inactive for "),
-    (FaultKind::HungThreads, "LNet", " was inactive for "),
-    // lustre/obdclass/llog_cat.c and lustre/mdd/mdd_dir.c
-    (FaultKind::CatalogFull, "Lustre", "no more free slots in catalog"),
-    (FaultKind::ChangelogFailed, "LustreError", "cannot store changelog record"),
-    // lustre/ldlm/ldlm_lockd.c and lustre/ptlrpc/import.c
-    (FaultKind::LockEviction, "LustreError", "lock callback timer expired"),
-    (FaultKind::LockEviction, "LustreError", "was evicted due to a lock"),
-    (FaultKind::Evicted, "LustreError", "This client was evicted by"),
     // Linux
     (FaultKind::KernelBug, "general protection fault", ""),
     (FaultKind::KernelBug, "kernel BUG at", ""),
@@ -107,10 +109,12 @@ impl Fault {
             return None;
         }
 
-        let known =
-            MESSAGES.iter().find(|(_, start, phrase)| text.starts_with(start) && text.contains(phrase));
+        let known = match text.split_once(": ") {
+            Some(("Lustre" | "LustreError" | "LNet" | "LNetError", message)) => lustre_fault(message),
+            _ => first_match(OTHER_MESSAGES, text),
+        };
         let kind = match known {
-            Some((kind, ..)) => *kind,
+            Some(kind) => kind,
             None if priority <= LOG_ALERT => FaultKind::Emergency,
             None => return None,
         };
@@ -129,6 +133,33 @@ impl Fault {
         };
         Some(Self { kind, target: first_target(text), device })
     }
+}
+
+fn first_match(patterns: &[Pattern], text: &str) -> Option<FaultKind> {
+    let found = patterns.iter().find(|(_, start, phrase)| text.starts_with(start) && text.contains(phrase));
+    found.map(|(kind, ..)| *kind)
+}
+
+/// Returns the fault in a message that followed a prefix such as `LustreError: `.
+fn lustre_fault(mut message: &str) -> Option<FaultKind> {
+    // Most messages start with `PID:PID:(FILE:LINE:FUNCTION())` (`cfs_vprint_to_console`, tracefile.c).
+    if let Some((location, rest)) = message.split_once(' ')
+        && location.ends_with("())")
+    {
+        // `lbug_with_loc` and `LASSERT` in libcfs
+        if rest == "LBUG" || rest.starts_with("ASSERTION( ") {
+            return Some(FaultKind::Lbug);
+        }
+        message = rest;
+    }
+
+    // Labels can follow: a code such as `138-a:`, the name of a device or thread, or `###` for a lock.
+    while let Some((label, rest)) = message.split_once(' ')
+        && (label.ends_with(':') || label == "###")
+    {
+        message = rest;
+    }
+    first_match(LUSTRE_MESSAGES, message)
 }
 
 fn is_in_name(character: char) -> bool {
@@ -178,11 +209,24 @@ pub(super) struct FaultReport<'a> {
 impl Faults {
     pub(super) fn add(&mut self, fault: Fault, at: u64) {
         self.0.retain(|fault, occurrence| is_current(fault, *occurrence, at));
-        if let Some(occurrence) = self.0.get_mut(&fault) {
-            occurrence.last = at;
+        match self.0.get_mut(&fault) {
+            Some(occurrence) => occurrence.last = at,
+            None => self.insert(fault, at),
+        }
+    }
+
+    /// Adds a fault from an earlier part of this boot, if it is of a kind that lasts until the reboot.
+    pub(super) fn add_if_permanent(&mut self, fault: Fault, at: u64) {
+        if !fault.kind.lasts_until_reboot() {
             return;
         }
+        match self.0.get_mut(&fault) {
+            Some(occurrence) => occurrence.first = occurrence.first.min(at),
+            None => self.insert(fault, at),
+        }
+    }
 
+    fn insert(&mut self, fault: Fault, at: u64) {
         // Errors on hundreds of disks must not hide a fault of another kind.
         if self.0.len() < MAX_FAULTS || self.0.keys().all(|known| known.kind != fault.kind) {
             self.0.insert(fault, Occurrence { first: at, last: at });
@@ -214,6 +258,17 @@ mod tests {
     fn faults_are_recognized_with_their_target_or_device() {
         for (priority, text, expected) in [
             (0, "LustreError: 7:0:(ofd_io.c:1:f()) LBUG", Some((Lbug, ""))),
+            (0, "LNetError: 7:0:(lib-move.c:1:f()) ASSERTION( a == b ) failed:", Some((Lbug, ""))),
+            (3, "LustreError: 7:0:(client.c:1:f()) @@@ failed req@ff job:'()) LBUG'", None),
+            (3, "LustreError: 11-0: operation failed for the job 1:0:(a:1:f()) LBUG", None),
+            (3, "LustreError: 7:0:(mdt_open.c:1:f()) no name 'cannot store changelog record'", None),
+            (3, "LustreError: 7:0:(client.c:1:f()) @@@ failed req@ff job:' error, dev sda'", None),
+            (4, "LNet: Service thread pid 9 was inactive for 200.31s.", Some((HungThreads, ""))),
+            (
+                3,
+                "LustreError: 138-a: a-OST0000: A client on nid 1@tcp was evicted due to a lock blocking",
+                Some((LockEviction, "a-OST0000")),
+            ),
             (0, "VERIFY3(a == b) failed (0 == 5)", Some((ZfsPanic, ""))),
             (4, "general protection fault: 0000 [#1] SMP", Some((KernelBug, ""))),
             (

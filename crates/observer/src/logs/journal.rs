@@ -55,7 +55,7 @@ pub(crate) async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
         Stream::Kernel => "the kernel log",
         Stream::Daemons => "the daemons' logs",
     };
-    let mut reader = Reader { stream, root, logs, cursor: None, boot_id: None, partial: Vec::new() };
+    let mut reader = Reader::new("journalctl".into(), stream, root, logs);
     loop {
         let cause = reader.follow().await.err().unwrap_or(JournalctlError::Exited);
         reader.logs.set_problem(stream, Some(format!("cannot read {subject}: journalctl: {cause}")));
@@ -63,7 +63,20 @@ pub(crate) async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
     }
 }
 
+/// What a run of journalctl is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// Reads the entries after the cursor.
+    NewEntries,
+    /// Reads old entries only for the faults that last until the reboot. It does not move the cursor.
+    PermanentFaults,
+}
+
 struct Reader {
+    journalctl: PathBuf,
+    /// The purpose of the current run.
+    purpose: Purpose,
+    has_searched_boot: bool,
     stream: Stream,
     root: PathBuf,
     logs: Logs,
@@ -76,10 +89,24 @@ struct Reader {
 }
 
 impl Reader {
+    fn new(journalctl: PathBuf, stream: Stream, root: PathBuf, logs: Logs) -> Self {
+        Self {
+            journalctl,
+            purpose: Purpose::NewEntries,
+            has_searched_boot: false,
+            stream,
+            root,
+            logs,
+            cursor: None,
+            boot_id: None,
+            partial: Vec::new(),
+        }
+    }
+
     async fn follow(&mut self) -> Result<(), JournalctlError> {
         // Catch up in a separate run, because `--follow` shows only the current boot (seen with systemd 252).
         let backlog = format!("--lines={BACKLOG_ENTRIES}");
-        self.run(&[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
+        self.run(Purpose::NewEntries, &[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
 
         // Every kernel logs messages while it boots, so a journal without any does not record them.
         let problem = if self.stream == Stream::Kernel && self.cursor.is_none() {
@@ -89,16 +116,29 @@ impl Reader {
         };
         self.logs.set_problem(self.stream, problem);
 
-        self.run(&["--follow", "--no-tail"]).await
+        // A permanent fault, such as an LBUG, can be older than the backlog. Only the kernel's reader has a
+        // `boot_id`.
+        if !self.has_searched_boot
+            && let Some(boot_id) = &self.boot_id
+        {
+            let this_boot = format!("_BOOT_ID={boot_id}");
+            self.run(Purpose::PermanentFaults, &["--priority=warning", &this_boot]).await?;
+        }
+        self.has_searched_boot = true;
+
+        self.run(Purpose::NewEntries, &["--follow", "--no-tail"]).await
     }
 
-    async fn run(&mut self, options: &[&str]) -> Result<(), JournalctlError> {
-        let mut command = program::command("journalctl");
+    async fn run(&mut self, purpose: Purpose, options: &[&str]) -> Result<(), JournalctlError> {
+        self.purpose = purpose;
+        let mut command = program::command(&self.journalctl);
         command.args(["--quiet", "--all", "--output=json"]).arg(format!("--output-fields={FIELDS}"));
         if self.root != Path::new("/") {
             command.arg("--root").arg(&self.root);
         }
-        command.args(self.cursor.iter().map(|cursor| format!("--after-cursor={cursor}")));
+        if purpose == Purpose::NewEntries {
+            command.args(self.cursor.iter().map(|cursor| format!("--after-cursor={cursor}")));
+        }
         command.args(options).args(matches(self.stream));
 
         self.partial.clear();
@@ -108,6 +148,14 @@ impl Reader {
             return Err(JournalctlError::Failed { status, stderr: errors.text().to_string() });
         }
         Ok(())
+    }
+
+    fn accept_if_permanent_fault(&self, entry: &Entry) {
+        if let Some(line) = entry.line(self.stream)
+            && let Some(fault) = Fault::of(&line.text, entry.priority())
+        {
+            self.logs.add_fault_if_permanent(fault, line.time_us);
+        }
     }
 
     fn accept(&mut self, entry: Entry) {
@@ -141,7 +189,10 @@ impl Sink for Reader {
             if piece.ends_with(b"\n") {
                 // Only other programs write entries that are too long or have repeated fields.
                 if let Ok(entry) = serde_json::from_slice(&self.partial) {
-                    self.accept(entry);
+                    match self.purpose {
+                        Purpose::NewEntries => self.accept(entry),
+                        Purpose::PermanentFaults => self.accept_if_permanent_fault(&entry),
+                    }
                 }
                 self.partial.clear();
             }
@@ -149,5 +200,36 @@ impl Sink for Reader {
         // During a storm the pipe is never empty. Let the HTTP requests run.
         tokio::task::yield_now().await;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only a search of the boot `b` finds the LBUG.
+    const JOURNALCTL: &str = r#"#!/bin/sh
+entry() {
+    printf '{"__CURSOR": "%s", "__REALTIME_TIMESTAMP": "%s", ' "$1" "$1"
+    printf '"_BOOT_ID": "b", "PRIORITY": "3", "MESSAGE": "%s"}\n' "$2"
+}
+case "$*" in
+    *--after-cursor=*) ;;
+    *--lines=*) entry 9000 'Lustre: the last line' ;;
+    *_BOOT_ID=b*) entry 1 'LustreError: 7:0:(a.c:1:f()) LBUG' ;;
+esac
+"#;
+
+    #[tokio::test]
+    async fn a_permanent_fault_before_the_backlog_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let journalctl = directory.path().join("journalctl");
+        harness::write_program(&journalctl, JOURNALCTL);
+
+        let mut reader = Reader::new(journalctl, Stream::Kernel, "/".into(), Logs::empty());
+        reader.follow().await.unwrap();
+
+        assert_eq!(reader.logs.fault_report()["faults"][0]["kind"], "lbug");
+        assert_eq!(reader.cursor.as_deref(), Some("9000"));
     }
 }

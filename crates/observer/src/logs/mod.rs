@@ -53,13 +53,17 @@ struct Response<'a> {
 impl Logs {
     /// Starts following the journal under the directory `root`.
     pub fn start(root: &Path) -> Self {
-        let collected =
-            Collected { buffer: Buffer::new(now_us()), faults: Faults::default(), problems: BTreeMap::new() };
-        let logs = Self(watch::Sender::new(collected));
+        let logs = Self::empty();
         for stream in [Stream::Kernel, Stream::Daemons] {
             tokio::spawn(journal::follow_forever(stream, root.to_owned(), logs.clone()));
         }
         logs
+    }
+
+    fn empty() -> Self {
+        let collected =
+            Collected { buffer: Buffer::new(now_us()), faults: Faults::default(), problems: BTreeMap::new() };
+        Self(watch::Sender::new(collected))
     }
 
     /// Returns the lines after `cursor` as JSON. It waits for the next line, so that the last messages of a
@@ -102,6 +106,10 @@ impl Logs {
 
     fn add_fault(&self, fault: Fault, time_us: u64) {
         self.change_faults(|faults| faults.add(fault, time_us / MICROS_PER_SECOND));
+    }
+
+    fn add_fault_if_permanent(&self, fault: Fault, time_us: u64) {
+        self.change_faults(|faults| faults.add_if_permanent(fault, time_us / MICROS_PER_SECOND));
     }
 
     fn forget_faults(&self) {

@@ -3,14 +3,15 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use serde::Serialize;
 
+use super::directory::{self, Hazard};
 use super::targets::{Target, TargetKind};
 use crate::sources::command::{CommandError, output_of};
 
@@ -58,12 +59,18 @@ impl CurrentStep {
     pub(super) fn get(&self) -> (Step, Instant) {
         *self.0.lock()
     }
+
+    fn elapsed_seconds(&self) -> f64 {
+        self.get().1.elapsed().as_secs_f64()
+    }
 }
 
 /// The durations of a successful attempt.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Timing {
     pub request_seconds: f64,
+    /// The time to open and to close the probe's file, without the time to create it.
+    pub open_seconds: f64,
     pub write_seconds: f64,
 }
 
@@ -73,6 +80,11 @@ pub(super) enum AttemptError {
     NotConnected,
     #[error("the probe's file has been migrated to another OST, and will be created again")]
     Migrated,
+    #[error("the probe refuses to use {}: {hazard}", .path.display())]
+    Refused { path: PathBuf, hazard: Hazard },
+    /// A directory on the path is missing, or cannot be created.
+    #[error("{}: {source}", .path.display())]
+    Directory { path: PathBuf, source: io::Error },
     #[error("{0}")]
     Lfs(CommandError),
     #[error(transparent)]
@@ -81,25 +93,36 @@ pub(super) enum AttemptError {
 
 /// Probes a target. `step` always has the step in progress, and after an error the one that failed.
 pub(super) fn run(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
+    let result = run_steps(target, step);
+    // Whichever step finds a wrong setup, it is no evidence against a target.
+    if matches!(result, Err(AttemptError::Refused { .. } | AttemptError::Directory { .. })) {
+        step.begin(Step::Create);
+    }
+    result
+}
+
+fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
     step.begin(Step::Request);
-    let start = Instant::now();
     request_status(target)?;
-    let request_seconds = start.elapsed().as_secs_f64();
+    let request_seconds = step.elapsed_seconds();
 
     // The file is opened for each attempt, so that the client can still be unmounted.
-    let file = open_or_create(target, step)?;
+    let path = target.directory.join(&target.name);
+    let file = open_or_create(&path, target, step)?;
+    let open_seconds = step.elapsed_seconds();
 
+    // The check belongs to this step, because `fstat` asks a file's OST for the size.
     step.begin(Step::Write);
-    let start = Instant::now();
+    directory::check_entry(&file.metadata()?).map_err(|hazard| hazard.at(&path))?;
     match target.kind {
         TargetKind::Mdt => touch_and_commit(&file)?,
         TargetKind::Ost => write_one_page(&file)?,
     }
-    let write_seconds = start.elapsed().as_secs_f64();
+    let write_seconds = step.elapsed_seconds();
 
     step.begin(Step::Open);
     drop(file);
-    Ok(Timing { request_seconds, write_seconds })
+    Ok(Timing { request_seconds, open_seconds: open_seconds + step.elapsed_seconds(), write_seconds })
 }
 
 fn request_status(target: &Target) -> Result<(), AttemptError> {
@@ -111,45 +134,49 @@ fn request_status(target: &Target) -> Result<(), AttemptError> {
     }
 }
 
-/// Opens the probe's directory on an MDT, or its file on an OST.
-fn open_or_create(target: &Target, step: &CurrentStep) -> Result<File, AttemptError> {
-    let path = target.directory.join(&target.name);
+/// Opens the probe's directory on an MDT, or its file on an OST. After a success, `step` is [`Step::Open`].
+fn open_or_create(path: &Path, target: &Target, step: &CurrentStep) -> Result<File, AttemptError> {
     step.begin(Step::Open);
-    let file = match open(&path, target.kind) {
+    let parent = directory::open_or_create(&target.directory)?;
+    let file = match open(&parent, target) {
         Err(Errno::NOENT) => {
             step.begin(Step::Create);
-            create(&path, target)?;
-            open(&path, target.kind)
+            create(path, target)?;
+            step.begin(Step::Open);
+            open(&parent, target)
         }
         result => result,
     };
-    let file = file.map_err(io::Error::from)?;
+    let file = file.map_err(|errno| directory::open_error(errno, path))?;
 
     // An administrator who empties an OST also moves the probe's file, which would then test another OST.
     if target.kind == TargetKind::Ost && ost_of(&file).is_some_and(|index| index != target.index) {
         step.begin(Step::Create);
-        fs::remove_file(&path)?;
+        rustix::fs::unlinkat(&parent, &target.name, AtFlags::empty()).map_err(io::Error::from)?;
         return Err(AttemptError::Migrated);
     }
     Ok(file)
 }
 
-fn open(path: &Path, kind: TargetKind) -> Result<File, Errno> {
-    let flags = match kind {
-        TargetKind::Mdt => OFlags::RDONLY | OFlags::DIRECTORY,
-        TargetKind::Ost => OFlags::WRONLY | OFlags::DIRECT,
+fn open(parent: &File, target: &Target) -> Result<File, Errno> {
+    let open_with = |flags: OFlags| {
+        let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        rustix::fs::openat(parent, &target.name, flags, Mode::empty()).map(File::from)
     };
-    rustix::fs::open(path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty()).map(File::from)
+    match target.kind {
+        TargetKind::Mdt => open_with(OFlags::RDONLY | OFlags::DIRECTORY),
+        TargetKind::Ost => {
+            // The open must not wait if the entry is a named pipe, but the write must wait for its lock.
+            let file = open_with(OFlags::WRONLY | OFlags::DIRECT | OFlags::NONBLOCK)?;
+            rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
+            Ok(file)
+        }
+    }
 }
 
+/// The caller must have checked the directories on `path` with [`directory::open_or_create`].
 fn create(path: &Path, target: &Target) -> Result<(), AttemptError> {
     let _only_creator = CREATION.lock();
-    if let Err(error) = fs::create_dir(&target.directory)
-        && error.kind() != io::ErrorKind::AlreadyExists
-    {
-        return Err(io::Error::new(error.kind(), format!("{}: {error}", target.directory.display())).into());
-    }
-
     let index = target.index.to_string();
     let path = path.to_string_lossy();
     let result = match target.kind {
@@ -205,6 +232,8 @@ fn write_one_page(file: &File) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     #[test]
@@ -224,13 +253,17 @@ mod tests {
     fn a_failure_is_attributed_to_its_step() {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("status"), "1\n").unwrap();
-        fs::create_dir(root.path().join("directory")).unwrap();
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o700)).unwrap();
+        fs::create_dir_all(root.path().join("directory/inner")).unwrap();
+        let too_long = "x".repeat(300);
         std::os::unix::fs::symlink("directory", root.path().join("link")).unwrap();
 
         for (status_file, directory, name, failed_step) in [
             ("status", "", "directory", None),
             ("missing", "", "directory", Some(Step::Request)),
-            ("status", "", "link", Some(Step::Open)),
+            ("status", "", &too_long, Some(Step::Open)),
+            ("status", "", "link", Some(Step::Create)),
+            ("status", "link", "inner", Some(Step::Create)),
             ("status", "missing/host", "directory", Some(Step::Create)),
         ] {
             let target = Target {

@@ -5,6 +5,7 @@
 //! neither the other targets nor the observer's other sources.
 
 mod attempt;
+mod directory;
 mod schedule;
 mod targets;
 
@@ -31,7 +32,7 @@ static SUCCESS: Family =
     Family::gauge("coordinatool_probe_success", "1 if the last probe of a target succeeded, otherwise 0");
 static DURATION: Family = Family::gauge(
     "coordinatool_probe_seconds",
-    "Duration of the status request or of the synchronous write in the last successful probe of a target",
+    "Duration of a step (request, open or write) in the last successful probe of a target",
 );
 
 fn period(options: &Options) -> Duration {
@@ -111,6 +112,7 @@ fn metrics(reports: &[TargetReport]) -> Metrics {
         } else if let Some(timing) = report.timing {
             metrics.add(&SUCCESS, &[target], 1);
             metrics.add_number(&DURATION, &[("step", "request"), target], timing.request_seconds);
+            metrics.add_number(&DURATION, &[("step", "open"), target], timing.open_seconds);
             metrics.add_number(&DURATION, &[("step", "write"), target], timing.write_seconds);
         }
     }

@@ -134,6 +134,7 @@ fn a_hung_reader_is_killed_and_reported() {
 #[test]
 fn a_hung_probe_affects_neither_other_targets_nor_other_sources() {
     let mount = tempfile::tempdir().unwrap();
+    fs::set_permissions(mount.path(), std::os::unix::fs::PermissionsExt::from_mode(0o700)).unwrap();
     let observer =
         Observer::start(&["--period=1", "--deadline=2", "--probe", mount.path().to_str().unwrap()]);
     let root = observer.root.path();
