@@ -103,6 +103,11 @@ impl Urgency {
     }
 }
 
+fn has_critical_fault(incident: &Incident) -> bool {
+    Urgency::of(incident) == Urgency::DoubleMount
+        || incident.alerts.iter().any(|alert| alert.severity == Severity::Critical)
+}
+
 /// The notification about one incident. Its content does not follow the changing numbers, commands and cause
 /// of the incident, so that the message about its end matches the one that announced it.
 struct Announcement {
@@ -111,6 +116,9 @@ struct Announcement {
     /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is
     /// news.
     urgency: Urgency,
+    /// It was announced as critical, and has had a critical alert ever since. Unlike for `urgency`, muted and
+    /// planned alerts count, because their faults have not ended.
+    is_critical: bool,
     /// The incidents that it stands for now. They can merge and split, and remain one announcement.
     incidents: BTreeSet<IncidentId>,
     /// The [`Alert::incident_key`] of each alert in these incidents.
@@ -176,6 +184,7 @@ impl Announcer {
             let incidents = announcement.incidents.iter().map(|id| by_id[id]);
             let Some(urgency) = incidents.clone().map(Urgency::of).min() else { return false };
             announcement.urgency = announcement.urgency.max(urgency);
+            announcement.is_critical &= incidents.clone().any(has_critical_fault);
 
             let alerts = incidents.flat_map(|incident| incident.alerts.iter());
             announcement.alert_keys = alerts.map(|alert| alert.incident_key.clone()).collect();
@@ -192,10 +201,8 @@ impl Announcer {
     /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of
     /// only critical alerts, an incident therefore ends when it becomes a warning.
     fn alerts_for(&self, lowest_severity: Severity) -> Vec<(&DetailedAlert, &AlertExtras)> {
-        let wanted = self
-            .announcements
-            .iter()
-            .filter(|one| lowest_severity == Severity::Warning || one.urgency != Urgency::Warning);
+        let wanted =
+            self.announcements.iter().filter(|one| lowest_severity == Severity::Warning || one.is_critical);
         wanted.map(|one| (&one.alert, &one.extras)).collect()
     }
 }
@@ -226,6 +233,7 @@ impl Announcement {
             alert,
             extras: extras(incident, main_alert, web_url),
             urgency: Urgency::of(incident),
+            is_critical: Urgency::of(incident) != Urgency::Warning,
             incidents: [record.id].into(),
             alert_keys: alerts.iter().map(|alert| alert.incident_key.clone()).collect(),
         }
@@ -309,6 +317,23 @@ mod tests {
         assert_eq!(notifier.after(60, &[&down]), "disk");
         assert_eq!(notifier.after(60, &[&down, &twice]), "twice");
         assert_eq!(notifier.after(60, &[]), "");
+    }
+
+    #[test]
+    fn muting_or_planning_the_critical_alert_of_an_incident_does_not_resolve_it() {
+        let disk = alert("disk", Fault::Storage, Critical, "x/0");
+        let slow = alert("slow", Fault::TargetSlow, Warning, "x/0");
+        let planned = Some(Planned { description: "repair".into(), until: 0, has_overrun: false });
+
+        for silenced in [muted(disk.clone()), Alert { planned, ..disk.clone() }] {
+            let mut notifier = Notifier::default();
+            notifier.after(60, &[&disk, &slow]);
+            notifier.after(60, &[&silenced, &slow]);
+            assert_eq!(notifier.objects(Critical), "disk");
+
+            notifier.after(60, &[&slow]);
+            assert_eq!(notifier.objects(Critical), "");
+        }
     }
 
     #[test]

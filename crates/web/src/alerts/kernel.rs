@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{self, Critical, Warning};
 use super::symptoms::RECONNECT_SECONDS;
+use super::target::running_unobserved_since;
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::site::report::{KernelFault, KernelFaultKind as Kind};
 use crate::site::target::{MountState, Target, split_name};
@@ -48,12 +49,22 @@ fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) ->
 fn was_logged_during_failover(site: &Site, server: &Server, logged_at: u64) -> bool {
     let file_systems: BTreeSet<_> = server.file_systems().collect();
     let mut targets = site.targets.values().filter(|target| file_systems.contains(&*target.file_system));
-    targets.any(|target| logged_at < end_of_failover(target))
+    targets.any(|target| logged_at < end_of_failover(site, target, logged_at))
 }
 
-fn end_of_failover(target: &Target) -> u64 {
-    if target.state != MountState::Mounted {
-        return target.read_at.saturating_add(MAX_FAILOVER_SECONDS);
+/// Returns the end of the target's last failover, as far as it matters for a message from `logged_at`.
+fn end_of_failover(site: &Site, target: &Target, logged_at: u64) -> u64 {
+    // A gap in the readings does not explain a message from before the gap.
+    let was_mounted = match target.state {
+        MountState::Mounted => true,
+        MountState::Unknown => logged_at <= target.read_at,
+        MountState::Unmounted => false,
+    };
+    if !was_mounted {
+        return match running_unobserved_since(site, target) {
+            Some(since) => since.saturating_add(RECONNECT_SECONDS),
+            None => target.read_at.saturating_add(MAX_FAILOVER_SECONDS),
+        };
     }
     target.serving_since().map_or(u64::MAX, |since| since.saturating_add(RECONNECT_SECONDS))
 }

@@ -8,7 +8,7 @@ use super::Severity::{Critical, Warning};
 use super::{Fault, Severity, rules};
 use crate::incidents::group;
 use crate::site::checks::{CheckKind, CheckState};
-use crate::site::{Site, quotas};
+use crate::site::{ConnectionState, Site, quotas};
 
 const MDT: &str = "a-MDT0000";
 const OST0: &str = "a-OST0000";
@@ -195,6 +195,13 @@ fn each_fault_is_one_incident_within_90_seconds() {
         ),
         (|facts| set_probe_time(facts, 2, "request_seconds", 2.0), Fault::ProbeSlow, OST1, Warning),
         (|facts| set_probe_time(facts, 2, "write_seconds", 4.0), Fault::ProbeSlow, OST1, Warning),
+        (|facts| set_probe_time(facts, 2, "open_seconds", 25.0), Fault::ProbeSlow, "a", Warning),
+        (
+            |facts| (0..3).for_each(|index| set_probe_time(facts, index, "open_seconds", 25.0)),
+            Fault::ProbeSlow,
+            MDT,
+            Warning,
+        ),
         (
             |facts| {
                 disconnect(facts, "c", "DISCONN", &[OST1]);
@@ -352,6 +359,41 @@ fn the_symptoms_of_a_failover_raise_no_alerts_of_their_own() {
         });
         assert_eq!(incidents.is_empty(), is_expected);
     }
+}
+
+#[test]
+fn neither_a_gap_in_the_readings_nor_a_restart_counts_as_a_mount() {
+    let mut after_gap = Simulation::new();
+    after_gap.run(10, |facts| log(facts, "s1", "hung_threads", None));
+    let mut silent = (*after_gap.site.servers["s2"]).clone();
+    silent.connection = ConnectionState::Lost("timeout".to_owned());
+    after_gap.site.update_server("s2", silent.into(), after_gap.now);
+    assert!(rules::find(&after_gap.site).iter().any(|alert| alert.kind == Fault::HungThreads));
+    let restarted = Simulation { site: Site::default(), ..Simulation::new() };
+
+    for mut simulation in [after_gap, restarted] {
+        simulation.run(10, |facts| {
+            fail_probe(facts, 2, "write");
+            log(facts, "s1", "hung_threads", None);
+        });
+        let kinds: Vec<_> = rules::find(&simulation.site).iter().map(|alert| alert.kind).collect();
+        assert_eq!(kinds, [Fault::HungThreads, Fault::ProbeFailed]);
+    }
+}
+
+#[test]
+fn probes_that_alternately_fail_and_succeed_are_one_lasting_incident() {
+    let mut simulation = Simulation::new();
+    for round in 1..10 {
+        let after_failure = simulation.run(10, |facts| {
+            fail_probe(facts, 2, "write");
+            facts["c"]["probe"]["targets"][2]["failure"]["lasted_seconds"] = json!(0);
+        });
+        let expected = if round < 3 { vec![] } else { vec![(Fault::ProbeFailed, OST1.to_owned(), Critical)] };
+        assert_eq!(after_failure, expected, "round {round}");
+        assert_eq!(simulation.run(10, |_| {}), expected, "round {round}");
+    }
+    assert_eq!(simulation.run(100, |_| {}), []);
 }
 
 #[test]

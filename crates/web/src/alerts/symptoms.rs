@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{self, Critical, Warning};
+use super::target::running_unobserved_since;
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
@@ -71,7 +72,9 @@ fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
         MountState::Mounted => {
             target.serving_since().is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS))
         }
-        MountState::Unmounted => false,
+        // A target that has moved to a server without an observer has no alert for being unmounted.
+        MountState::Unmounted => running_unobserved_since(site, target)
+            .is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS)),
         // The symptom is then the only evidence of whether the target works.
         MountState::Unknown => site.is_complete() && !site.is_stopped_deliberately(target),
     }
@@ -83,7 +86,12 @@ fn mdts_should_serve_at(site: &Site, file_system: &str, time: u64) -> bool {
 }
 
 fn server_of<'a>(site: &'a Site, target: &str) -> Option<&'a str> {
-    site.targets.get(target).map(|target| target.server.as_str()).filter(|server| !server.is_empty())
+    let target = site.targets.get(target)?;
+    if target.state == MountState::Unmounted {
+        // It has left its last observed server, so only a manager can know where it runs.
+        return Some(site.group_of(target)?.location.as_ref()?.as_str());
+    }
+    Some(target.server.as_str()).filter(|server| !server.is_empty())
 }
 
 /// Returns a phrase such as `this target on oss1`.
@@ -178,40 +186,77 @@ fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert
     Some(alert)
 }
 
-/// Returns one alert for each target whose probe fails, however many clients report that. Opening a file
-/// needs only MDTs, so if the file on an OST cannot be opened, the alert is about the file system instead.
-fn failed_probes(site: &Site) -> Vec<Alert> {
-    let mut of_targets = Symptoms::new();
-    let mut of_file_systems = Symptoms::new();
-    for (name, client) in site.servers.iter().filter(|(_, client)| client.is_fresh("probe")) {
-        for result in &client.probe.targets {
-            let Some(failure) = &result.failure else { continue };
-            let Some((kind, file_system)) = split_name(&result.target) else { continue };
-            let to = client.read_at("probe");
-            let from = to.saturating_sub(failure.lasted_seconds);
-            if !deserves_alert(site, &result.target, Period { from, to }) {
+/// The failed or the slow probes, by what they are evidence against.
+struct ProbeSymptoms<'a, Evidence> {
+    of_targets: Symptoms<'a, Evidence>,
+    of_file_systems: Symptoms<'a, Evidence>,
+}
+
+/// A step of a client's probe of one target, and the period in which it has failed or been slow.
+#[derive(Clone, Copy)]
+struct BadStep<'a> {
+    client: &'a str,
+    target: &'a str,
+    step: ProbeStep,
+    period: Period,
+}
+
+impl<'a, Evidence> ProbeSymptoms<'a, Evidence> {
+    /// Keeps the steps that deserve an alert. Opening a file needs only MDTs, so a problem with opening the
+    /// file on an OST counts against the file system instead.
+    fn new(site: &Site, bad_steps: impl IntoIterator<Item = (BadStep<'a>, Evidence)>) -> Self {
+        let mut of_targets = Symptoms::new();
+        let mut of_file_systems = Symptoms::new();
+        for (BadStep { client, target, step, period }, evidence) in bad_steps {
+            let Some((kind, file_system)) = split_name(target) else { continue };
+            if !deserves_alert(site, target, period) {
                 continue;
             }
 
-            match (failure.step, kind) {
+            match (step, kind) {
                 // This usually means that the probe is not set up correctly. `Site::checks` reports the state
                 // of the probe as unknown.
                 (ProbeStep::Create, _) => {}
                 // The path of a probe's file can lead through any MDT.
-                (ProbeStep::Open, _) if !mdts_should_serve_at(site, file_system, to) => {}
-                (ProbeStep::Open, ObjectKind::Ost) => of_file_systems.add(file_system, name, from, failure),
-                _ => of_targets.add(&result.target, name, from, failure),
+                (ProbeStep::Open, _) if !mdts_should_serve_at(site, file_system, period.to) => {}
+                (ProbeStep::Open, ObjectKind::Ost) => {
+                    of_file_systems.add(file_system, client, period.from, evidence);
+                }
+                _ => of_targets.add(target, client, period.from, evidence),
             }
         }
-    }
 
-    // An MDT that fails its own probe explains why files cannot be opened.
-    for (kind, file_system) in of_targets.0.keys().filter_map(|target| split_name(target)) {
-        if kind == ObjectKind::Mdt {
-            of_file_systems.0.remove(file_system);
+        // An MDT with the same symptom in its own probe explains the problem with opening files.
+        for (kind, file_system) in of_targets.0.keys().filter_map(|target| split_name(target)) {
+            if kind == ObjectKind::Mdt {
+                of_file_systems.0.remove(file_system);
+            }
+        }
+        Self { of_targets, of_file_systems }
+    }
+}
+
+/// Returns one alert for each target or file system whose probe fails, however many clients report that.
+fn failed_probes(site: &Site) -> Vec<Alert> {
+    // Failures that alternate with successes.
+    let mut failures = Vec::new();
+    for ((client, target), check) in &site.health.probes {
+        if let Some((period, failure)) = check.recurring_failure() {
+            failures.push((BadStep { client, target, step: failure.step, period }, failure));
         }
     }
 
+    // Failures that have lasted up to the latest reading.
+    for (client, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("probe")) {
+        for result in &host.probe.targets {
+            let Some(failure) = &result.failure else { continue };
+            let to = host.read_at("probe");
+            let period = Period { from: to.saturating_sub(failure.lasted_seconds), to };
+            failures.push((BadStep { client, target: &result.target, step: failure.step, period }, failure));
+        }
+    }
+
+    let ProbeSymptoms { of_targets, of_file_systems } = ProbeSymptoms::new(site, failures);
     let of_targets = of_targets.0.iter().map(|(target, reports)| failed_probe(site, target, reports));
     of_targets
         .chain(of_file_systems.0.iter().map(|(name, reports)| cannot_open(site, name, reports)))
@@ -235,18 +280,32 @@ fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>)
 }
 
 fn cannot_open(site: &Site, file_system: &str, reports: &Reports<'_, &ProbeFailure>) -> Alert {
+    let text = format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
+    let about = AlertSubject::new(Subsystem::Lustre, file_system, "/fs");
+    with_mdts(about.alert(Fault::ProbeFailed, Critical, "probe", text), site, file_system)
+        .with_since(reports.since)
+}
+
+fn slow_open(site: &Site, file_system: &str, reports: &Reports<'_, SlowProbe>) -> Alert {
+    let time = duration(reports.evidence.seconds);
+    let text = format!("probe is slow: opening a file on {} takes {time}", reports.host_list());
+    let about = AlertSubject::new(Subsystem::Lustre, file_system, "/fs");
+    with_mdts(about.alert(Fault::ProbeSlow, Warning, "slow probe", text), site, file_system)
+        .with_since(reports.since)
+}
+
+/// Adds the MDTs of the file system, and the advice, to an alert about opening files.
+fn with_mdts(mut alert: Alert, site: &Site, file_system: &str) -> Alert {
     let targets = site.targets.values().filter(|target| target.file_system == file_system);
     let mdts: Vec<_> = targets.filter(|target| target.kind == ObjectKind::Mdt).collect();
-    let mut text =
-        format!("probe failed: {} cannot open files: {}", reports.host_list(), reports.evidence.error);
     if !mdts.is_empty() {
-        let places = mdts.iter().map(|mdt| format!("{} on {}", mdt.name(), mdt.server));
-        text += &format!("; this involves {}", abbreviated_list(places));
+        let places = mdts.iter().map(|mdt| {
+            format!("{} on {}", mdt.name(), server_of(site, mdt.name()).unwrap_or("an unknown server"))
+        });
+        alert.common.text += &format!("; this involves {}", abbreviated_list(places));
     }
 
-    AlertSubject::new(Subsystem::Lustre, file_system, "/fs")
-        .alert(Fault::ProbeFailed, Critical, "probe", text)
-        .with_since(reports.since)
+    alert
         .with_advice("Check the metadata servers and the client. On each of them, run:")
         .with_command("journalctl -k")
         .with_targets(mdts.iter().map(|mdt| mdt.name()))
@@ -254,15 +313,14 @@ fn cannot_open(site: &Site, file_system: &str, reports: &Reports<'_, &ProbeFailu
 }
 
 fn slow_probes(site: &Site) -> Vec<Alert> {
-    let mut symptoms = Symptoms::new();
-    for ((client, target), check) in &site.health.probes {
-        if let Some((period, evidence)) = check.slow()
-            && deserves_alert(site, target, period)
-        {
-            symptoms.add(target, client, period.from, evidence);
-        }
-    }
-    symptoms.0.iter().map(|(target, reports)| slow_probe(site, target, reports)).collect()
+    let slow_steps = site.health.probes.iter().filter_map(|((client, target), check)| {
+        let (period, evidence) = check.slow()?;
+        Some((BadStep { client, target, step: evidence.step, period }, evidence))
+    });
+
+    let ProbeSymptoms { of_targets, of_file_systems } = ProbeSymptoms::new(site, slow_steps);
+    let of_targets = of_targets.0.iter().map(|(target, reports)| slow_probe(site, target, reports));
+    of_targets.chain(of_file_systems.0.iter().map(|(name, reports)| slow_open(site, name, reports))).collect()
 }
 
 fn slow_probe(site: &Site, target: &str, reports: &Reports<'_, SlowProbe>) -> Alert {

@@ -116,6 +116,17 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
     Some(alert.with_since(target.read_at).with_advice(advice).with_command("lfs check servers"))
 }
 
+/// Returns since when a target has been running that no observer reports as mounted, if a manager has
+/// evidence of that.
+pub(super) fn running_unobserved_since(site: &Site, target: &Target) -> Option<u64> {
+    if !manager_reports_running(site, target) {
+        return None;
+    }
+    let group = site.group_of(target)?;
+    let started = mounting_resource(group, target)?.on.get(group.location.as_ref()?);
+    Some(started.map_or(target.read_at, |started| seconds(started.since)))
+}
+
 /// Returns whether a manager reports the target as running and has newer information than the observers. That
 /// is the case just after a failover, and while the target's observer is down.
 fn manager_reports_running(site: &Site, target: &Target) -> bool {

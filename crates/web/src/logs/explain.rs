@@ -108,12 +108,6 @@ const MESSAGES: &[(&[&str], &str)] = &[
         &["Timed out tx", "Timed out RDMA"],
         "An RDMA transfer with the peer{nid} timed out. Check that peer and the fabric.",
     ),
-    // libcfs, `lbug_with_loc`
-    (
-        &[") LBUG", "ASSERTION("],
-        "Lustre hit an internal error, and this server must be rebooted. Keep the crash dump for a bug \
-         report.",
-    ),
     // Linux: the block layer, ext4 and dm-multipath
     (
         &[" error, dev ", "Buffer I/O error", "Medium Error"],
@@ -130,6 +124,9 @@ const MESSAGES: &[(&[&str], &str)] = &[
     (&["Linux version "], "The server has booted."),
 ];
 
+const LBUG_EXPLANATION: &str =
+    "Lustre hit an internal error, and this server must be rebooted. Keep the crash dump for a bug report.";
+
 /// The words that precede a negative errno in kernel messages.
 const ERRNO_LABELS: [&str; 7] = ["rc", "error", "err", "status", "failed", "ret", "result"];
 /// `EHWPOISON`, the highest errno of user space.
@@ -139,8 +136,19 @@ const ENOTSUPP: i32 = 524;
 
 /// Returns the meaning of a message and the next step, if the message is a common one.
 pub fn message(text: &str) -> Option<String> {
+    if is_lbug(text) {
+        return Some(LBUG_EXPLANATION.to_owned());
+    }
     let (_, explanation) = MESSAGES.iter().find(|(all, _)| all.iter().any(|phrase| text.contains(phrase)))?;
     Some(explanation.replace("{nid}", &first_nid(text).map(|nid| format!(" {nid}")).unwrap_or_default()))
+}
+
+/// Recognizes `lbug_with_loc` and `LASSERT` of libcfs, which print directly after the prefix and
+/// `PID:PID:(FILE:LINE:FUNCTION())`. The same words later in a message can be a user's job id or file name.
+fn is_lbug(text: &str) -> bool {
+    let mut words = text.split(' ').skip(1);
+    words.next().is_some_and(|location| location.ends_with("())"))
+        && matches!(words.next(), Some("LBUG" | "ASSERTION("))
 }
 
 /// Describes the last error number in a message, such as the one in `rc = -28`.
@@ -203,6 +211,8 @@ mod tests {
             assert!(message(text).unwrap().contains(wanted), "{text}");
         }
         assert_eq!(message("Lustre: Mounted a-client"), None);
+        assert_eq!(message("LustreError: 7:0:(a.c:1:f()) LBUG").as_deref(), Some(LBUG_EXPLANATION));
+        assert_eq!(message("LustreError: 7:0:(a.c:1:f()) job:'()) LBUG'"), None);
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn routes_table(view: &View<'_>, server: &Server) -> Markup {
 fn probes_table(view: &View<'_>, client: &Server) -> Markup {
     let mut results: Vec<_> = client.probe.targets.iter().collect();
     results.sort_by_key(|result| result.failure.is_none());
-    view.table("Probes", &["Target", "Result", "#Status request", "#Write", "#Age"]).render(
+    view.table("Probes", &["Target", "Result", "#Status request", "#Open", "#Write", "#Age"]).render(
         results,
         |result| result.target.clone(),
         |result| probe_cells(result),
@@ -72,12 +72,14 @@ fn probe_cells(result: &ProbeResult) -> Vec<Cell> {
         (None, None) => badge("plain", "waiting for data"),
     };
     let request = result.timing.map(|timing| timing.request_seconds * 1e6);
+    let open = result.timing.map(|timing| timing.open_seconds * 1e6);
     let write = result.timing.map(|timing| timing.write_seconds * 1e6);
 
     vec![
         Cell::header(&result.target),
         Cell::plain(outcome),
         Cell::optional_quantity(Unit::Microseconds, request),
+        Cell::optional_quantity(Unit::Microseconds, open),
         Cell::optional_quantity(Unit::Microseconds, write),
         Cell::duration(result.age_seconds),
     ]

@@ -134,8 +134,19 @@ impl<'a> Cluster<'a> {
         let mut targets = self.targets_of_command(command, later_events)?;
         let began = seconds(command.at);
 
-        targets
-            .retain(|name| !self.site.targets.get(*name).is_some_and(|target| self.is_back(target, began)));
+        // A command that only starts targets leaves those alone that were already running.
+        let only_starts = matches!(
+            command.kind(),
+            EventKind::Start
+                | EventKind::FsCreate
+                | EventKind::FsExtend
+                | EventKind::FsStart
+                | EventKind::SiteStart
+        );
+        let is_unaffected =
+            |target: &Target| self.is_back(target, began) || (only_starts && was_serving_at(target, began));
+        targets.retain(|name| !self.site.targets.get(*name).is_some_and(|target| is_unaffected(target)));
+
         for failure in later_events.iter().filter(|event| event.kind() == EventKind::Failed) {
             for name in self.group_and_target_names(self.groups(|group| has_resource(group, &failure.object)))
             {
@@ -261,6 +272,12 @@ impl<'a> Cluster<'a> {
         let groups = self.status.groups.iter().map(|group| group.id.as_str());
         targets.map(|target| target.name()).chain(groups).collect()
     }
+}
+
+/// Returns whether the last known mount of a target was already serving clients at `time`.
+fn was_serving_at(target: &Target, time: u64) -> bool {
+    let has_outlasted = target.state == MountState::Mounted || target.read_at > time;
+    has_outlasted && target.serving_since().is_some_and(|since| since < time)
 }
 
 fn has_resource(group: &GroupStatus, name: &str) -> bool {

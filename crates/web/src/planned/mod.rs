@@ -103,7 +103,7 @@ pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: 
 fn default_deadline(alert: &Alert, site: &Site) -> u64 {
     let delays_clients = match Reach::of(alert) {
         // A server that is down lists its targets until they run elsewhere.
-        Reach::Server | Reach::Redundancy => alert
+        Reach::Server | Reach::AllServers | Reach::Redundancy => alert
             .targets
             .iter()
             .any(|name| site.targets.get(name).is_none_or(|target| !site.is_stopped_deliberately(target))),
@@ -120,10 +120,14 @@ fn default_deadline(alert: &Alert, site: &Site) -> u64 {
 enum Reach {
     /// The server that the alert is about.
     Server,
+    /// All servers that report the fault.
+    AllServers,
     /// A failover partner of the server that the alert is about.
     Redundancy,
     /// All targets that the alert is about.
     Targets,
+    /// Any target that the alert is about.
+    AnyTarget,
     /// The server, or any target on it.
     ServerOrTarget,
     /// Any target of the file system.
@@ -137,11 +141,14 @@ impl Reach {
         use Fault::*;
         match alert.kind {
             ServerDown | HostState | ObserverSilent => Self::Server,
-            // For example, the LNet interface or the fence device of a server that is being repaired.
-            Network | Other if alert.targets.is_empty() => Self::Server,
+            // For example, the fence device of a server that is being repaired.
+            Other if alert.targets.is_empty() => Self::Server,
+            // The LNet interface of one server, or a router that many servers have lost.
+            Network if alert.targets.is_empty() => Self::AllServers,
             NoFailoverHost => Self::Redundancy,
-            // The probe cannot open its files if any of several MDTs is down.
-            ProbeFailed if !alert.targets.contains(&alert.subject) => Self::FileSystem,
+            // The alert for a probe that has trouble opening files lists the MDTs, and the probe can need any
+            // of them. It needs no OST for that.
+            ProbeFailed | ProbeSlow if !alert.targets.contains(&alert.subject) => Self::AnyTarget,
             TargetDown | TargetUnknown | TargetUnreachable | Recovery | TargetStalled | TargetSlow
             | TargetAvoided | ProbeFailed | ProbeSlow | Network => Self::Targets,
             ReadBlocked | MgsDown | ServerOverloaded => Self::ServerOrTarget,
@@ -162,8 +169,12 @@ impl Downtime<'_> {
         let mut targets = self.targets.iter().filter_map(|name| site.targets.get(*name));
         match Reach::of(alert) {
             Reach::Server => has_server,
+            Reach::AllServers => {
+                has_server && alert.servers.iter().all(|server| self.servers.contains(server.as_str()))
+            }
             Reach::Redundancy => alert.servers.iter().any(|server| self.servers.contains(server.as_str())),
             Reach::Targets => self.has_all_targets_of(alert, site),
+            Reach::AnyTarget => targets.any(|target| alert.targets.contains(target.name())),
             Reach::ServerOrTarget => {
                 has_server || targets.any(|target| alert.servers.contains(&target.server))
             }

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::alerts::{AlertLedger, AlertSubject, Severity, rules};
-use crate::site::ConnectionState;
 use crate::site::manager::Manager;
+use crate::site::{ConnectionState, Server};
 use crate::time::{HOUR, nanoseconds};
 
 const START: u64 = 1_000_000;
@@ -128,7 +128,11 @@ impl Pair {
     /// Returns whether an alert about the target would be planned if it were raised now.
     fn expects(&self, kind: Fault) -> bool {
         let alert = AlertSubject::target(OST).alert(kind, Severity::Critical, "rule", "");
-        let mut alerts = [alert.with_targets([OST]).with_file_systems(["a"]).with_since(self.now())];
+        self.expects_alert(alert.with_targets([OST]))
+    }
+
+    fn expects_alert(&self, alert: Alert) -> bool {
+        let mut alerts = [alert.with_file_systems(["a"]).with_since(self.now())];
         mark(&mut alerts, &self.site, &self.schedule, self.now());
         alerts[0].is_planned()
     }
@@ -170,6 +174,73 @@ fn a_move_explains_neither_other_kinds_of_faults_nor_later_ones() {
 
     pair.elapsed += CATCH_UP_SECONDS;
     assert!(!pair.expects(Fault::TargetStalled) && !pair.expects(Fault::HsmDelayed));
+}
+
+#[test]
+fn a_start_interrupts_only_the_targets_that_were_not_running() {
+    for event in ["fs_extend a anna", "fs_start a anna", "start a-OST0000 anna", "site_start c anna"] {
+        let mut running = Pair::new(Value::Null);
+        running.record(event);
+        running.manage(Some("x"), json!({}));
+        assert!(!running.expects(Fault::TargetStalled) && !running.expects(Fault::ProbeFailed), "{event}");
+
+        let mut stopped = Pair::new(Value::Null);
+        stopped.unmount();
+        stopped.record(event);
+        stopped.manage(Some("y"), json!({}));
+        assert!(stopped.expects(Fault::TargetDown), "{event}");
+        stopped.recover_on_y();
+        assert!(stopped.expects(Fault::Recovery), "{event}");
+    }
+}
+
+#[test]
+fn only_the_downtime_of_an_mdt_explains_that_files_cannot_be_opened() {
+    const MDT: &str = "a-MDT0000";
+    for (event, is_planned) in [("move a-OST0000 anna", false), ("fs_stop a anna", true)] {
+        let mut pair = Pair::new(Value::Null);
+        pair.report("y", json!([{"name": MDT}]));
+        pair.record(event);
+        pair.manage(None, json!({}));
+
+        let alert = AlertSubject::target("a").alert(Fault::ProbeFailed, Severity::Critical, "probe", "");
+        assert_eq!(pair.expects_alert(alert.with_targets([MDT])), is_planned, "{event}");
+    }
+}
+
+#[test]
+fn a_dead_router_is_planned_only_if_all_servers_that_report_it_are_out_of_service() {
+    let standby = Pair::new(pacemaker(json!({"standby": true})));
+    let mut scheduled = Pair::new(Value::Null);
+    scheduled.schedule("x", "", "1h").unwrap();
+
+    for pair in [standby, scheduled] {
+        for (servers, is_planned) in [(&["x"][..], true), (&["x", "y"], false)] {
+            let mut alert =
+                AlertSubject::server("1@tcp").alert(Fault::Network, Severity::Critical, "router", "");
+            alert.servers = servers.iter().map(ToString::to_string).collect();
+            assert_eq!(pair.expects_alert(alert), is_planned, "{servers:?}");
+        }
+    }
+}
+
+#[test]
+fn a_target_that_hangs_on_a_server_without_an_observer_is_not_taken_for_a_failover() {
+    let mut pair = Pair::new(Value::Null);
+    pair.site.servers.remove("y");
+    pair.report("x", json!([]));
+    pair.manage(Some("y"), json!({}));
+
+    for (seconds, expected) in [(30, false), (60, true)] {
+        let failure = json!({"step": "write", "error": "no response", "lasted_seconds": seconds});
+        let facts = json!({"targets": [{"target": OST, "attempts": 1, "failure": failure}]});
+        let response = json!({"sources": {"probe": {"age_seconds": 0, "uptime_ms": 1, "facts": facts}}});
+        let client = Server::default().next("c", response.to_string().as_bytes(), START + seconds);
+        pair.site.update_server("c", client.unwrap().into(), START + seconds);
+
+        let alerts = rules::find(&pair.site);
+        assert_eq!(alerts.iter().any(|alert| alert.kind == Fault::ProbeFailed), expected, "{seconds}");
+    }
 }
 
 #[test]

@@ -293,10 +293,13 @@ pub(crate) struct ProbeResult {
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(crate) struct ProbeTiming {
     pub request_seconds: f64,
+    /// The time to open and to close the probe's file. Older observers do not report it.
+    #[serde(default)]
+    pub open_seconds: f64,
     pub write_seconds: f64,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct ProbeFailure {
     pub step: ProbeStep,
     pub error: String,

@@ -257,8 +257,15 @@ impl Server {
     fn store_targets(&mut self, reported: Targets, server: &str, time: ReadingTime) {
         let ReadingTime { at: read_at, seconds_since_previous: seconds } = time;
         let before = std::mem::take(&mut self.targets);
-        for target in reported.targets.into_iter().filter_map(Target::new) {
+        let is_first_reading = self.targets_read_at == 0;
+        for mut target in reported.targets.into_iter().filter_map(Target::new) {
             let name = target.name().to_owned();
+            target.appeared_at = match before.get(&name) {
+                Some(before) => before.appeared_at,
+                None if is_first_reading => None,
+                None => Some(read_at),
+            };
+
             let before = before.get(&name).map(Arc::as_ref).zip(seconds);
             let since = before.map_or(read_at, |(before, _)| before.since);
             let mut target =

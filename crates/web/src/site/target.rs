@@ -17,9 +17,13 @@ pub(crate) struct Target {
     pub file_system: String,
     /// Empty if no server has reported the target since the web UI started.
     pub server: String,
-    /// The time of the first reading of this mount on `server`. `read_at` is the time of the latest one.
+    /// The time of the first of the uninterrupted readings of this mount on `server`. It restarts after a
+    /// gap, during which the target may have been elsewhere. `read_at` is the time of the latest reading.
     pub since: u64,
     pub read_at: u64,
+    /// The time of the first reading with this target after one without it. It is `None` if all readings of
+    /// `server` have had the target, so neither a gap nor a restart of the web UI counts as a mount.
+    pub appeared_at: Option<u64>,
     pub state: MountState,
     pub facts: report::Target,
     /// The current metric values, in the order of [`ObjectKind::values`].
@@ -68,6 +72,7 @@ impl Target {
             server: String::new(),
             since: 0,
             read_at: 0,
+            appeared_at: None,
             state: MountState::Unknown,
             facts,
             values,
@@ -169,14 +174,16 @@ impl Target {
         Some(reported.map_or(self.read_at, |at| at.min(self.read_at)))
     }
 
-    /// Returns since when a mounted target has been serving clients, or `None` during its recovery.
+    /// Returns since when a mounted target has been serving clients, or `None` during its recovery. The
+    /// result is 0 if neither a mount nor a recovery is known. A mount that no reading has shown delays
+    /// clients only if it had a recovery.
     pub(crate) fn serving_since(&self) -> Option<u64> {
         if self.recovery().is_some() {
             return None;
         }
         // Without a start time, `recovered_at` would advance with every reading.
         let recovered_at = self.recovery_start().and(self.recovered_at());
-        Some(self.since.max(recovered_at.unwrap_or(0)))
+        Some(self.appeared_at.max(recovered_at).unwrap_or(0))
     }
 
     /// Returns an event if a recovery has completed since the reading `before`.

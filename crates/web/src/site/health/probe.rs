@@ -1,4 +1,5 @@
-//! The rule for slow probes. A probe measures the whole way from a client to a target's disks.
+//! The rules for slow probes and for those that fail again and again. A probe measures the whole way from a
+//! client to a target's disks.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -6,7 +7,7 @@ use super::Servers;
 use super::episode::Episode;
 use super::slow::UsualLatency;
 use crate::site::interval::Period;
-use crate::site::report::{ProbeResult, ProbeStep, ProbeTiming};
+use crate::site::report::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
 use crate::site::target::{Target, split_name};
 
 /// A slow step takes this many times as long as usual, and at least the time in [`Limits`].
@@ -14,17 +15,22 @@ const HISTORY_FACTOR: f64 = 5.0;
 /// From either of these rates, a target's load can explain a longer probe.
 const BUSY_REQUESTS_PER_SECOND: f64 = 10.0;
 const BUSY_BYTES_PER_SECOND: f64 = 1e6;
+/// A probe must start to fail this often, with successes in between. A failover causes one such start.
+const MIN_FAILURE_STARTS: u32 = 3;
+/// Failures are forgotten after this time without a further one.
+const FAILURE_MEMORY_SECONDS: u64 = 90;
 
 /// The seconds from which each step of a probe can be slow.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     request: f64,
+    open: f64,
     write: f64,
 }
 
-const QUIET_LIMITS: Limits = Limits { request: 0.5, write: 3.0 };
+const QUIET_LIMITS: Limits = Limits { request: 0.5, open: 3.0, write: 3.0 };
 /// On ZFS, a synchronous write waits for up to two commits of all data that the pool has buffered.
-const BUSY_LIMITS: Limits = Limits { request: 1.5, write: 15.0 };
+const BUSY_LIMITS: Limits = Limits { request: 1.5, open: 15.0, write: 15.0 };
 
 /// The evidence from one slow attempt.
 #[derive(Debug, Clone, Copy)]
@@ -34,18 +40,49 @@ pub(crate) struct SlowProbe {
     pub usual_seconds: Option<f64>,
 }
 
+/// Failures that are at most [`FAILURE_MEMORY_SECONDS`] apart.
+#[derive(Debug, Clone)]
+struct RecentFailures {
+    period: Period,
+    /// How often the probe has started to fail.
+    starts: u32,
+    /// An attempt has succeeded since `latest`.
+    has_recovered: bool,
+    latest: ProbeFailure,
+}
+
 /// Follows the probes of one target by one client.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ProbeCheck {
     checked_attempts: u64,
     usual_request: UsualLatency,
+    usual_open: UsualLatency,
     usual_write: UsualLatency,
     episode: Episode,
     last_slow: Option<SlowProbe>,
+    failures: Option<RecentFailures>,
 }
 
 impl ProbeCheck {
-    fn observe(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
+    /// Counts how often the probe starts to fail. The observer reports only the latest attempt.
+    fn observe_failures(&mut self, result: &ProbeResult, read_at: u64, now: u64) {
+        if let Some(failure) = &result.failure {
+            let (from, starts) = match &self.failures {
+                Some(recent) => (recent.period.from, recent.starts + u32::from(recent.has_recovered)),
+                None => (read_at, 1),
+            };
+            let mut latest = failure.clone();
+            latest.error += " (some attempts succeed)";
+            let period = Period { from, to: read_at };
+            self.failures = Some(RecentFailures { period, starts, has_recovered: false, latest });
+        } else if let Some(recent) = &mut self.failures {
+            recent.has_recovered = true;
+        }
+
+        self.failures.take_if(|recent| now.saturating_sub(recent.period.to) > FAILURE_MEMORY_SECONDS);
+    }
+
+    fn observe_timing(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
         self.episode.expire(now);
         // A failure has its own alert. It neither confirms nor ends an episode.
         let Some(timing) = result.timing else { return };
@@ -57,7 +94,8 @@ impl ProbeCheck {
 
         let slow = self.find_slow_step(timing, limits);
         let to = read_at.saturating_sub(result.age_seconds.unwrap_or(0));
-        let from = to.saturating_sub((timing.request_seconds + timing.write_seconds) as u64);
+        let from =
+            to.saturating_sub((timing.request_seconds + timing.open_seconds + timing.write_seconds) as u64);
         self.episode.observe(Period { from, to }, slow.is_some());
 
         // A slow attempt must not raise the usual times, or a lasting fault would become normal.
@@ -65,15 +103,18 @@ impl ProbeCheck {
             self.last_slow = slow;
         } else {
             self.usual_request.add(timing.request_seconds);
+            self.usual_open.add(timing.open_seconds);
             self.usual_write.add(timing.write_seconds);
         }
     }
 
-    /// The request comes first, because a slow network also delays the write.
+    /// The request comes first, because a slow network also delays the other steps. The open comes last,
+    /// because it is no evidence against an OST.
     fn find_slow_step(&self, timing: ProbeTiming, limits: Limits) -> Option<SlowProbe> {
         let steps = [
             (ProbeStep::Request, timing.request_seconds, self.usual_request.get(), limits.request),
             (ProbeStep::Write, timing.write_seconds, self.usual_write.get(), limits.write),
+            (ProbeStep::Open, timing.open_seconds, self.usual_open.get(), limits.open),
         ];
         steps.into_iter().find_map(|(step, seconds, usual_seconds, limit)| {
             let threshold = limit.max(usual_seconds.unwrap_or(0.0) * HISTORY_FACTOR);
@@ -85,16 +126,23 @@ impl ProbeCheck {
     pub(crate) fn slow(&self) -> Option<(Period, SlowProbe)> {
         self.episode.confirmed().zip(self.last_slow)
     }
+
+    /// Returns the period of the failures and the latest one, if failures and successes alternate.
+    pub(crate) fn recurring_failure(&self) -> Option<(Period, &ProbeFailure)> {
+        let recent = self.failures.as_ref().filter(|recent| recent.starts >= MIN_FAILURE_STARTS)?;
+        Some((recent.period, &recent.latest))
+    }
 }
 
 /// The checks by the names of the client and of the target.
 pub(crate) type ProbeChecks = BTreeMap<(String, String), ProbeCheck>;
 
-/// Updates `checks` with the probe attempts that have ended since the last call, to find the slow ones. Drops
-/// the checks of targets that are no longer probed.
+/// Updates `checks` with the probe attempts that have ended since the last call, to find the slow ones and
+/// recurring failures. Drops the checks of targets that are no longer probed.
 pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
     // Load raises the time limits. The targets of a server can share their disks, so a busy one delays the
-    // writes to all of them. Those of a file system share the client's network, which delays requests.
+    // writes to all of them. Those of a file system share the client's network and the MDTs, which delays
+    // requests and opens.
     let mut busy_file_systems = HashSet::new();
     let mut targets_of_busy_servers = HashSet::new();
     for server in servers.values().filter(|server| server.is_fresh("targets")) {
@@ -112,6 +160,7 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
             let mut limits = QUIET_LIMITS;
             if is_file_system_busy {
                 limits.request = BUSY_LIMITS.request;
+                limits.open = BUSY_LIMITS.open;
             }
             if targets_of_busy_servers.contains(&result.target) {
                 limits.write = BUSY_LIMITS.write;
@@ -119,7 +168,9 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
 
             let key = (name.clone(), result.target.clone());
             let mut check = before.remove(&key).unwrap_or_default();
-            check.observe(result, limits, client.read_at("probe"), now);
+            let read_at = client.read_at("probe");
+            check.observe_failures(result, read_at, now);
+            check.observe_timing(result, limits, read_at, now);
             checks.insert(key, check);
         }
     }
