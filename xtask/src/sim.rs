@@ -35,7 +35,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0x5aea1095df628630",
+        fingerprint: "0x82d95e6939eb544d",
         new_seeds: 10_000,
     },
     FullRun {
@@ -49,14 +49,14 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "ha",
         models_hsm: false,
         fixed_seeds: 1_000,
-        fingerprint: "0xd1aff010e45d2ae4",
+        fingerprint: "0xf77078d2aa24b4d",
         new_seeds: 6_000,
     },
     FullRun {
         simulator: "jobs",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0x7fc2f82f52b286c8",
+        fingerprint: "0xd02ffdf93dd3ede",
         new_seeds: 5_000,
     },
     FullRun {

@@ -147,7 +147,7 @@ fn the_api_waits_for_descriptors() {
     for client in &mut clients {
         client.write_all(b"GET /api/v1/hsm/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
     }
-    daemon.wait_for_log("the API cannot accept a client");
+    daemon.wait_for_log("(os error 24)");
     witness.assert_served(&daemon, "without descriptors");
     witness.end();
     // Waiting for a second uses almost no CPU time. Only a busy loop fails this check, however loaded the

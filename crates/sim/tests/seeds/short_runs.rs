@@ -6,11 +6,11 @@
 use coordinatool_sim::seeds::Seeds;
 use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
 
-const HSM_FINGERPRINT: u64 = 0xcb26fa2c56ed4991;
+const HSM_FINGERPRINT: u64 = 0x70a26c019915ec28;
 
 const FAILOVER_FINGERPRINT: u64 = 0x94f741bdd78bdd90;
 
-const HA_FINGERPRINT: u64 = 0x6dba508c6f861130;
+const HA_FINGERPRINT: u64 = 0xfb60f71d9ae5cd3e;
 
 const JOBS_FINGERPRINT: u64 = 0x89dc57bd83b4f380;
 
