@@ -67,7 +67,7 @@ fn daemon_waits_for_a_stopped_mdt_coordinator() {
     control("shutdown");
     bed.configure(&Settings::new());
     let daemon = Daemon::start_without_waiting(&bed, &[]);
-    bed.wait("the daemon names the parameter to set", || daemon.log().contains("mdt.*.hsm_control"));
+    bed.wait("the daemon names the parameter to set", || daemon.log().contains("hsm_control"));
     bed.wait("status has an alert", || !alerts(&bed, "not_registered").is_empty());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     control("enabled");

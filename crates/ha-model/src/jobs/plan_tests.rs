@@ -126,6 +126,9 @@ fn new_retired_and_deliberately_stopped_targets_are_not_started() {
 fn an_unfinished_nid_change_is_found_by_its_jobs() {
     let config = load(SITE, "site").unwrap().config;
     let mut state = State::default();
+    for group in ["solo-OST0000", "solo-MDT0000"] {
+        state.groups.insert(group.into(), GroupFlags { stopped: true, ..GroupFlags::default() });
+    }
     let nids = JobOrder::Nids { file_system: "solo".into(), writeconf: false };
     let check = JobOrder::Check { target: "solo-OST0000".into(), repair: false };
     for (id, order) in [(1, nids), (2, check)] {
