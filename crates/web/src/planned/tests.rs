@@ -199,6 +199,8 @@ fn only_the_downtime_of_an_mdt_explains_that_files_cannot_be_opened() {
     const MDT: &str = "a-MDT0000";
     for (event, is_planned) in [("move a-OST0000 anna", false), ("fs_stop a anna", true)] {
         let mut pair = Pair::new(Value::Null);
+        // A report with the time of the previous one would count as the same reading.
+        pair.elapsed += 1;
         pair.report("y", json!([{"name": MDT}]));
         pair.record(event);
         pair.manage(None, json!({}));

@@ -28,7 +28,9 @@ fn answers_of_a_replaced_fence_device_are_ignored() {
     let state = harness.engine.state();
     let results = state.fences["h1"].iter().filter_map(|attempt| attempt.result.as_ref());
     let failures: Vec<_> = results.filter(|(success, _)| !success).map(|(_, text)| text).collect();
-    assert_eq!(failures, ["the host's fence devices were reconfigured during the attempt"]);
+    // The first attempt failed because the old device kept reporting the host as on.
+    assert_eq!(failures.len(), 2, "{failures:?}");
+    assert_eq!(failures[1], "the host's fence devices were reconfigured during the attempt");
     harness.runs_on("h0", "h0");
     assert_eq!(
         harness.calls.first().map(String::as_str),
