@@ -83,7 +83,7 @@ fn explain_shows_the_wait_reason_and_the_outcome() {
     assert!(client_ok(&bed, &["explain", text(&path)]).contains("no connected mover serves archive 2"));
     let gate = Gate::closed_for_all(&bed, "two");
     let _two = mover(&bed, "two", 2).archives(&[2]).behind(&gate).start(&bed);
-    bed.wait("the mover is running the request", || daemon.status()["running_archive"] == 1);
+    bed.wait("the mover is running both requests", || daemon.status()["running_archive"] == 2);
     let why = client_ok(&bed, &["explain", text(&path)]);
     assert!(why.contains("mover two has been running the request"), "{why}");
     gate.open();
