@@ -3,7 +3,7 @@
 //! ```text
 //! One line that describes the bug.
 //! sim hsm        the simulator that must detect it: ha (default), hsm, failover, jobs, policy or archive
-//! lustre 2.17.57 the Lustre version on which the bug does harm (default: 2.15)
+//! lustre 2.17.57 the Lustre version with which the simulator detects it (default: 2.15)
 //! seeds 1000     how many seeds that may take
 //! try 17         a seed that is known to detect it (default: 1)
 //! file PATH      the file that the following edits change
