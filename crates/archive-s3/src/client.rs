@@ -226,12 +226,17 @@ impl Client {
 
     /// Returns a small object with its content.
     pub(crate) fn get(&self, key: &str) -> Result<Option<Object>> {
-        self.call_with_retries(Retry::Briefly, "read", key, async |session| {
+        self.get_up_to(Retry::Briefly, key, MAX_SMALL_OBJECT_BYTES)
+    }
+
+    /// Returns an object with its content. Fails if it is larger than `max_bytes`.
+    pub(crate) fn get_up_to(&self, retry: Retry<'_>, key: &str, max_bytes: u64) -> Result<Option<Object>> {
+        self.call_with_retries(retry, "read", key, async |session| {
             let Some(found) = if_found(session.store.get(&self.settings.path(key)).await)? else {
                 return Ok(None);
             };
             let size = found.meta.size;
-            if size > MAX_SMALL_OBJECT_BYTES {
+            if size > max_bytes {
                 let message = format!("{} is unexpectedly large: {size} bytes", self.settings.location(key));
                 return Err(Error::Other { errno: libc::EFBIG, message }.into());
             }

@@ -36,7 +36,7 @@ struct ListedCopy {
 
 pub struct S3 {
     name: String,
-    client: Client,
+    pub(crate) client: Client,
     probed_at: Mutex<Option<Instant>>,
     /// The error of the latest lookup, if the server was unavailable.
     outage: Mutex<Option<Error>>,
@@ -267,6 +267,10 @@ impl Destination for S3 {
 
     fn owner_location(&self) -> String {
         self.client.settings.location(OWNER)
+    }
+
+    fn catalog_files(&self) -> Option<&dyn coordinatool_archive::CatalogFiles> {
+        Some(self)
     }
 
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {

@@ -11,6 +11,8 @@ pub(crate) const MARKER: &str = "coordinatool-archive";
 pub(crate) const OWNER: &str = "coordinatool-file-system-id";
 /// The start of the entries of the trash. The key of the copy follows.
 pub(crate) const TRASH: &str = "trash/";
+/// The start of the files of the policy engine's catalogs.
+pub(crate) const CATALOG: &str = "catalog/";
 /// The start of all keys of copies.
 pub(crate) const COPIES: &str = "0x";
 /// The start of the records of unfinished uploads. The key of the copy follows.

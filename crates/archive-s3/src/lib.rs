@@ -12,6 +12,7 @@
 #![warn(unreachable_pub)]
 
 mod bucket_test;
+mod catalog_files;
 mod client;
 pub mod credentials;
 mod destination;

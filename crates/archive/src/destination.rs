@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::time::{Duration, SystemTime};
 
-use crate::{Checksum, Control, CopyInfo, Fid, FileSystemId, Generation, Metadata, Result, Version};
+use crate::{
+    CatalogFiles, Checksum, Control, CopyInfo, Fid, FileSystemId, Generation, Metadata, Result, Version,
+};
 
 /// When to create the marker in a destination that has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,11 @@ pub trait Destination: Send + Sync {
 
     /// The path or URL of the record of the owner, for messages.
     fn owner_location(&self) -> String;
+
+    /// Returns the place for the policy engine's catalogs, if the destination has one.
+    fn catalog_files(&self) -> Option<&dyn CatalogFiles> {
+        None
+    }
 
     /// Writes a durable copy, makes it the current one, and moves the file's earlier copy to the trash.
     ///

@@ -8,6 +8,7 @@
 #![warn(unreachable_pub)]
 
 mod archive;
+mod catalog_files;
 mod checksum;
 mod control;
 mod copy;
@@ -28,6 +29,7 @@ pub mod transfer;
 mod trash;
 
 pub use archive::{Archive, Depth, Finding};
+pub use catalog_files::{CatalogFiles, MAX_CATALOG_FILE_BYTES, check_catalog_name};
 pub use checksum::{Checksum, InvalidChecksum, RangeHasher};
 pub use control::{Control, Limits, Reservation};
 pub use copy::{

@@ -13,6 +13,7 @@
 #![warn(unreachable_pub)]
 
 pub mod alerts;
+pub mod catalog;
 pub mod condition;
 pub mod config;
 pub mod decision;

@@ -4,6 +4,7 @@
 //! *adopt* a root is to create its marker.
 
 mod attempt;
+mod catalog_files;
 mod inspect;
 pub mod record;
 mod sync;
@@ -525,6 +526,10 @@ impl Destination for Posix {
 
     fn owner_location(&self) -> String {
         self.owner_path().display().to_string()
+    }
+
+    fn catalog_files(&self) -> Option<&dyn crate::CatalogFiles> {
+        Some(self)
     }
 
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {

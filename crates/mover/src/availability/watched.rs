@@ -64,6 +64,10 @@ impl Destination for Watched {
         self.inner.owner_location()
     }
 
+    fn catalog_files(&self) -> Option<&dyn coordinatool_archive::CatalogFiles> {
+        self.inner.catalog_files()
+    }
+
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         self.call(|inner| inner.store(new, control))
     }

@@ -1,6 +1,7 @@
 //! The interfaces through which the workers reach the outside world. Every call can block.
 
 mod archives;
+mod catalog_store;
 mod changelog;
 mod coordinator;
 mod file_system;
@@ -9,6 +10,7 @@ mod index;
 use coordinatool_base::time::Now;
 
 pub use self::archives::{Archives, CopyCheck, CopyRecord, StoredCopy};
+pub use self::catalog_store::{CatalogFile, CatalogStore};
 pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{

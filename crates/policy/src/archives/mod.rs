@@ -1,5 +1,6 @@
 //! The [`Archives`] port, on the destinations of `coordinatool-mover`.
 
+mod catalog_store;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Re
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::version_of;
 
+pub use self::catalog_store::DestinationCatalogs;
 use self::settings::Settings;
 
 pub struct Destinations {

@@ -1,0 +1,113 @@
+//! The files of catalogs, in the directory `catalog` of the marker.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+
+use super::tree::{self, if_exists};
+use super::{MARKER, Posix};
+use crate::{Adopt, CatalogFiles, Destination, Error, MAX_CATALOG_FILE_BYTES, Result, check_catalog_name};
+
+const DIRECTORY: &str = "catalog";
+/// A catalog has the names and xattrs of all users' files.
+const FILE_MODE: u32 = 0o600;
+/// The format has three levels.
+const MAX_LISTED_DEPTH: usize = 8;
+
+impl Posix {
+    fn catalog_path(&self, name: &str) -> Result<PathBuf> {
+        check_catalog_name(name)?;
+        Ok(self.root.join(MARKER).join(DIRECTORY).join(name))
+    }
+
+    /// Writes the file in a staging directory, where [`Destination::clean`] finds what a crash leaves behind.
+    fn write_catalog_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let staged = self.staging_directory(0).join(format!("catalog_{:016x}.new", tree::random()?));
+        let write = || {
+            // Neither call creates the marker, so nothing is written to an archive that is not mounted.
+            tree::create_directory(&self.staging_directory(0))?;
+            tree::create_parents(&self.root.join(MARKER), path)?;
+
+            let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
+            file.write_all(content)?;
+            self.shared.syncer.sync_files(&[file])?;
+            fs::rename(&staged, path)?;
+            self.sync_parents(path)
+        };
+        write().inspect_err(|_| drop(fs::remove_file(&staged)))
+    }
+}
+
+impl CatalogFiles for Posix {
+    fn put(&self, name: &str, content: &[u8]) -> Result<()> {
+        let path = self.catalog_path(name)?;
+        self.write_catalog_file(&path, content).map_err(cannot("write", &path))
+    }
+
+    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        let path = self.catalog_path(name)?;
+        let content = if_exists(read_regular_file(&path)).map_err(cannot("read", &path))?;
+        if content.is_none() {
+            self.probe(Adopt::Never)?;
+        }
+        Ok(content)
+    }
+
+    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+        let path = self.catalog_path(directory)?;
+        let mut files = Vec::new();
+        list_into(&mut files, &path, directory, MAX_LISTED_DEPTH).map_err(cannot("list", &path))?;
+        if files.is_empty() {
+            self.probe(Adopt::Never)?;
+        }
+        Ok(files)
+    }
+
+    fn delete(&self, name: &str) -> Result<()> {
+        let path = self.catalog_path(name)?;
+        if_exists(fs::remove_file(&path)).map_err(cannot("delete", &path))?;
+
+        // This fails unless the file was the last one in its directory.
+        if let Some(directory) = path.parent() {
+            let _ = fs::remove_dir(directory);
+        }
+        Ok(())
+    }
+}
+
+fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::destination(format_args!("{verb} {}", path.display()), error)
+}
+
+/// Neither follows a symbolic link nor waits for the writer of a FIFO.
+fn read_regular_file(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
+    let stat = file.metadata()?;
+    if !stat.is_file() {
+        return Err(Errno::INVAL.into());
+    }
+    if stat.len() > MAX_CATALOG_FILE_BYTES {
+        return Err(Errno::FBIG.into());
+    }
+
+    let mut content = Vec::with_capacity(stat.len() as usize);
+    file.take(stat.len()).read_to_end(&mut content)?;
+    Ok(content)
+}
+
+/// `prefix` is the name of `directory` among the catalog files.
+fn list_into(files: &mut Vec<(String, u64)>, directory: &Path, prefix: &str, depth: usize) -> io::Result<()> {
+    for name in tree::names(directory)? {
+        let path = directory.join(&name);
+        let Some(stat) = if_exists(path.symlink_metadata())? else { continue };
+        if stat.is_file() {
+            files.push((format!("{prefix}{name}"), stat.len()));
+        } else if stat.is_dir() && depth > 0 {
+            list_into(files, &path, &format!("{prefix}{name}/"), depth - 1)?;
+        }
+    }
+    Ok(())
+}

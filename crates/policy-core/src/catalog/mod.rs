@@ -1,0 +1,63 @@
+//! The *catalog*: a description of the whole namespace, stored in each destination of the archive, from which
+//! a lost file system can be rebuilt. `docs/reference/catalog-format.md` describes the stored files.
+//!
+//! To read one, choose an id from [`list`], open the [`Catalog`], and read its [`Tree`].
+
+mod entry;
+mod id;
+mod line;
+mod manifest;
+mod part;
+mod reader;
+mod tree;
+
+pub use self::entry::{CatalogEntry, DirectoryLayout, SpecialFile};
+pub use self::id::{CatalogId, InvalidName, SourceId};
+pub use self::manifest::{Layer, Manifest, Part};
+pub use self::part::{Item, LayerWriter};
+pub use self::reader::{Catalog, Entries, list};
+pub use self::tree::{ORPHANS_DIRECTORY, Tree};
+use crate::{Fid, ports};
+
+/// Why a catalog cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CatalogError {
+    /// The destination has failed. The catalog may be intact.
+    #[error(transparent)]
+    Store(#[from] ports::Error),
+    #[error("the catalog file {file} is damaged: {damage}")]
+    Damaged { file: String, damage: Damage },
+    #[error("the catalog file {file} has format {version}; upgrade coordinatool")]
+    NewerFormat { file: String, version: u64 },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Damage {
+    #[error("it is missing")]
+    Missing,
+    #[error("its length or checksum is wrong")]
+    Checksum,
+    #[error("it exceeds the limits of the format")]
+    TooLarge,
+    /// The text is from the gzip or JSON parser.
+    #[error("{0}")]
+    Syntax(String),
+    #[error("it names a file that does not belong to this catalog")]
+    ForeignFile,
+    #[error("the entry {0} is invalid")]
+    InvalidEntry(Fid),
+    #[error("the entry {0} is out of order")]
+    Unordered(Fid),
+    #[error("it has another number of entries than its manifest states")]
+    EntryCount,
+}
+
+impl Damage {
+    fn syntax(error: impl ToString) -> Self {
+        Self::Syntax(error.to_string())
+    }
+
+    fn in_file(self, file: &str) -> CatalogError {
+        CatalogError::Damaged { file: file.to_owned(), damage: self }
+    }
+}

@@ -1,0 +1,129 @@
+//! Finds catalogs, and merges the layers of one into a sequence of entries.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use super::id::MANIFESTS;
+use super::part::LayerReader;
+use super::{CatalogEntry, CatalogError, CatalogId, Damage, Item, Layer, Manifest};
+use crate::Fid;
+use crate::ports::{self, CatalogStore};
+
+/// The most layers, and the most catalogs, of one series. This bounds a reader's memory.
+pub(super) const MAX_LAYERS: usize = 2048;
+
+/// Returns the catalogs of all file systems in a destination, sorted by source and then from old to new.
+pub fn list(store: &dyn CatalogStore) -> ports::Result<Vec<CatalogId>> {
+    list_below(store, MANIFESTS)
+}
+
+pub(super) fn list_below(store: &dyn CatalogStore, directory: &str) -> ports::Result<Vec<CatalogId>> {
+    let files = store.list(directory)?;
+    let mut ids: Vec<_> = files.iter().filter_map(|file| CatalogId::from_manifest_file(&file.name)).collect();
+    ids.sort_unstable();
+    Ok(ids)
+}
+
+/// The namespace at one time. It holds no entries in memory.
+#[derive(Debug, Clone)]
+pub struct Catalog {
+    manifest: Manifest,
+    /// Those of the whole series up to this catalog, the oldest first.
+    layers: Vec<Layer>,
+}
+
+impl Catalog {
+    /// Reads the manifest of `id`, and those that it builds on. The parts are checked when they are read.
+    pub fn open(store: &dyn CatalogStore, id: CatalogId) -> Result<Self, CatalogError> {
+        let too_large = || Damage::TooLarge.in_file(&id.manifest_file());
+        if id.number as usize > MAX_LAYERS {
+            return Err(too_large());
+        }
+
+        let manifest = Manifest::read(store, id)?;
+        let mut newest_first: Vec<Layer> = manifest.layers.iter().rev().cloned().collect();
+        let mut previous = manifest.previous;
+        while newest_first.len() <= MAX_LAYERS {
+            let Some(id) = previous else {
+                newest_first.reverse();
+                return Ok(Self { manifest, layers: newest_first });
+            };
+            let earlier = Manifest::read(store, id)?;
+            newest_first.extend(earlier.layers.into_iter().rev());
+            previous = earlier.previous;
+        }
+        Err(too_large())
+    }
+
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    pub fn layers(&self) -> &[Layer] {
+        &self.layers
+    }
+
+    /// Returns each file and directory once, in FID order. An error is the last item.
+    pub fn entries<'a>(&'a self, store: &'a dyn CatalogStore) -> Entries<'a> {
+        Entries {
+            layers: self.layers.iter().map(|layer| LayerReader::new(layer, store)).collect(),
+            next_items: vec![None; self.layers.len()],
+            order: BinaryHeap::new(),
+            consumed_layers: (0..self.layers.len()).collect(),
+            line: Vec::new(),
+        }
+    }
+}
+
+pub struct Entries<'a> {
+    layers: Vec<LayerReader<'a>>,
+    /// One per layer.
+    next_items: Vec<Option<Item>>,
+    /// The lowest FID comes first, and among equal FIDs the latest layer.
+    order: BinaryHeap<(Reverse<Fid>, usize)>,
+    /// The layers whose next item has not been read yet.
+    consumed_layers: Vec<usize>,
+    line: Vec<u8>,
+}
+
+impl Entries<'_> {
+    fn next_entry(&mut self) -> Result<Option<CatalogEntry>, CatalogError> {
+        loop {
+            while let Some(layer) = self.consumed_layers.pop() {
+                self.next_items[layer] = self.layers[layer].next_item(&mut self.line)?;
+                if let Some(item) = &self.next_items[layer] {
+                    self.order.push((Reverse(item.fid()), layer));
+                }
+            }
+
+            // The latest layer hides what the earlier ones state about the same FID.
+            let Some((fid, latest)) = self.order.pop() else { return Ok(None) };
+            self.consumed_layers.push(latest);
+            while let Some(&(other_fid, earlier)) = self.order.peek()
+                && other_fid == fid
+            {
+                self.order.pop();
+                self.consumed_layers.push(earlier);
+            }
+
+            if let Some(Item::Present(entry)) = self.next_items[latest].take() {
+                return Ok(Some(*entry));
+            }
+        }
+    }
+}
+
+impl Iterator for Entries<'_> {
+    type Item = Result<CatalogEntry, CatalogError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let result = self.next_entry();
+
+        // Without the failed layer, the others would show outdated entries.
+        if result.is_err() {
+            self.order.clear();
+            self.consumed_layers.clear();
+        }
+        result.transpose()
+    }
+}
