@@ -199,6 +199,7 @@ targets! {
     s3_text
     index_values
     deleted_journal
+    catalog
     postgres_url
     redis_url
     redis_answers

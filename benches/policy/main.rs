@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod catalog;
 mod changelog;
 mod engine;
 #[allow(dead_code)]
@@ -33,6 +34,8 @@ enum Part {
     Robinhood,
     /// Select the candidates of several rules
     Select,
+    /// Write a full catalog, and read it. If this is the only part, the archived files have references
+    Catalog,
     /// Refresh changed files, with and without the index in the page cache
     Refresh,
     /// Drain a changelog
@@ -89,7 +92,7 @@ fn main() {
     if [Part::Find, Part::Scan, Part::Robinhood].into_iter().any(|part| options.includes(part)) {
         with_directory_tree(&options);
     }
-    if [Part::Select, Part::Refresh, Part::Changelog, Part::Crowd]
+    if [Part::Select, Part::Catalog, Part::Refresh, Part::Changelog, Part::Crowd]
         .into_iter()
         .any(|part| options.includes(part))
     {
@@ -115,10 +118,12 @@ fn with_directory_tree(options: &Options) {
 
 fn with_synthetic_files(options: &Options) {
     let engine = Engine::new(options.postgresql);
-    let files = Synthetic::new(options.files());
+    let files =
+        Synthetic { has_references: options.parts == [Part::Catalog], ..Synthetic::new(options.files()) };
     let rows = engine.scan("scan of synthetic Lustre files", &files);
     let mut random = harness::Random::new(1);
     options.repeat(Part::Select, || workloads::select(&engine, rows));
+    options.repeat(Part::Catalog, || catalog::write_and_read(&engine, rows));
     options.repeat(Part::Refresh, || workloads::refresh(&engine, &files, &mut random));
     options.repeat(Part::Changelog, || workloads::drain(&engine, &files));
     if options.includes(Part::Crowd) {

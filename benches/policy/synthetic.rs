@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{ArchiveId, Attributes, Details, Entry, FileType, Hsm};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details, Entry, FileType, Hsm};
 use coordinatool_policy_core::layout::{Layout, Mirror, Ost, OstIndex};
 use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
 use coordinatool_policy_core::time::Timestamp;
@@ -100,17 +100,31 @@ fn file_attributes(number: u32, version: i64) -> Attributes {
 
 pub struct Synthetic {
     pub files: u32,
+    /// A listing gives each archived file the reference of `coordinatool-mover`, with a random checksum.
+    pub has_references: bool,
     /// Changes with each lookup, because the indexer does not write an unchanged row.
-    version: AtomicI64,
+    pub version: AtomicI64,
 }
 
 impl Synthetic {
     pub fn new(files: u32) -> Self {
-        Self { files, version: AtomicI64::new(1) }
+        Self { files, has_references: false, version: AtomicI64::new(1) }
     }
 
     pub fn any_file(&self, random: &mut Random) -> Node {
         Node::File(random.below(self.files.into()) as u32)
+    }
+
+    fn listed_entry(&self, node: Node) -> Entry {
+        let mut entry = node.entry(0);
+        let file = &mut entry.attributes;
+        if self.has_references && file.hsm.has_current_copy() {
+            let mut random = Random::new((entry.fid.seq << 24) ^ u64::from(entry.fid.oid));
+            let generation = file.mtime.0.cast_unsigned() * 1_000_000_000 + random.below(1 << 42);
+            let checksum = (random.below(1 << 32) << 32) | random.below(1 << 32);
+            file.reference = Some(CopyReference { generation, size: file.size, checksum, mtime: file.mtime });
+        }
+        entry
     }
 
     fn children(&self, directory: Node) -> Vec<Node> {
@@ -136,7 +150,7 @@ impl FileSystem for Synthetic {
     ) -> Result<Vec<Result<()>>> {
         let nodes: Vec<_> = directories.iter().flat_map(|fid| self.children(Node::of(*fid))).collect();
         for batch in nodes.chunks(BATCH_ENTRIES) {
-            sink(batch.iter().map(|node| node.entry(0)).collect())?;
+            sink(batch.iter().map(|node| self.listed_entry(*node)).collect())?;
         }
         Ok(vec![Ok(()); directories.len()])
     }

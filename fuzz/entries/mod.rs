@@ -9,6 +9,7 @@
 pub mod agent;
 pub mod api;
 pub mod archive;
+pub mod catalog;
 pub mod coordinator;
 pub mod election;
 pub mod frames;
@@ -77,6 +78,7 @@ pub const TARGETS: &[Target] = &[
     ("s3_text", s3::text),
     ("index_values", policy_index::values),
     ("deleted_journal", policy_index::journal),
+    ("catalog", catalog::catalog),
     ("postgres_url", policy_index::url),
     ("redis_url", store::redis_url),
     ("redis_answers", redis_replies::answers),

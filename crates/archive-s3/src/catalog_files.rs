@@ -17,11 +17,11 @@ fn key_of(name: &str) -> Result<String> {
 }
 
 impl CatalogFiles for S3 {
-    fn put(&self, name: &str, content: &[u8]) -> Result<()> {
+    fn put_file(&self, name: &str, content: &[u8]) -> Result<()> {
         self.client.put(Retry::Transfer(&Control::default()), &key_of(name)?, content)
     }
 
-    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+    fn get_file(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let control = Control::default();
         let object =
             self.client.get_up_to(Retry::Transfer(&control), &key_of(name)?, MAX_CATALOG_FILE_BYTES)?;
@@ -31,7 +31,7 @@ impl CatalogFiles for S3 {
         Ok(object.and_then(|object| object.content))
     }
 
-    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+    fn list_files(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for object in self.client.list(&key_of(directory)?, None) {
             let object = object?;
@@ -44,7 +44,7 @@ impl CatalogFiles for S3 {
         Ok(files)
     }
 
-    fn delete(&self, name: &str) -> Result<()> {
+    fn delete_file(&self, name: &str) -> Result<()> {
         self.client.delete(&key_of(name)?)
     }
 }

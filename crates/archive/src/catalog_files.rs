@@ -4,22 +4,22 @@ use rustix::io::Errno;
 
 use crate::{Error, Result};
 
-/// The largest file that [`CatalogFiles::get`] returns.
+/// The largest file that [`CatalogFiles::get_file`] returns.
 pub const MAX_CATALOG_FILE_BYTES: u64 = 64 << 20;
 
 /// Names are relative paths. No call checks which file system owns the destination, so that the catalogs of a
 /// lost one can be read. A destination that is unreachable or has no marker is [`Error::Unavailable`].
 pub trait CatalogFiles: Send + Sync {
     /// Stores a file durably. It appears whole or not at all.
-    fn put(&self, name: &str, content: &[u8]) -> Result<()>;
+    fn put_file(&self, name: &str, content: &[u8]) -> Result<()>;
 
-    fn get(&self, name: &str) -> Result<Option<Vec<u8>>>;
+    fn get_file(&self, name: &str) -> Result<Option<Vec<u8>>>;
 
     /// Returns the names and lengths of the files at any depth below `directory`, which ends with a slash.
-    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>>;
+    fn list_files(&self, directory: &str) -> Result<Vec<(String, u64)>>;
 
     /// Succeeds if the file does not exist.
-    fn delete(&self, name: &str) -> Result<()>;
+    fn delete_file(&self, name: &str) -> Result<()>;
 }
 
 /// Rejects a name that could lead out of the directory of the catalogs.

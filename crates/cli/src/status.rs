@@ -243,6 +243,7 @@ fn render_policy(status: &PolicyStatus) -> String {
         let severity = PolicySeverity::from(alert.common.severity);
         lines.push(format!("{} {}", severity.label(), alert.common.text));
     }
+    lines.extend(status.describe_catalogs().map(|text| format!("Catalog: {text}")));
     lines.push(format!(
         "The engine is {}. For the rules, run `ctool policy status`.",
         status.describe_engine()

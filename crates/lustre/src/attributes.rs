@@ -46,6 +46,11 @@ pub fn project(file: impl AsFd) -> io::Result<u32> {
     sys::project_of(file.as_fd())
 }
 
+/// Returns whether new entries of a directory get its project id.
+pub fn passes_on_project(directory: impl AsFd) -> io::Result<bool> {
+    sys::passes_on_project(directory.as_fd())
+}
+
 /// With `inherit`, new entries of a directory get the same project id.
 pub fn set_project(file: impl AsFd, project: u32, inherit: bool) -> io::Result<()> {
     sys::set_project(file.as_fd(), project, inherit)

@@ -465,6 +465,7 @@ const _: () = assert!(size_of::<Fsxattr>() == 28);
 
 /// `FS_IOC_FSGETXATTR`: `_IOR('X', 31, struct fsxattr)`.
 const FSGETXATTR: u64 = 0x801c_581f;
+const FS_XFLAG_PROJINHERIT: u32 = 0x200;
 
 /// Returns the project id of an open file.
 pub(super) fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
@@ -473,10 +474,15 @@ pub(super) fn project_of(file: BorrowedFd<'_>) -> io::Result<u32> {
     Ok(attributes.project)
 }
 
+pub(super) fn passes_on_project(directory: BorrowedFd<'_>) -> io::Result<bool> {
+    let mut attributes = Fsxattr::default();
+    call(directory, FSGETXATTR, &raw mut attributes)?;
+    Ok(attributes.xflags & FS_XFLAG_PROJINHERIT != 0)
+}
+
 /// Sets the project id, and whether new entries of a directory inherit it.
 pub(super) fn set_project(file: BorrowedFd<'_>, project: u32, inherit: bool) -> io::Result<()> {
     const FS_IOC_FSSETXATTR: u64 = 0x401c_5820;
-    const FS_XFLAG_PROJINHERIT: u32 = 0x200;
     let mut attributes = Fsxattr::default();
     call(file, FSGETXATTR, &raw mut attributes)?;
     attributes.project = project;

@@ -7,7 +7,7 @@ use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{
-    self, Batch, Deferral, FormerName, Index, Queue, QueueSize, Transaction,
+    self, Batch, BatchId, Deferral, FormerName, Index, Queue, QueueSize, Transaction,
 };
 use parking_lot::FairMutex;
 
@@ -181,8 +181,8 @@ impl Index for Database {
         self.read(|connection| read::former_names(connection, fids))
     }
 
-    fn peek(&self, queue: Queue, min_changes: usize) -> ports::Result<Vec<Batch>> {
-        self.read(|connection| read::peek(connection, queue.into(), min_changes))
+    fn peek_after(&self, queue: Queue, after: BatchId, min_changes: usize) -> ports::Result<Vec<Batch>> {
+        self.read(|connection| read::peek(connection, queue.into(), after, min_changes))
     }
 
     fn queue_size(&self, queue: Queue) -> ports::Result<QueueSize> {

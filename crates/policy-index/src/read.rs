@@ -121,16 +121,17 @@ pub(crate) fn former_names(connection: &mut dyn Connection, fids: &[Fid]) -> Res
     Ok(names)
 }
 
-/// Returns the oldest batches of a queue without removing them. It takes whole batches until they hold at
-/// least `min_changes` changes, or until none is left.
+/// Returns the batches of a queue that follow `after`, without removing them. It takes whole batches until
+/// they hold at least `min_changes` changes, or until none is left.
 pub(crate) fn peek(
     connection: &mut dyn Connection,
     queue: QueueNumber,
+    after: BatchId,
     min_changes: usize,
 ) -> Result<Vec<Batch>> {
     // Find the batch at which there are enough changes. This reads only the counts, and none of the data.
-    // Each query returns a page of batches, whose ids are above 0.
-    let mut last_id = 0;
+    // Each query returns a page of batches.
+    let mut last_id = after.0;
     let mut changes = 0;
     while changes < min_changes {
         let sql = "SELECT id, changes FROM batches WHERE queue = $1 AND id > $2 ORDER BY id LIMIT 1024";
@@ -150,8 +151,8 @@ pub(crate) fn peek(
     }
 
     // Read the batches up to that one.
-    let sql = "SELECT id, data FROM batches WHERE queue = $1 AND id <= $2 ORDER BY id";
-    collect(connection, sql, &[Integer(queue.0), Integer(last_id)], |columns| {
+    let sql = "SELECT id, data FROM batches WHERE queue = $1 AND id > $2 AND id <= $3 ORDER BY id";
+    collect(connection, sql, &[Integer(queue.0), Integer(after.0), Integer(last_id)], |columns| {
         Ok(Batch { id: BatchId(columns.integer(0)?), changes: encoding::decode_changes(columns.bytes(1)?)? })
     })
 }

@@ -68,6 +68,7 @@ impl From<Queue> for QueueNumber {
             Queue::FailedChanges => 3,
             Queue::FailedDirectories => 4,
             Queue::PathSearches => 5,
+            Queue::Catalog => 6,
         })
     }
 }

@@ -10,6 +10,7 @@
 
 mod actions;
 mod attributes;
+mod catalog_details;
 mod changelog;
 mod claim;
 mod client;

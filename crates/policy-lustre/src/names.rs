@@ -81,6 +81,25 @@ impl<'a> Names<'a> {
         ))
     }
 
+    /// Returns the current names that `trusted.link` lists, without those in the directories of Lustre and
+    /// coordinatool.
+    pub(crate) fn all_names(&self, fid: Fid) -> io::Result<Vec<Link>> {
+        let mut names = Vec::new();
+        for link in self.links(fid)? {
+            // The cached list can have names that are gone, even in directories that are gone.
+            let Some(parent) = self.visible_directory(link.parent).none_on_errno(Errno::NOENT)?.flatten()
+            else {
+                continue;
+            };
+            let link = Link { parent, ..link };
+            let is_hidden = parent == self.lustre.root && is_internal(&link.name);
+            if !is_hidden && self.leads_to(&link, fid)? {
+                names.push(link);
+            }
+        }
+        Ok(names)
+    }
+
     fn is_stripe(&self, file: &FileInfo) -> io::Result<bool> {
         Ok(file.attributes.file_type == FileType::Directory && self.master(file.fid)? != file.fid)
     }

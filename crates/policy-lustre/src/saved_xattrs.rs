@@ -54,6 +54,15 @@ fn is_restored_by_undelete(name: &str) -> bool {
 /// marked as incomplete, if its name is not UTF-8 or if it does not fit in `MAX_SAVED_BYTES`. ACLs do not
 /// count against that limit. `xattr_names` is the file's list of names, separated by NULs.
 pub(crate) fn read(dir_entry: &DirectoryEntry<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
+    read_up_to(dir_entry, xattr_names, MAX_SAVED_BYTES)
+}
+
+/// Like [`read`], with another limit.
+pub(crate) fn read_up_to(
+    dir_entry: &DirectoryEntry<'_>,
+    xattr_names: &[u8],
+    max_bytes: usize,
+) -> io::Result<SavedXattrs> {
     let mut saved = SavedXattrs::default();
     let mut names = Vec::new();
     for name in xattr_names.split(|byte| *byte == 0) {
@@ -68,7 +77,7 @@ pub(crate) fn read(dir_entry: &DirectoryEntry<'_>, xattr_names: &[u8]) -> io::Re
     // out the other attributes.
     names.sort_unstable();
 
-    let mut free_bytes = MAX_SAVED_BYTES;
+    let mut free_bytes = max_bytes;
     for name in names {
         // Skip an attribute that has been removed meanwhile, or that the mount does not support.
         let Some(value) = dir_entry.xattr(&CString::new(name)?).none_on_errno(Errno::OPNOTSUPP)?.flatten()

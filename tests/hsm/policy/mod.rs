@@ -3,6 +3,7 @@
 mod actions;
 mod api;
 mod back_pressure;
+mod catalogs;
 mod commands;
 mod failover;
 mod placement;

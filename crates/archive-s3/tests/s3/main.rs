@@ -3,6 +3,7 @@
 
 mod access;
 mod buckets;
+mod catalog_files;
 mod evidence;
 mod faults;
 mod objects;

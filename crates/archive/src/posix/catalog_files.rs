@@ -42,12 +42,12 @@ impl Posix {
 }
 
 impl CatalogFiles for Posix {
-    fn put(&self, name: &str, content: &[u8]) -> Result<()> {
+    fn put_file(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.catalog_path(name)?;
         self.write_catalog_file(&path, content).map_err(cannot("write", &path))
     }
 
-    fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
+    fn get_file(&self, name: &str) -> Result<Option<Vec<u8>>> {
         let path = self.catalog_path(name)?;
         let content = if_exists(read_regular_file(&path)).map_err(cannot("read", &path))?;
         if content.is_none() {
@@ -56,7 +56,7 @@ impl CatalogFiles for Posix {
         Ok(content)
     }
 
-    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+    fn list_files(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let path = self.catalog_path(directory)?;
         let mut files = Vec::new();
         list_into(&mut files, &path, directory, MAX_LISTED_DEPTH).map_err(cannot("list", &path))?;
@@ -66,7 +66,7 @@ impl CatalogFiles for Posix {
         Ok(files)
     }
 
-    fn delete(&self, name: &str) -> Result<()> {
+    fn delete_file(&self, name: &str) -> Result<()> {
         let path = self.catalog_path(name)?;
         if_exists(fs::remove_file(&path)).map_err(cannot("delete", &path))?;
 

@@ -1,5 +1,6 @@
 //! Tests of archives in temporary directories.
 
+mod catalog_files;
 mod limits;
 pub(crate) mod offline;
 mod one_copy;

@@ -19,7 +19,9 @@ use crate::documents::{Blocked, Mode, RunEnd};
 use crate::probe::{ChangelogFault, MissingRecords};
 use crate::protections::EmptyProtection;
 use crate::runner::MAX_DEFERRAL;
-use crate::status::{ChangelogStatus, EngineStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status};
+use crate::status::{
+    CatalogStatus, ChangelogStatus, EngineStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status,
+};
 use crate::survey::Headline;
 
 /// Longer than a failover of an MDT. Lustre drops an idle changelog user after 30 days, or earlier if the log
@@ -53,6 +55,7 @@ pub enum AlertKind {
     ReloadFailed,
     RulesInvalid,
     EmptyProtection,
+    CatalogOverdue,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -125,6 +128,7 @@ pub fn find(status: &Status) -> Vec<StatusAlert> {
         alerts.extend(watermark_alert(rule, status.paused));
     }
     alerts.extend(status.headline.as_ref().and_then(unarchived));
+    alerts.extend(status.catalogs.iter().filter_map(overdue_catalog));
     alerts.sort_by_key(|alert| alert.severity);
 
     let started_ms = status.time.0.saturating_mul(1000);
@@ -308,6 +312,27 @@ fn unarchived(headline: &Headline) -> Option<PolicyAlert> {
     );
     let action = SuggestedAction::ExplainFile { fid: oldest.fid.to_string() };
     Some(AlertKind::UnarchivedData.warning("", text, Some(action)))
+}
+
+fn overdue_catalog(catalog: &CatalogStatus) -> Option<PolicyAlert> {
+    if !catalog.overdue {
+        return None;
+    }
+
+    let destination = &catalog.destination;
+    let problem = match &catalog.latest {
+        Some(latest) => format!(
+            "the catalog in {destination} is {} old, so `ctool recover` would miss the later changes",
+            seconds(latest.age_seconds)
+        ),
+        None => format!("{destination} has no catalog, so `ctool recover` could not rebuild all names"),
+    };
+    let cause = match &catalog.error {
+        Some(error) => format!("the last attempt failed: {error}"),
+        None => "check with `ctool policy status` that the index is complete and current".to_owned(),
+    };
+    let action = Some(SuggestedAction::ShowPolicyStatus);
+    Some(AlertKind::CatalogOverdue.warning(destination, format!("{problem}; {cause}"), action))
 }
 
 fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {

@@ -46,6 +46,15 @@ fn assert_alert(status: &Status, expected: &str) {
     assert!(include_str!("../../../../docs/policy/alerts.md").contains(&format!("| `{kind}` |")));
 }
 
+#[test]
+fn only_an_overdue_catalog_raises_an_alert() {
+    let failing = CatalogStatus { error: Some("EROFS".into()), ..CatalogStatus::default() };
+    assert_alert(&Status { catalogs: vec![failing.clone()], ..healthy() }, "");
+
+    let overdue = CatalogStatus { overdue: true, ..failing };
+    assert_alert(&Status { catalogs: vec![overdue], ..healthy() }, "catalog_overdue: EROFS");
+}
+
 fn fail_probe(status: &mut Status, missing: MissingRecords) {
     let fault = ChangelogFault { mdt: "fs-MDT000a".into(), missing };
     status.engine.problems.push(Problem::ChangelogFault(fault));

@@ -12,7 +12,8 @@ const MANIFEST_SUFFIX: &str = ".json.gz";
 #[error("this is not the name of a catalog")]
 pub struct InvalidName;
 
-/// The file system that a catalog describes. An engine writes and deletes only the catalogs of its own source.
+/// The file system that a catalog describes. An engine writes and deletes only the catalogs of its own
+/// source.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SourceId {
     /// The id that the movers store in Lustre and in each destination.
@@ -33,6 +34,10 @@ impl SourceId {
 
     pub(super) fn parts_directory(self) -> String {
         format!("parts/{self}/")
+    }
+
+    pub(super) fn series_of_part(self, file: &str) -> Option<u32> {
+        file.strip_prefix(&self.parts_directory())?.split_once('/')?.0.parse().ok()
     }
 
     pub(super) fn series_directory(self, series: u32) -> String {

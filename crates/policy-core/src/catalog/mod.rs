@@ -1,22 +1,34 @@
 //! The *catalog*: a description of the whole namespace, stored in each destination of the archive, from which
 //! a lost file system can be rebuilt. `docs/reference/catalog-format.md` describes the stored files.
 //!
-//! To read one, choose an id from [`list`], open the [`Catalog`], and read its [`Tree`].
+//! To read one, choose an id from [`list`], open the [`Catalog`], and read its [`Tree`]. The engine runs one
+//! [`Writer`] per destination, and [`trim_queue`].
 
+mod draft;
 mod entry;
+mod freshness;
 mod id;
 mod line;
 mod manifest;
+mod memory;
 mod part;
 mod reader;
+mod retention;
+mod state;
+#[cfg(test)]
+mod tests;
 mod tree;
+mod writer;
 
 pub use self::entry::{CatalogEntry, DirectoryLayout, SpecialFile};
 pub use self::id::{CatalogId, InvalidName, SourceId};
 pub use self::manifest::{Layer, Manifest, Part};
+pub use self::memory::MemoryStore;
 pub use self::part::{Item, LayerWriter};
 pub use self::reader::{Catalog, Entries, list};
+pub use self::state::{CatalogState, Published, trim_queue};
 pub use self::tree::{ORPHANS_DIRECTORY, Tree};
+pub use self::writer::{FULL_INTERVAL, Ports, Settings, Writer};
 use crate::{Fid, ports};
 
 /// Why a catalog cannot be read.

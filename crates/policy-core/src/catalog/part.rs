@@ -53,7 +53,7 @@ pub struct LayerWriter {
 }
 
 impl LayerWriter {
-    /// Starts the layer with the index `layer` in the manifest of `catalog`.
+    /// Starts a layer of `catalog`. Each of its layers needs another number.
     pub fn new(catalog: CatalogId, layer: usize) -> Self {
         let directory = catalog.source.series_directory(catalog.series);
         let prefix = format!("{directory}{:06}-{:016x}-{layer}", catalog.number, catalog.nonce);

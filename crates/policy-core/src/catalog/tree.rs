@@ -1,8 +1,8 @@
 //! Gives each entry of a catalog its paths.
 //!
 //! The entries were read from Lustre at different times, and a catalog can be forged. So a parent can be
-//! missing, directories can form a cycle, and two can have the same name. A directory that has no place of its
-//! own is an *orphan*, and so is a file none of whose names has a place.
+//! missing, directories can form a cycle, and two can have the same name. A directory that has no place of
+//! its own is an *orphan*, and so is a file none of whose names has a place.
 
 use std::cmp::Reverse;
 
@@ -22,8 +22,8 @@ pub const ORPHANS_DIRECTORY: &str = "lost+found.catalog";
 const RESERVED_NAMES: [&str; 3] = [".lustre", ".coordinatool", ".coordinatool-policy"];
 
 /// The directories of a catalog. Every path is relative to the root, and consists of valid names. Each of its
-/// ancestors is in [`Self::directories`] or is [`ORPHANS_DIRECTORY`], so no path leads through a symbolic link
-/// of the catalog.
+/// ancestors is in [`Self::directories`] or is [`ORPHANS_DIRECTORY`], so no path leads through a symbolic
+/// link of the catalog.
 #[derive(Debug)]
 pub struct Tree {
     /// Each directory follows its parent. The root is the first.

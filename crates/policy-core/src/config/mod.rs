@@ -61,6 +61,10 @@ pub struct Config {
     pub verify_checksums: bool,
     /// The age at which data without a copy raises an alert. `None` disables the alert.
     pub unarchived_alert: Option<Duration>,
+    /// The time between two catalogs of a destination. `None` disables catalogs.
+    pub catalog_interval: Option<Duration>,
+    /// How far back catalogs are kept.
+    pub keep_catalogs: Duration,
     pub policy: Policy,
 }
 

@@ -42,6 +42,8 @@ pub(super) const KEYS: &[&str] = &[
     "migrate_hsm_allowed",
     "verify_checksums",
     "unarchived_alert",
+    "catalog_interval",
+    "keep_catalogs",
 ];
 
 /// A Lustre client has 8 requests in flight per MDT by default (`mdc.*.max_rpcs_in_flight`).
@@ -49,6 +51,9 @@ const DEFAULT_SCAN_THREADS: usize = 8;
 const MAX_SCAN_THREADS: usize = 256;
 /// Relative to the mount point, so that the journal is not on the disk of the index.
 const DEFAULT_JOURNAL_DIR: &str = ".coordinatool-policy";
+/// Leaves five minutes for the index and for the writing, so that a catalog is at most 15 minutes old.
+const DEFAULT_CATALOG_INTERVAL: Duration = Duration::from_secs(600);
+const DEFAULT_KEEP_CATALOGS: Duration = DAY.saturating_mul(7);
 
 #[derive(Clone, Copy)]
 pub(super) enum Rules<'a> {
@@ -86,6 +91,7 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let scan_threads = file.optional("scan_threads", |text| parse_number(text, 1..=MAX_SCAN_THREADS));
     let journal_dir = file.optional("journal_dir", parse_path);
     let unarchived_alert = file.optional("unarchived_alert", parse_interval_or_never);
+    let catalog_interval = file.optional("catalog_interval", parse_interval_or_never);
     // By default, data is overdue a day after every archive rule could have taken it.
     let default_unarchived_alert = longest_archive_quiet(&policy).map(|quiet| quiet + DAY);
 
@@ -105,6 +111,8 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
         mdt_max_requests: file.optional("mdt_max_requests", |text| parse_number(text, 1..=u64::MAX)),
         verify_checksums: file.optional("verify_checksums", parse_switch).unwrap_or(true),
         unarchived_alert: unarchived_alert.unwrap_or(default_unarchived_alert),
+        catalog_interval: catalog_interval.unwrap_or(Some(DEFAULT_CATALOG_INTERVAL)),
+        keep_catalogs: file.optional("keep_catalogs", parse_interval).unwrap_or(DEFAULT_KEEP_CATALOGS),
         mount,
         changelog_user,
         api_listen,

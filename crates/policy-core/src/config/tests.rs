@@ -23,6 +23,7 @@ fn the_sample_gets_the_documented_defaults() {
     assert_eq!(warnings, []);
     assert_eq!((config.scan_interval, config.keep_deleted), (Some(30 * DAY), 30 * DAY));
     assert_eq!(config.unarchived_alert, Some(DAY + HOUR));
+    assert_eq!((config.catalog_interval, config.keep_catalogs), (Some(HOUR / 6), 7 * DAY));
     let rules = config.policy.rules.iter();
     let found: Vec<_> = rules
         .map(|rule| (rule.every.as_secs(), rule.limits.parallel, rule.limits.max_share_percent))

@@ -16,7 +16,7 @@ use crate::policy::{Action, MdtSetting, Rule};
 use crate::units::HOUR;
 
 /// The keys whose values are the ages of files, and not intervals.
-const AGE_KEYS: [&str; 4] = ["grace", "keep_deleted", "quiet", "unarchived_alert"];
+const AGE_KEYS: [&str; 5] = ["grace", "keep_catalogs", "keep_deleted", "quiet", "unarchived_alert"];
 
 /// `root` is the YAML from which `config` was read.
 pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {

@@ -52,6 +52,14 @@ impl Indexer {
             }
         }
 
+        // A changelog record can stand for a change that no row shows, such as a directory's new layout. A
+        // deletion also changes the times of the directory.
+        if self.state.completed_scan.is_some() {
+            let parents = vanished.iter().filter_map(|file| Some(file.row.as_ref()?.entry.parent));
+            let changed: Vec<_> = fids.iter().copied().chain(parents).collect();
+            rows.queue_for_catalogs(&changed, &mut transaction);
+        }
+
         let reads_changelogs = !self.settings.mdts.is_empty();
         let recorder = Recorder { ports, now, uptime: self.uptime(ports), reads_changelogs };
         failed.extend(recorder.record_deletions(vanished, &mut transaction)?);

@@ -2,6 +2,7 @@
 
 use lustreapi_sys::abi::HS_RELEASED;
 
+use crate::Fid;
 use crate::file::{Entry, FileType, Row, ScanNumber};
 use crate::ports::{Change, Queue, Transaction};
 use crate::time::Timestamp;
@@ -12,11 +13,13 @@ pub(super) struct NewRows {
     now: Timestamp,
     rows: Vec<Row>,
     unlisted_directories: Vec<Change>,
+    /// The files and directories whose entries in a catalog may be outdated.
+    changed: Vec<Fid>,
 }
 
 impl NewRows {
     pub(super) fn new(scan: ScanNumber, now: Timestamp) -> Self {
-        Self { scan, now, rows: Vec::new(), unlisted_directories: Vec::new() }
+        Self { scan, now, rows: Vec::new(), unlisted_directories: Vec::new(), changed: Vec::new() }
     }
 
     pub(super) fn add(&mut self, mut entry: Entry, previous: Option<&Row>) {
@@ -33,10 +36,35 @@ impl NewRows {
         }
         let since = previous.and_then(|row| row.lacks_copy_since).unwrap_or(attributes.ctime);
         let lacks_copy_since = if attributes.lacks_copy() { Some(since) } else { None };
+        self.note_changes(&entry, previous.map(|row| &row.entry));
         let row = Row { entry, scan: self.scan, lacks_copy_since };
         if previous != Some(&row) {
             self.rows.push(row);
         }
+    }
+
+    fn note_changes(&mut self, entry: &Entry, previous: Option<&Entry>) {
+        // A row has only one name, so it does not show whether the others have changed.
+        if previous != Some(entry) || entry.attributes.has_several_names() {
+            self.changed.push(entry.fid);
+        }
+
+        // A new name changes the times of the directories.
+        if previous.is_none_or(|old| (old.parent, &old.name) != (entry.parent, &entry.name)) {
+            self.changed.push(entry.parent);
+            self.changed.extend(previous.map(|old| old.parent));
+        }
+    }
+
+    /// Queues the changed entries and `others` for the next catalogs. Callers skip this during the first
+    /// scan, because the first catalog is a full one and follows that scan.
+    pub(super) fn queue_for_catalogs(&mut self, others: &[Fid], transaction: &mut Transaction) {
+        let mut fids = std::mem::take(&mut self.changed);
+        fids.extend(others);
+        fids.retain(|fid| !fid.is_zero());
+        fids.sort_unstable();
+        fids.dedup();
+        transaction.enqueue(Queue::Catalog, &fids.into_iter().map(Change::ReadAgain).collect::<Vec<_>>());
     }
 
     pub(super) fn add_to(mut self, transaction: &mut Transaction) {

@@ -84,6 +84,9 @@ impl Indexer {
             rows.add(entry, previous.as_ref());
         }
         let mut transaction = Transaction::default();
+        if !is_first_scan {
+            rows.queue_for_catalogs(&[], &mut transaction);
+        }
         rows.add_to(&mut transaction);
         self.commit(ports, transaction)
     }

@@ -22,3 +22,10 @@ pub struct CatalogFile {
     pub name: String,
     pub bytes: u64,
 }
+
+/// A destination to which the engine writes catalogs.
+pub trait CatalogDestination: CatalogStore {
+    /// Returns the id of the mounted file system. Fails unless the destination is available, and belongs to
+    /// that file system.
+    fn check_owner(&self) -> Result<u128>;
+}

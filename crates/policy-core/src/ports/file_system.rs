@@ -4,6 +4,7 @@
 
 use super::Result;
 use crate::Fid;
+use crate::catalog::CatalogEntry;
 use crate::documents::MdtIndex;
 use crate::file::{ArchiveId, Attributes, Details, Entry, Link};
 use crate::layout::{MirrorId, Ost};
@@ -62,6 +63,13 @@ pub enum Location {
     Deleted,
     /// The directory belongs to Lustre or to coordinatool.
     Internal,
+}
+
+/// Reads what a catalog needs and the index lacks.
+pub trait CatalogDetails {
+    /// Returns each entry with all its names and xattrs, the kind of a special file, and the layouts and
+    /// times of a directory. `None` is a file that has been deleted.
+    fn add_details(&self, entries: &[&CatalogEntry]) -> Vec<Result<Option<CatalogEntry>>>;
 }
 
 /// The calls that change files on behalf of a rule.

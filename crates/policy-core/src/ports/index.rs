@@ -48,7 +48,12 @@ pub trait Index {
     fn former_names(&self, fids: &[Fid]) -> Result<Vec<FormerName>>;
 
     /// Returns the oldest batches of a queue, until they hold at least `min_changes` or none is left.
-    fn peek(&self, queue: Queue, min_changes: usize) -> Result<Vec<Batch>>;
+    fn peek(&self, queue: Queue, min_changes: usize) -> Result<Vec<Batch>> {
+        self.peek_after(queue, BatchId::default(), min_changes)
+    }
+
+    /// Like [`Self::peek`], for the batches that follow `after`.
+    fn peek_after(&self, queue: Queue, after: BatchId, min_changes: usize) -> Result<Vec<Batch>>;
 
     fn queue_size(&self, queue: Queue) -> Result<QueueSize>;
 
@@ -124,20 +129,23 @@ pub enum Queue {
     FailedDirectories,
     /// Files that have lost a name whose path is not determined yet.
     PathSearches,
+    /// Files whose entries the next catalogs must have. Only [`crate::catalog`] consumes this queue.
+    Catalog,
 }
 
 impl Queue {
     /// The number of changes that the indexer processes in one step.
     pub fn batch_len(self) -> usize {
         match self {
-            Self::Changes | Self::FailedChanges | Self::PathSearches => 8192,
+            Self::Changes | Self::FailedChanges | Self::PathSearches | Self::Catalog => 8192,
             Self::Directories | Self::FailedDirectories => 512,
         }
     }
 }
 
-/// Identifies a batch among those of all queues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Identifies a batch among those of all queues. The engine's later batches have higher ids, and the default
+/// is lower than all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BatchId(pub i64);
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,12 +10,12 @@ mod index;
 use coordinatool_base::time::Now;
 
 pub use self::archives::{Archives, CopyCheck, CopyRecord, StoredCopy};
-pub use self::catalog_store::{CatalogFile, CatalogStore};
+pub use self::catalog_store::{CatalogDestination, CatalogFile, CatalogStore};
 pub use self::changelog::{Change, Changelog, Clearing, FormerName, LostName, NameLoss, Position, Record};
 pub use self::coordinator::{Completion, Coordinator, FileRequests, HistoryId, Load, RequestResult};
 pub use self::file_system::{
-    Actions, Creation, Directory, FileSystem, Location, Lookup, Operation, Outcome, Rebuilder, Request,
-    RequestKind,
+    Actions, CatalogDetails, Creation, Directory, FileSystem, Location, Lookup, Operation, Outcome,
+    Rebuilder, Request, RequestKind,
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
 

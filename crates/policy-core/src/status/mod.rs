@@ -1,5 +1,6 @@
 //! The response to `GET /api/v1/policy/status`.
 
+mod catalog;
 mod description;
 mod summary;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::catalog::{CatalogStatus, LatestCatalog};
 use crate::alerts::{self, StatusAlert};
 use crate::documents::{self, Controls, Cursors, Gap, IndexerState, MdtIndex, Mode, RuleState, Scan};
 use crate::policy::Policy;
@@ -36,6 +38,9 @@ pub struct Status {
     /// All rules are paused.
     pub paused: bool,
     pub rules: Vec<RuleStatus>,
+    /// One per destination. Empty if the engine writes no catalogs.
+    #[serde(default)]
+    pub catalogs: Vec<CatalogStatus>,
     /// Errors first.
     pub alerts: Vec<StatusAlert>,
 }
@@ -167,6 +172,7 @@ impl Status {
             changelogs,
             paused: controls.paused,
             rules,
+            catalogs: Vec::new(),
             alerts: Vec::new(),
         };
         Ok(status.with_alerts())

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_policy_core::deleted::Evidence;
 use coordinatool_policy_core::documents::{self, IndexerState};
-use coordinatool_policy_core::ports::{self, Index, PAGE_ROWS, Transaction};
+use coordinatool_policy_core::ports::{self, BatchId, Index, PAGE_ROWS, Transaction};
 use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_core::{Fid, Step};
 use coordinatool_system::atomic_file::PendingFile;
@@ -207,8 +207,9 @@ impl Writer {
     /// longer has the `expected` length and generation, which is a number that each rewrite changes, and must
     /// be rewritten. Otherwise returns its new state, and whether more records are queued.
     fn append(&mut self, expected: FileState) -> Result<Option<(FileState, Step)>> {
-        let batches =
-            self.database.read(|connection| read::peek(connection, QueueNumber::JOURNAL, PAGE_ROWS))?;
+        let batches = self
+            .database
+            .read(|connection| read::peek(connection, QueueNumber::JOURNAL, BatchId::default(), PAGE_ROWS))?;
 
         // With nothing to append, check only now and then that nobody has deleted or replaced the file.
         if batches.is_empty() && self.idle_steps < IDLE_STEPS_PER_CHECK {

@@ -171,6 +171,8 @@ fn queues_keep_their_order(site: &Site<'_>) {
     let peek = |min_changes| index.peek(Queue::Changes, min_changes).unwrap();
     assert_eq!([1, 5, 6, 9999].map(|min_changes| peek(min_changes).len()), [1, 1, 2, 1101]);
     assert_eq!(peek(1)[0].changes, every_change());
+    let following = index.peek_after(Queue::Changes, peek(1)[0].id, 2).unwrap();
+    assert_eq!(following, peek(7)[1..]);
     commit(&index, |change| change.pop = vec![peek(1)[0].id]);
     assert_eq!(peek(1)[0].changes, [Change::ReadAgain(fid(1))]);
     let queues = [Queue::Changes, Queue::Directories, Queue::FailedChanges];

@@ -19,7 +19,7 @@ use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Re
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::version_of;
 
-pub use self::catalog_store::DestinationCatalogs;
+pub use self::catalog_store::{DestinationCatalogs, OwnedCatalogs};
 use self::settings::Settings;
 
 pub struct Destinations {

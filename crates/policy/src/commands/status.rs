@@ -69,6 +69,7 @@ fn labeled_lines(status: &Status) -> Vec<(&'static str, String)> {
         lines.push(("Index", describe_index(index, status.time)));
         lines.push(("Changes", describe_changes(status, index)));
     }
+    lines.extend(status.describe_catalogs().map(|text| ("Catalog", text)));
     lines
 }
 

@@ -90,6 +90,12 @@ impl Engine {
         Arc::clone(&self.clients.lock())
     }
 
+    /// Asynchronous code must use this in place of [`Self::clients`]. After a reload it could be the one to
+    /// drop the old clients, and those of S3 have runtimes of their own.
+    pub(super) fn destination_names(&self) -> Vec<String> {
+        self.clients.lock().archives.destination_names()
+    }
+
     pub(super) fn reconfigure(&self, config: Config, clients: Clients) {
         *self.config.lock() = Arc::new(config);
         *self.clients.lock() = Arc::new(clients);

@@ -11,8 +11,9 @@ use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
-use coordinatool_policy_core::{Step, protections};
+use coordinatool_policy_core::{Step, catalog, protections};
 
+use super::catalogs::{self, CatalogJob};
 use super::engine::Engine;
 use super::probe::{self, Probe};
 use super::settings::Clients;
@@ -23,6 +24,7 @@ use crate::setup;
 const IDLE_DELAY: Duration = Duration::from_secs(1);
 /// The delay of a runner that waits for movers. It refills their queue only this often.
 const POLL_DELAY: Duration = Duration::from_millis(100);
+const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 const PROTECTIONS_INTERVAL: Duration = Duration::from_secs(60);
 /// An idle reader waits this many times as long as it took to find its position in the changelog.
 const READER_IDLE_FACTOR: u32 = 4;
@@ -60,13 +62,19 @@ pub(super) enum Job {
         config: Arc<Config>,
         mdts: Vec<MdtIndex>,
     },
+    Catalog(CatalogJob),
+    /// Deletes the queued changes that the catalogs of all destinations have.
+    CatalogQueue {
+        destinations: Vec<String>,
+    },
 }
 
 /// Performs one step, and returns the delay before the next.
 type Stepper<'a> = Box<dyn FnMut() -> Result<Duration> + 'a>;
 
 impl Job {
-    pub(super) fn all(config: &Arc<Config>, term: &Term) -> Vec<Self> {
+    pub(super) fn all(engine: &Engine, term: &Term) -> Vec<Self> {
+        let config = &engine.config();
         let mdts = term.changelogs(config);
         let policy = Arc::new(config.policy.clone());
         let mut jobs = Vec::new();
@@ -84,6 +92,16 @@ impl Job {
                 mdts: mdts.clone(),
             });
         }
+
+        let destinations = catalogs::destinations(engine, config);
+        if let Some(interval) = config.catalog_interval {
+            for destination in destinations.iter().cloned() {
+                let keep = config.keep_catalogs;
+                jobs.push(Self::Catalog(CatalogJob { destination, mdts: mdts.clone(), interval, keep }));
+            }
+        }
+        jobs.push(Self::CatalogQueue { destinations });
+
         jobs.push(Self::Protections { policy });
         jobs.push(Self::Indexer { mdts: mdts.clone(), scan_interval: config.scan_interval });
         jobs.push(Self::Survey { config: Arc::clone(config), mdts });
@@ -98,6 +116,8 @@ impl Job {
             Self::Runner { rule, .. } => format!("rule {}", rule.name),
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
+            Self::Catalog(job) => format!("catalog {}", job.destination),
+            Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
     }
 
@@ -123,6 +143,16 @@ impl Job {
             Self::Survey { config, mdts } => {
                 let mut survey = Survey::new(mdts.clone());
                 Ok(Box::new(move || survey.step(config, &term.index, &engine.clock).map(delay_after)))
+            }
+            Self::Catalog(job) => {
+                let mut step = job.start(engine, term)?;
+                Ok(Box::new(move || step().map(delay_after)))
+            }
+            Self::CatalogQueue { destinations } => {
+                Ok(Box::new(move || match catalog::trim_queue(destinations, &term.index)? {
+                    Step::Busy => Ok(Duration::ZERO),
+                    Step::Idle => Ok(TRIM_INTERVAL),
+                }))
             }
         }
     }

@@ -5,6 +5,7 @@
 //! and runs a [`worker`] thread for each [`job`].
 
 mod api;
+mod catalogs;
 mod engine;
 mod health;
 mod job;

@@ -11,6 +11,7 @@ use coordinatool_policy_core::status::{EngineStatus, Problem, Status};
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_system::{hostname, supervisor as systemd};
 
+use super::catalogs;
 use super::engine::{Engine, Role};
 use super::term::Term;
 
@@ -68,6 +69,7 @@ async fn query_index(
     let empty_protections = engine.empty_protections.lock().clone();
     engine_status.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
     let mut changelog_faults = engine.changelog_faults.lock().clone();
+    let destinations = catalogs::destinations(engine, &config);
 
     let query = engine.queries.run(term, move |term| {
         engine_status.index_bytes = Some(term.index.size_bytes()?);
@@ -78,7 +80,11 @@ async fn query_index(
         let faults = mdts.iter().filter_map(|mdt| changelog_faults.remove(mdt));
         engine_status.problems.extend(faults.map(Problem::ChangelogFault));
 
-        Status::load(engine_status, &config.policy, &mdts, &term.index, now)
+        Status::load(engine_status, &config.policy, &mdts, &term.index, now)?.with_catalogs(
+            &destinations,
+            config.catalog_interval.unwrap_or_default(),
+            &term.index,
+        )
     });
     query.await
 }

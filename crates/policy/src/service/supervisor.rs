@@ -74,7 +74,7 @@ impl Supervisor {
         let Some(active) = &mut self.active else { return Ok(()) };
 
         // The jobs change with the policy and with the set of MDTs.
-        let jobs = Job::all(&self.engine.config(), &active.term);
+        let jobs = Job::all(&self.engine, &active.term);
         self.workers.stop_others(&jobs);
         self.workers.start_missing(jobs, &self.engine, &active.term).context("cannot start a thread")?;
 
@@ -118,7 +118,7 @@ impl Supervisor {
         let error = settings::reload(&self.engine).err().map(|error| settings::single_line(&error));
         self.engine.reload_error.lock().clone_from(&error);
         if let Some(active) = &self.active {
-            self.workers.stop_others(&Job::all(&self.engine.config(), &active.term));
+            self.workers.stop_others(&Job::all(&self.engine, &active.term));
         }
         match error {
             None => tracing::info!(reload = "complete", "reloaded {}", self.engine.policy_path.display()),

@@ -9,7 +9,7 @@ use coordinatool_base::prometheus::Kind::{Counter, Gauge};
 use coordinatool_base::prometheus::{CONTENT_TYPE, Page};
 use coordinatool_policy_core::alerts::{Severity, StatusAlert};
 use coordinatool_policy_core::documents::{Mode, RunReport};
-use coordinatool_policy_core::status::{IndexStatus, RuleStatus, Status};
+use coordinatool_policy_core::status::{CatalogStatus, IndexStatus, RuleStatus, Status};
 use coordinatool_policy_core::survey::Headline;
 
 use crate::service::engine::Engine;
@@ -25,6 +25,7 @@ pub(super) async fn metrics(State(engine): State<Arc<Engine>>) -> impl IntoRespo
     if let Some(index) = &status.index {
         add_index(&mut page, index, &status);
         add_rules(&mut page, &status.rules);
+        add_catalogs(&mut page, &status.catalogs);
     }
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], page.finish())
 }
@@ -86,6 +87,23 @@ fn add_index(page: &mut Page, index: &IndexStatus, status: &Status) {
     page.family("lustre_policy_changelog_lag_seconds", Gauge, "The time since the log was read to its end.");
     for changelog in &status.changelogs {
         page.value(&[("mdt", &status.engine.mdt_name(changelog.mdt))], changelog.lag_seconds);
+    }
+}
+
+fn add_catalogs(page: &mut Page, catalogs: &[CatalogStatus]) {
+    let written: Vec<_> = catalogs
+        .iter()
+        .filter_map(|catalog| Some((&catalog.destination, catalog.latest.as_ref()?)))
+        .collect();
+
+    page.family("lustre_policy_catalog_age_seconds", Gauge, "How far the latest catalog is behind.");
+    for (destination, latest) in &written {
+        page.value(&[("destination", destination)], latest.age_seconds);
+    }
+
+    page.family("lustre_policy_catalog_size_bytes", Gauge, "The size of the latest series of catalogs.");
+    for (destination, latest) in &written {
+        page.value(&[("destination", destination)], latest.bytes);
     }
 }
 

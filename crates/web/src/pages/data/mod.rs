@@ -1,5 +1,6 @@
 //! The Data page of a file system: its data without a copy, its rules and their runs, and its usage.
 
+mod catalogs;
 mod index;
 mod rules;
 mod usage;
@@ -46,6 +47,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         (sections_from_index(view, engine, status))
         div.grid.wide {
             @if !status.changelogs.is_empty() { (index::changelogs(view, status)) }
+            @if !status.catalogs.is_empty() { (catalogs::table(view, status)) }
             (index::engines(view, &engine.group))
         }
     };

@@ -1,0 +1,348 @@
+//! The worker that writes the catalogs of one destination.
+//!
+//! A full catalog of a large file system takes hours. Incremental catalogs of the previous series therefore
+//! continue meanwhile, and take precedence.
+//!
+//! No file is ever overwritten. Before the worker publishes or deletes, it confirms that its engine is still
+//! the active one, and it deletes only files that it has listed before that. An engine that has been replaced
+//! can thus not harm the catalogs of its successor, however late it acts.
+
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+
+use super::draft::{Draft, has_lost_changes_after};
+use super::freshness::Freshness;
+use super::manifest::VERSION;
+use super::reader::{MAX_LAYERS, list_below};
+use super::retention::Retention;
+use super::state::{CatalogState, Published};
+use super::{CatalogId, Manifest, SourceId};
+use crate::Step;
+use crate::documents::{self, MdtIndex};
+use crate::ports::{
+    CatalogDestination, CatalogDetails, Change, Clock, Error, Index, Queue, Result, Transaction,
+};
+use crate::time::Timestamp;
+use crate::units::DAY;
+
+/// The usual value of [`Settings::full_interval`].
+pub const FULL_INTERVAL: Duration = DAY;
+/// A series of this length gets a successor. It can continue until that is written.
+const LONG_SERIES: usize = MAX_LAYERS / 2;
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// A full catalog is expensive, and can fail near its end each time.
+const MAX_FULL_RETRY_DELAY: Duration = Duration::from_secs(1800);
+const DELETIONS_PER_STEP: usize = 64;
+
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// The name of the destination.
+    pub destination: String,
+    pub fsname: String,
+    /// See [`crate::indexer::Settings::file_system`].
+    pub identity: String,
+    /// The MDTs that have a reader. Empty in scan-only mode.
+    pub mdts: Vec<MdtIndex>,
+    /// The time from the end of a catalog to the start of the next.
+    pub interval: Duration,
+    pub full_interval: Duration,
+    /// How far back catalogs are kept.
+    pub keep: Duration,
+    /// A random number, which must differ for each worker.
+    pub first_nonce: u64,
+}
+
+#[derive(Clone, Copy)]
+pub struct Ports<'a> {
+    pub index: &'a dyn Index,
+    pub destination: &'a dyn CatalogDestination,
+    pub details: &'a dyn CatalogDetails,
+    /// See [`crate::ports::Actions::confirm_still_active`].
+    pub confirm_still_active: &'a dyn Fn() -> Result<()>,
+    pub clock: &'a dyn Clock,
+}
+
+#[derive(Debug)]
+pub struct Writer {
+    settings: Settings,
+    state: CatalogState,
+    freshness: Freshness,
+    next_nonce: u64,
+    next_catalog: Mono,
+    next_full_attempt: Mono,
+    full_retry_delay: Duration,
+    full: Option<Draft>,
+    incremental: Option<Draft>,
+    /// The expired series have not been looked for since the start or the last full catalog.
+    may_have_expired_series: bool,
+    /// The next file is the last.
+    to_delete: Vec<String>,
+}
+
+impl Writer {
+    pub fn new(settings: Settings, ports: Ports<'_>) -> Result<Self> {
+        let now = ports.clock.now();
+        let mut state: CatalogState =
+            documents::load(ports.index, &CatalogState::key(&settings.destination))?;
+        state.since.get_or_insert(now.into());
+        state.is_writing_full = false;
+
+        let writer = Self {
+            state,
+            freshness: Freshness::default(),
+            next_nonce: settings.first_nonce,
+            next_catalog: now.mono,
+            next_full_attempt: now.mono,
+            full_retry_delay: Duration::ZERO,
+            full: None,
+            incremental: None,
+            may_have_expired_series: true,
+            to_delete: Vec::new(),
+            settings,
+        };
+        writer.commit(ports, Transaction::default())?;
+        Ok(writer)
+    }
+
+    /// Starts the catalogs that are due, or continues one, or deletes expired files.
+    ///
+    /// A failure of the destination or of Lustre is no error of the worker. It is stored for the status, and
+    /// ends only the catalog that has met it.
+    pub fn step(&mut self, ports: Ports<'_>) -> Result<Step> {
+        self.freshness.update(&self.settings.mdts, ports.index, ports.clock)?;
+
+        match self.work(ports) {
+            Err(error @ (Error::Archive(_) | Error::Lustre(_))) => {
+                let error = error.to_string();
+                if self.state.error.as_ref() != Some(&error) {
+                    tracing::warn!("cannot write the catalog to {}: {error}", self.settings.destination);
+                }
+                self.state.error = Some(error);
+                self.state.is_writing_full = self.full.is_some();
+                self.next_catalog = ports.clock.now().mono + self.settings.interval.min(MAX_RETRY_DELAY);
+                self.commit(ports, Transaction::default())?;
+                Ok(Step::Idle)
+            }
+            result => result,
+        }
+    }
+
+    /// A draft that fails is not put back.
+    fn work(&mut self, ports: Ports<'_>) -> Result<Step> {
+        let is_due = ports.clock.now().mono >= self.next_catalog;
+        // After a start, a complete index catches up within seconds. Waiting for that gives the first catalog
+        // a current time. An index that stays behind delays it by one interval.
+        let is_ready = self.freshness.current_until.is_some()
+            || ports.clock.now().mono >= self.next_catalog + self.settings.interval;
+
+        if let Some(draft) = self.incremental.take() {
+            self.incremental = self.advance(draft, ports)?;
+        } else if is_due && is_ready {
+            return self.start_catalogs(ports);
+        } else if !self.to_delete.is_empty() {
+            self.delete_some(ports)?;
+        } else if let Some(draft) = self.full.take() {
+            self.full = self.advance(draft, ports).inspect_err(|_| self.delay_next_full(ports))?;
+        } else {
+            return Ok(Step::Idle);
+        }
+        Ok(Step::Busy)
+    }
+
+    /// Compares the destination with the stored state, and starts an incremental catalog, a full one, or
+    /// both.
+    fn start_catalogs(&mut self, ports: Ports<'_>) -> Result<Step> {
+        // Nothing can be written before the first scan has ended.
+        let can_start_full = self.freshness.is_complete && self.freshness.current_until.is_some();
+        let has_begun = self.state.last.is_some() || self.state.pending.is_some() || self.full.is_some();
+        if !can_start_full && !has_begun {
+            return Ok(Step::Idle);
+        }
+
+        let source = SourceId::new(ports.destination.check_owner()?, &self.settings.identity);
+        let catalogs = list_below(ports.destination, &source.manifests_directory())?;
+        self.resolve_pending(&catalogs, ports)?;
+
+        let base = self.continuable_catalog(&catalogs, ports)?;
+        if let Some(base) = base {
+            let id = CatalogId { number: base.id.number + 1, nonce: self.nonce(), ..base.id };
+            self.incremental = Some(Draft::incremental(id, base.position, base.layers, base.current_until));
+            if let Some(full) = &mut self.full {
+                full.catch_up();
+            }
+        }
+
+        // Without a base, the next check comes soon, because the index may then allow a full catalog.
+        let now = ports.clock.now();
+        self.next_catalog = now.mono + self.settings.interval.min(MAX_RETRY_DELAY);
+
+        // An index with a known gap can lack much that the previous series has.
+        let is_full_due = base.is_none_or(|base| self.needs_successor(base, now.into()));
+        if is_full_due && can_start_full && self.full.is_none() && now.mono >= self.next_full_attempt {
+            // An outdated listing must not make the parts of the last catalog look like leftovers.
+            let last = self.state.last.map(|last| last.id).filter(|id| id.source == source);
+            let series = catalogs.last().copied().max(last).map_or(1, |id| id.series.saturating_add(1));
+            self.start_full(source, series, ports)?;
+        }
+        Ok(Step::Busy)
+    }
+
+    /// Finds out whether the manifest was stored that a crash or an error has interrupted.
+    fn resolve_pending(&mut self, catalogs: &[CatalogId], ports: Ports<'_>) -> Result<()> {
+        let Some(pending) = self.state.pending.take() else { return Ok(()) };
+        if catalogs.contains(&pending.id) {
+            self.state.last = Some(pending);
+        }
+        self.commit(ports, Transaction::default())
+    }
+
+    /// Returns the last catalog, if an incremental one can build on it. `catalogs` are those of the source.
+    fn continuable_catalog(&self, catalogs: &[CatalogId], ports: Ports<'_>) -> Result<Option<Published>> {
+        let Some(last) = self.state.last else { return Ok(None) };
+        let CatalogId { source, series, number, .. } = last.id;
+
+        // With a later catalog in the destination, the index is from a backup.
+        let is_newest = catalogs.contains(&last.id)
+            && catalogs.last().is_some_and(|newest| (newest.series, newest.number) == (series, number));
+        let has_room = last.layers < MAX_LAYERS && (number as usize) < MAX_LAYERS;
+        if !is_newest || !has_room || has_lost_changes_after(last.position, ports)? {
+            return Ok(None);
+        }
+
+        // A series that has lost a file is useless from there on.
+        let mut numbers: Vec<u32> =
+            catalogs.iter().filter(|id| id.series == series).map(|id| id.number).collect();
+        numbers.dedup();
+        let parts = ports.destination.list(&source.series_directory(series))?;
+        let bytes = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.bytes));
+        if numbers.len() <= number as usize || bytes < last.bytes {
+            tracing::warn!("the catalog {} in {} has lost files", last.id, self.settings.destination);
+            return Ok(None);
+        }
+        Ok(Some(last))
+    }
+
+    fn needs_successor(&self, last: Published, now: Timestamp) -> bool {
+        // The series can have been started by a clock that was ahead.
+        let age = now.since(last.series_written).max(last.series_written.since(now));
+        age >= self.settings.full_interval || last.layers.max(last.id.number as usize) >= LONG_SERIES
+    }
+
+    /// No catalog has the number `series`, so all its parts are left over from interrupted attempts.
+    fn start_full(&mut self, source: SourceId, series: u32, ports: Ports<'_>) -> Result<()> {
+        let leftovers = ports.destination.list(&source.series_directory(series))?;
+        self.state.is_writing_full = true;
+        self.confirm_and_commit(ports, Transaction::default())?;
+        self.to_delete.extend(leftovers.into_iter().map(|file| file.name));
+
+        let id = CatalogId { source, series, number: 0, nonce: self.nonce() };
+        self.full = Some(Draft::full(id, self.freshness.current_until.unwrap_or_default(), ports)?);
+        Ok(())
+    }
+
+    fn delay_next_full(&mut self, ports: Ports<'_>) {
+        self.next_full_attempt = ports.clock.now().mono + self.full_retry_delay;
+        let first_delay = self.settings.interval.min(MAX_RETRY_DELAY);
+        self.full_retry_delay = (2 * self.full_retry_delay).clamp(first_delay, MAX_FULL_RETRY_DELAY);
+    }
+
+    /// Returns the draft, unless it is published.
+    fn advance(&mut self, mut draft: Draft, ports: Ports<'_>) -> Result<Option<Draft>> {
+        if !draft.is_done() {
+            draft.advance(self.freshness.current_until, ports)?;
+            return Ok(Some(draft));
+        }
+
+        let source = draft.id.source;
+        self.publish(draft, ports)?;
+        if self.may_have_expired_series {
+            self.find_expired_files(source, ports)?;
+        }
+        Ok(None)
+    }
+
+    /// Stores the manifest. The state names the catalog before that, so that the series can continue after a
+    /// crash.
+    fn publish(&mut self, draft: Draft, ports: Ports<'_>) -> Result<()> {
+        let Draft { id, layers, position, current_until, partial, .. } = draft;
+        let written = ports.clock.now().into();
+        let previous = if id.is_full() { None } else { self.state.last };
+        let bytes: u64 = layers.iter().flatten().map(|part| part.bytes).sum();
+        let published = Published {
+            id,
+            written,
+            current_until,
+            position,
+            series_written: previous.map_or(written, |previous| previous.series_written),
+            layers: previous.map_or(0, |previous| previous.layers) + layers.len(),
+            bytes: previous.map_or(0, |previous| previous.bytes) + bytes,
+        };
+
+        let mut transaction = Transaction::default();
+        transaction.enqueue(Queue::Catalog, &partial.into_iter().map(Change::ReadAgain).collect::<Vec<_>>());
+        self.state.pending = Some(published);
+        self.confirm_and_commit(ports, transaction)?;
+
+        let previous = previous.map(|previous| previous.id);
+        let fsname = self.settings.fsname.clone();
+        let manifest = Manifest { version: VERSION, id, previous, fsname, written, current_until, layers };
+        manifest.write(ports.destination)?;
+
+        if id.is_full() {
+            tracing::info!(bytes, "wrote the full catalog {id} to {}", self.settings.destination);
+            self.state.is_writing_full = false;
+            self.full_retry_delay = Duration::ZERO;
+            self.may_have_expired_series = true;
+        }
+        self.state.last = self.state.pending.take();
+        self.state.error = None;
+        self.next_catalog = ports.clock.now().mono + self.settings.interval;
+        self.commit(ports, Transaction::default())
+    }
+
+    fn find_expired_files(&mut self, source: SourceId, ports: Ports<'_>) -> Result<()> {
+        let retention = Retention { keep: self.settings.keep, full_interval: self.settings.full_interval };
+        let expired = retention.expired_files(source, ports.clock.now().into(), ports.destination)?;
+        self.confirm_and_commit(ports, Transaction::default())?;
+
+        self.to_delete.extend(expired.into_iter().rev());
+        self.may_have_expired_series = false;
+        Ok(())
+    }
+
+    /// Gives up at the first error, because the order matters. A bucket can forbid deletions, which must not
+    /// hold up new catalogs.
+    fn delete_some(&mut self, ports: Ports<'_>) -> Result<()> {
+        for _ in 0..DELETIONS_PER_STEP {
+            let Some(file) = self.to_delete.pop() else { break };
+            match ports.destination.delete(&file) {
+                Err(Error::Archive(error)) => {
+                    tracing::warn!("cannot delete expired catalogs: {error}");
+                    self.to_delete.clear();
+                }
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    fn nonce(&mut self) -> u64 {
+        self.next_nonce = self.next_nonce.wrapping_add(1);
+        self.next_nonce
+    }
+
+    fn confirm_and_commit(&self, ports: Ports<'_>, transaction: Transaction) -> Result<()> {
+        (ports.confirm_still_active)()?;
+        self.commit(ports, transaction)
+    }
+
+    fn commit(&self, ports: Ports<'_>, transaction: Transaction) -> Result<()> {
+        documents::commit(
+            ports.index,
+            &CatalogState::key(&self.settings.destination),
+            &self.state,
+            transaction,
+        )
+    }
+}

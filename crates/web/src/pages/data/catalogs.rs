@@ -1,0 +1,40 @@
+//! The age of the catalog in each destination.
+
+use coordinatool_policy_core::status::{CatalogStatus, Status};
+use maud::Markup;
+
+use super::size;
+use crate::pages::View;
+use crate::pages::cell::Cell;
+use crate::pages::parts::{badge, or_dash};
+use crate::time::span;
+
+pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
+    view.table("Catalogs", &["Destination", "State", "Age", "Size"]).render(
+        &status.catalogs,
+        |catalog| catalog.destination.clone(),
+        |catalog| {
+            let latest = catalog.latest.as_ref();
+            vec![
+                Cell::header(&catalog.destination),
+                Cell::plain(state(catalog)),
+                Cell::plain(or_dash(latest.map(|latest| span(latest.age_seconds)))),
+                Cell::plain(or_dash(latest.map(|latest| size(latest.bytes)))),
+            ]
+        },
+    )
+}
+
+fn state(catalog: &CatalogStatus) -> Markup {
+    if catalog.overdue {
+        badge("warning", "overdue")
+    } else if catalog.error.is_some() {
+        badge("warning", "last attempt failed")
+    } else if catalog.latest.is_some() {
+        badge("ok", "current")
+    } else if catalog.writing_full {
+        badge("plain", "being written")
+    } else {
+        badge("plain", "waiting for the index")
+    }
+}

@@ -1,0 +1,55 @@
+//! The catalogs that the engine writes to the archive.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use coordinatool_archive::posix::{Options, Posix};
+use coordinatool_policy::archives::DestinationCatalogs;
+use coordinatool_policy_core::catalog::{self, Catalog, CatalogEntry, Tree};
+use harness::Testbed;
+use harness::policy::Engine;
+
+use super::{archived_files, start_hsm};
+
+/// Returns the entries of the latest catalog by their paths.
+fn latest_catalog(bed: &Testbed) -> BTreeMap<String, CatalogEntry> {
+    let destination = Posix::new(&bed.directory().join("archive"), Options::default());
+    let store = DestinationCatalogs(&destination);
+    let Some(id) = catalog::list(&store).unwrap().pop() else { return BTreeMap::new() };
+    let catalog = Catalog::open(&store, id).unwrap();
+    let tree = Tree::read(&catalog, &store).unwrap();
+
+    let mut entries = BTreeMap::new();
+    for entry in catalog.entries(&store).map(Result::unwrap) {
+        for path in tree.paths(&entry) {
+            entries.insert(String::from_utf8(path).unwrap(), entry.clone());
+        }
+    }
+    entries
+}
+
+#[test]
+fn the_catalog_follows_renames_and_hard_links_across_a_crash() {
+    let bed = Testbed::start("policy-catalog");
+    let (_daemon, _mover) = start_hsm(&bed);
+    let files = archived_files(&bed, 1);
+    let top = files.path(0).parent().unwrap().to_owned();
+    fs::create_dir(top.join("before")).unwrap();
+    fs::hard_link(files.path(0), top.join("before/link")).unwrap();
+
+    let mut engine = Engine::start(&bed, "catalog_interval: 1s");
+    let find = |suffix: &str| {
+        let mut entries = latest_catalog(&bed).into_iter();
+        entries.find(|(path, _)| path.ends_with(suffix)).map(|(_, entry)| entry)
+    };
+    let entry = bed.wait_for("the catalog has the link", || find("before/link"));
+    assert_eq!(entry.names.len(), 2);
+    assert!(entry.attributes.reference.is_some());
+
+    engine.process().kill();
+    fs::rename(top.join("before"), top.join("after")).unwrap();
+    engine.spawn();
+    bed.wait("the catalog has the new path", || find("after/link").is_some());
+    assert_eq!(find("before/link"), None);
+    bed.wait("the status has the age", || engine.status()["catalogs"][0]["latest"]["age_seconds"].is_u64());
+}
