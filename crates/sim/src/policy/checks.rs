@@ -87,6 +87,22 @@ crate::coverage::checks! {
     DiscardedPlaceholderHasNoCopy: Rare,
     /// Undelete gives no name to a file without its data.
     PublishedFileHasData: Common,
+    /// No file of a catalog is overwritten.
+    CatalogFileIsNew: Common,
+    /// The catalogs of another file system are left alone.
+    OtherCatalogsAreKept: Common,
+    /// A catalog is complete when it becomes visible.
+    CatalogIsReadable: Common,
+    /// A catalog has every row that the index had when the catalog's changes were collected.
+    CatalogMatchesIndex: Common,
+    /// A catalog does not claim to be current beyond an unread changelog record.
+    CatalogTimeIsTrue: Rare,
+    /// A series is deleted only after two later ones were written.
+    EarlierCatalogsAreKept: Rare,
+    /// No deletion makes a remaining catalog unreadable.
+    CatalogStaysReadable: Rare,
+    /// After the faults have stopped, the latest catalog has the true paths and attributes.
+    CatalogConverges: Common,
     /// A worker fails only while faults are injected.
     ErrorHasFault: Common,
     /// The readers clear the changelogs without any other worker.

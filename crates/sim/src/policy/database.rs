@@ -87,6 +87,7 @@ impl Index for Thread<'_> {
             }
             site.note(format_args!("{transaction:?}"));
             site.check_commit(watch, transaction);
+            site.observe_changed_rows(transaction);
             site.database.apply(transaction.clone());
             Ok(())
         })
@@ -168,6 +169,8 @@ impl Index for Thread<'_> {
         self.call("add_undeleted", Error::Index, |site, _| {
             let mut transaction = Transaction { put_rows: vec![row.clone()], ..Transaction::default() };
             transaction.enqueue(Queue::Changes, &[Change::ReadAgain(row.entry.fid)]);
+            // The row reaches the catalog only after the indexer has read the file again.
+            site.catalogs.row_changed_at_call.remove(&row.entry.fid);
             site.database.apply(transaction);
             Ok(())
         })
@@ -180,10 +183,14 @@ impl Index for Thread<'_> {
         })
     }
 
-    fn peek(&self, queue: Queue, min_changes: usize) -> Result<Vec<Batch>> {
-        self.call("peek", Error::Index, |site, _| {
+    fn peek_after(&self, queue: Queue, after: BatchId, min_changes: usize) -> Result<Vec<Batch>> {
+        self.call("peek", Error::Index, |site, watch| {
+            if queue == Queue::Catalog {
+                watch.observe_catalog_queue(site.report.calls);
+            }
+
             let mut changes = 0;
-            let oldest = site.database.queue(queue).take_while(|batch| {
+            let oldest = site.database.queue(queue).filter(|batch| batch.id > after).take_while(|batch| {
                 let is_needed = changes < min_changes;
                 changes += batch.changes.len();
                 is_needed

@@ -115,6 +115,7 @@ impl Site {
             }
             8 => self.daemon.pending.retain(|request| request.is_delivered),
             9..12 => self.unhealthy_osts[self.rng.below(4) as usize] ^= true,
+            12 if self.catalogs.is_enabled => self.lose_catalog_file(),
             12..15 => self.damage_archive(),
             _ if self.scenario.scan_only => {}
             15 => self.purge_changelog(mdt, false),
@@ -127,6 +128,7 @@ impl Site {
     }
 
     fn jump_clock(&mut self) {
+        self.catalogs.has_clock_been_wrong = true;
         let hours = if self.clock_error_seconds == 0 { self.rng.between(1, 48) as i64 } else { 0 };
         self.clock_error_seconds = hours * if self.rng.one_in(3) { -3600 } else { 3600 };
         self.note(format_args!("the engine's clock is wrong by {} s", self.clock_error_seconds));

@@ -1,4 +1,5 @@
-//! The policy simulator: the shipped readers, indexer, runners and undelete, on ports that are in memory.
+//! The policy simulator: the shipped readers, indexer, runners, catalog writer and undelete, on ports that
+//! are in memory.
 //!
 //! The workers are blocking code, so the simulator interrupts them from inside their ports. Any call can
 //! first let users, movers, faults and other workers act, and can fail or crash before or after it takes
@@ -6,6 +7,7 @@
 
 mod actions;
 mod archives;
+mod catalogs;
 mod changelog;
 mod checker;
 mod checks;

@@ -53,6 +53,11 @@ report! {
     relinks: "hard links undeleted", true;
     late_undeletes: "undeletes that lost against a removal", true;
     discarded_placeholders: "  after creating a placeholder", true;
+    catalogs: "catalogs", true;
+    incremental_catalogs: "  incremental", true;
+    early_catalogs: "  before the faults stopped", true;
+    lost_catalogs: "  lost", true;
+    deleted_catalog_files: "expired or leftover catalog files deleted", true;
     late_raced_releases: "allowed: protected during a replaced engine's release", false;
     unproven_deletions: "allowed: copy kept for lack of changelog records", false;
     orphans: "allowed: copy kept that the index never knew", false;

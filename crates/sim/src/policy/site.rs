@@ -9,6 +9,7 @@ use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::archives::ArchiveCopy;
+use super::catalogs::Catalogs;
 use super::changelog::Log;
 use super::checker::Ledger;
 use super::coordinator::Daemon;
@@ -39,6 +40,7 @@ pub struct Site {
     pub snapshot_bytes: Option<[u64; 4]>,
     pub logs: [Log; 2],
     pub copies: BTreeMap<Fid, ArchiveCopy>,
+    pub catalogs: Catalogs,
     pub daemon: Daemon,
     pub database: Database,
     pub processes: BTreeSet<ProcessId>,
@@ -68,6 +70,7 @@ impl Site {
             snapshot_bytes: None,
             logs: std::array::from_fn(|_| Log::new(scenario.has_other_reader)),
             copies: BTreeMap::new(),
+            catalogs: Catalogs::generate(seed),
             daemon: Daemon::default(),
             database: Database::default(),
             processes: BTreeSet::new(),
@@ -80,6 +83,10 @@ impl Site {
             report: Report { scan_only: scenario.scan_only.into(), ..Report::default() },
             trace,
         };
+        if site.catalogs.is_enabled {
+            site.scenario.turns *= 3;
+        }
+
         site.note(format_args!("{scenario:?}"));
         site.populate();
         if scenario.has_snapshot {

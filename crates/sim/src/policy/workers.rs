@@ -5,14 +5,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinatool_policy_core::Step;
+use coordinatool_policy_core::catalog::{self, Writer};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer, Settings};
 use coordinatool_policy_core::policy::Policy;
-use coordinatool_policy_core::ports::{Error, Result};
+use coordinatool_policy_core::ports::{Actions, Error, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 
 use super::Check;
+use super::catalogs::DESTINATION;
 use super::changelog::{Device, Handle};
 use super::checker::{Intent, Watch};
 use super::site::ProcessId;
@@ -32,12 +34,16 @@ pub enum Role {
     Reader { mdt: usize },
     Indexer,
     Runner { rule: usize },
+    Catalog,
+    CatalogQueue,
 }
 
 enum Instance {
     Reader { reader: Box<Reader>, mdt: usize, handle: Handle },
     Indexer(Box<Indexer>),
     Runner { runner: Box<Runner>, rule: usize },
+    Catalog(Box<Writer>),
+    CatalogQueue,
 }
 
 pub struct Worker {
@@ -78,6 +84,9 @@ impl World {
                 Intent { rules: site.rules.clone(), rule: rule.name.clone(), action: rule.action.clone() };
             workers.push(worker(Role::Runner { rule: position }, Some(Rc::new(intent))));
         }
+        if site.catalogs.is_enabled {
+            workers.extend([Role::Catalog, Role::CatalogQueue].map(|role| worker(role, None)));
+        }
         drop(site);
         // The first step creates the indexer, which must succeed before any other worker starts.
         if workers[0].step(self) == Step::Busy {
@@ -101,6 +110,8 @@ impl Worker {
             Role::Reader { mdt } => ["reader 0", "reader 1"][mdt],
             Role::Indexer => "indexer",
             Role::Runner { rule } => &self.engine.policy.rules[rule].name,
+            Role::Catalog => "catalog",
+            Role::CatalogQueue => "catalog queue",
         };
         let Engine { process, has_foreign_mount, .. } = *self.engine;
         let thread = Thread { world, process, name, watch: &self.watch, has_foreign_mount, fault_factor: 1 };
@@ -155,6 +166,12 @@ impl Worker {
                     Runner::new(policy, &policy.rules[rule], settings.mdts.clone(), runner_ports(thread))?;
                 Instance::Runner { runner: runner.into(), rule }
             }
+            Role::Catalog => {
+                self.watch.borrow_mut().is_catalog_writer = true;
+                let settings = thread.world.site().catalog_settings(settings);
+                Instance::Catalog(with_catalog_ports(thread, |ports| Writer::new(settings, ports))?.into())
+            }
+            Role::CatalogQueue => Instance::CatalogQueue,
         })
     }
 
@@ -168,12 +185,24 @@ impl Worker {
             Instance::Runner { runner, rule } => {
                 runner.step(policy, &policy.rules[*rule], runner_ports(thread))
             }
+            Instance::Catalog(writer) => with_catalog_ports(thread, |ports| writer.step(ports)),
+            Instance::CatalogQueue => catalog::trim_queue(&[DESTINATION.to_owned()], thread),
         }
     }
 }
 
 fn indexer_ports<'a>(thread: &'a Thread<'_>) -> indexer::Ports<'a> {
     indexer::Ports { index: thread, file_system: thread, clock: thread }
+}
+
+fn with_catalog_ports<T>(thread: &Thread<'_>, call: impl FnOnce(catalog::Ports<'_>) -> T) -> T {
+    call(catalog::Ports {
+        index: thread,
+        destination: thread,
+        details: thread,
+        confirm_still_active: &|| thread.confirm_still_active(),
+        clock: thread,
+    })
 }
 
 fn runner_ports<'a>(thread: &'a Thread<'_>) -> runner::Ports<'a> {

@@ -69,6 +69,7 @@ impl Site {
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
             return Err(format!("the deleted file {fid} stays in the index"));
         }
+        self.check_latest_catalog()?;
         self.check_remaining_copies()
     }
 

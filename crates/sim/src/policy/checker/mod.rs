@@ -5,6 +5,7 @@
 //! violation.
 
 mod actions;
+mod catalogs;
 mod convergence;
 mod deletions;
 mod index;
@@ -14,6 +15,7 @@ mod undelete;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use coordinatool_policy_core::catalog::CatalogId;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{Load, Record};
 use coordinatool_policy_core::time::Timestamp;
@@ -57,6 +59,8 @@ pub struct Ledger {
     removed: BTreeSet<Fid>,
     purges: [Option<Purge>; 2],
     swept_at_call: u64,
+    /// The catalogs that an engine has published after it was replaced.
+    late_catalogs: BTreeSet<CatalogId>,
     clock_holds: BTreeMap<String, ClockHold>,
     /// The OSTs that were seen above the high watermark.
     were_full: [bool; 4],
@@ -77,6 +81,9 @@ pub struct Watch {
     /// The error of the clock when the worker was created or last stepped.
     pub clock_error_seconds: Option<i64>,
     pub opened_at_call: u64,
+    /// The worker reads all rows too, but that is no scan.
+    pub is_catalog_writer: bool,
+    read_catalog_queue_at_call: u64,
     /// The OSTs' usage at the last query, less the files released since.
     used_bytes: [u64; 4],
     /// The usage at the last query, unless a file has been released since.
@@ -112,6 +119,10 @@ pub struct StepWatch {
 impl Watch {
     pub fn new(intent: Option<Rc<Intent>>) -> Self {
         Self { intent, ..Self::default() }
+    }
+
+    pub fn observe_catalog_queue(&mut self, call: u64) {
+        self.read_catalog_queue_at_call = call;
     }
 
     pub fn restart(&mut self) {

@@ -102,7 +102,7 @@ impl Site {
             watch.used_bytes = first_used_bytes.unwrap_or(watch.used_bytes);
             watch.run = RunWatch { started_ms: self.now_ms, first_used_bytes, ..RunWatch::default() };
         }
-        if watch.intent.is_none() && page.is_empty() {
+        if watch.intent.is_none() && !watch.is_catalog_writer && page.is_empty() {
             self.report.scans += 1;
             self.ledger.swept_at_call = self.report.calls;
         }

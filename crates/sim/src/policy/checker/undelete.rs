@@ -3,6 +3,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::{Attributes, FileType};
+use coordinatool_policy_core::ports::Queue;
 use coordinatool_policy_core::undelete::{Refusal, Undeleted};
 
 use super::Watch;
@@ -47,7 +48,8 @@ impl Site {
 
         let uncommitted = self.logs.iter().flat_map(|log| &log.records).filter(|logged| !logged.is_committed);
         let unread = uncommitted.flat_map(|logged| logged.record.changes.iter().flatten());
-        let queued = self.database.batches.iter().flat_map(|(_, batch)| &batch.changes);
+        let unapplied = self.database.batches.iter().filter(|(queue, _)| *queue != Queue::Catalog);
+        let queued = unapplied.flat_map(|(_, batch)| &batch.changes);
         if unread.chain(queued).any(|change| change.fid() == record.fid)
             || self.database.deleted.get(&record.fid) != Some(record)
         {

@@ -1,0 +1,172 @@
+//! The rules for catalogs. They use the shipped reader, which has tests of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::catalog::{Catalog, CatalogEntry, CatalogError, CatalogId, Manifest, Tree};
+use coordinatool_policy_core::file::{Attributes, Entry};
+use coordinatool_policy_core::ports::Transaction;
+use coordinatool_policy_core::time::Timestamp;
+
+use super::Watch;
+use crate::policy::Check;
+use crate::policy::catalogs::own_source;
+use crate::policy::site::{ProcessId, Site};
+
+impl Site {
+    pub fn observe_changed_rows(&mut self, transaction: &Transaction) {
+        let is_new =
+            |entry: &&Entry| self.database.rows.get(&entry.fid).is_none_or(|row| row.entry != **entry);
+        let written =
+            transaction.put_rows.iter().map(|row| &row.entry).filter(is_new).map(|entry| &entry.fid);
+        for fid in written.chain(&transaction.drop_rows) {
+            self.catalogs.row_changed_at_call.insert(*fid, self.report.calls);
+        }
+    }
+
+    pub fn check_new_catalog_file(&mut self, name: &str) {
+        let is_new = !self.catalogs.store.0.borrow().contains_key(name);
+        self.require(Check::CatalogFileIsNew, is_new, format_args!("{name} is overwritten"));
+        self.check_source_of(name);
+    }
+
+    fn check_source_of(&mut self, name: &str) {
+        let is_own = name.contains(&own_source().to_string());
+        self.require(Check::OtherCatalogsAreKept, is_own, format_args!("{name} is of another file system"));
+    }
+
+    /// `watch` is that of the worker that has just stored the manifest of `id`.
+    pub fn check_published_catalog(&mut self, watch: &Watch, process: ProcessId, id: CatalogId) {
+        self.report.catalogs += 1;
+        self.report.incremental_catalogs += u64::from(!id.is_full());
+        self.report.early_catalogs += u64::from(self.has_faults);
+
+        // The successor can have deleted the parts as leftovers. A recovery then uses another catalog.
+        let entries = self.catalog_entries(id);
+        if process != self.claimant {
+            self.ledger.late_catalogs.insert(id);
+            return;
+        }
+        if self.catalogs.damaged_series.contains(&id.series) {
+            return;
+        }
+
+        self.require(
+            Check::CatalogIsReadable,
+            entries.is_ok(),
+            format_args!("{id} is published: {entries:?}"),
+        );
+        self.check_catalog_matches_index(watch, id, &entries.unwrap_or_default());
+        self.check_catalog_time(id);
+    }
+
+    /// Skips the rows that have changed since the worker last read the queue.
+    fn check_catalog_matches_index(
+        &mut self,
+        watch: &Watch,
+        id: CatalogId,
+        entries: &BTreeMap<Fid, CatalogEntry>,
+    ) {
+        let changes = self.catalogs.row_changed_at_call.iter();
+        let mut settled =
+            changes.filter(|(_, call)| **call < watch.read_catalog_queue_at_call).map(|(fid, _)| *fid);
+        let differing = settled.find(|fid| match (self.database.rows.get(fid), entries.get(fid)) {
+            (Some(row), Some(entry)) => {
+                let expected = CatalogEntry::from(row.entry.clone());
+                let has_same_names = entry.attributes.has_several_names() || entry.names == expected.names;
+                entry.attributes != expected.attributes || !has_same_names
+            }
+            (row, entry) => row.is_some() != entry.is_some(),
+        });
+
+        self.require(
+            Check::CatalogMatchesIndex,
+            differing.is_none(),
+            format_args!("{id} differs from the index in {differing:?}"),
+        );
+    }
+
+    fn check_catalog_time(&mut self, id: CatalogId) {
+        let Ok(manifest) = Manifest::read(&self.catalogs.store, id) else { return };
+        if self.catalogs.has_clock_been_wrong || self.scenario.scan_only {
+            return;
+        }
+
+        let intact_logs = self.logs.iter().filter(|log| !log.was_disturbed);
+        let mut unread = intact_logs.flat_map(|log| &log.records).filter(|logged| !logged.was_read);
+        let is_true =
+            unread.all(|logged| Timestamp::from(logged.record.position.time) >= manifest.current_until);
+        self.require(Check::CatalogTimeIsTrue, is_true, format_args!("{id} claims a change that is unread"));
+    }
+
+    /// Must be called before the file is deleted.
+    pub fn check_catalog_deletion(&mut self, name: &str) {
+        self.report.deleted_catalog_files += 1;
+        self.check_source_of(name);
+
+        let catalogs = self.own_catalogs();
+        if let Some(deleted) = catalogs.iter().find(|id| id.manifest_file() == name) {
+            let mut later: BTreeSet<u32> = catalogs.iter().map(|id| id.series).collect();
+            later.extend(&self.catalogs.damaged_series);
+            later.retain(|series| *series > deleted.series);
+            self.require(
+                Check::EarlierCatalogsAreKept,
+                later.len() >= 2,
+                format_args!("{deleted} is deleted before it has two later series"),
+            );
+        }
+
+        // Check the state after the deletion.
+        let Some(content) = self.catalogs.store.0.borrow_mut().remove(name) else { return };
+        let lacks_file = |id: CatalogId| {
+            let Ok(catalog) = Catalog::open(&self.catalogs.store, id) else { return true };
+            catalog.layers().iter().flatten().any(|part| part.file == name)
+        };
+        let broken: Vec<_> = catalogs.into_iter().filter(|id| lacks_file(*id)).collect();
+        self.catalogs.store.0.borrow_mut().insert(name.to_owned(), content);
+        for id in broken {
+            let is_expected = id.manifest_file() == name
+                || self.catalogs.damaged_series.contains(&id.series)
+                || self.ledger.late_catalogs.contains(&id);
+            self.require(Check::CatalogStaysReadable, is_expected, format_args!("{id} needs {name}"));
+        }
+    }
+
+    /// Fails unless the latest catalog has exactly the paths and attributes of the file system.
+    pub(super) fn check_latest_catalog(&self) -> Result<(), String> {
+        if !self.catalogs.is_enabled {
+            return Ok(());
+        }
+
+        Check::CatalogConverges.reached();
+        let id = self.latest_catalog().ok_or("no catalog is written")?;
+        let store = &self.catalogs.store;
+        let unreadable = |error| format!("the latest catalog stays unreadable: {error}");
+        let tree =
+            Catalog::open(store, id).and_then(|catalog| Tree::read(&catalog, store)).map_err(unreadable)?;
+        let mut entries = self.catalog_entries(id).map_err(unreadable)?;
+
+        for (fid, inode) in self.namespace.named() {
+            let entry = entries.remove(&fid).ok_or_else(|| format!("the catalog lacks {fid}"))?;
+            let paths: BTreeSet<_> = inode.links.iter().map(|link| self.namespace.path(link)).collect();
+            // Reads leave no record.
+            let attributes =
+                Attributes { atime: entry.attributes.atime, restored: None, ..inode.visible_attributes() };
+            if entry.is_partial
+                || entry.attributes != attributes
+                || BTreeSet::from_iter(tree.paths(&entry)) != paths
+            {
+                return Err(format!("the catalog's entry of {fid} stays outdated"));
+            }
+        }
+        entries
+            .keys()
+            .next()
+            .map_or(Ok(()), |fid| Err(format!("the deleted file {fid} stays in the catalog")))
+    }
+
+    fn catalog_entries(&self, id: CatalogId) -> Result<BTreeMap<Fid, CatalogEntry>, CatalogError> {
+        let store = &self.catalogs.store;
+        Catalog::open(store, id)?.entries(store).map(|entry| entry.map(|entry| (entry.fid, entry))).collect()
+    }
+}
