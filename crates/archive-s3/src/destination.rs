@@ -1,8 +1,9 @@
 //! The operations of a [`Destination`] on the objects of a bucket.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{
@@ -356,6 +357,10 @@ impl Destination for S3 {
             Some(content) => download.read_memory(&content),
             None => download.read_object(&self.client, &key.to_string()),
         }
+    }
+
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        crate::paths::read_all(&self.client)
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {

@@ -2,7 +2,7 @@
 //!
 //! | layer | modules |
 //! |---|---|
-//! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash`, `versions`, `bucket_test` |
+//! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `paths`, `trash`, `versions`, `bucket_test` |
 //! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, [`sparse`], `evidence`, `failure`, [`xml`] |
 //! | requests | `client` (retries), `request` (signatures), `session` (timeouts), `transport` (connections), `tls` |
 //!
@@ -24,6 +24,7 @@ pub mod keys;
 mod metadata;
 mod multipart;
 mod parts;
+mod paths;
 mod request;
 mod session;
 pub mod settings;

@@ -6,13 +6,13 @@ use std::str::FromStr;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use coordinatool_archive::{Attributes, Checksum, CopyInfo, Metadata, Version};
 use object_store::{Attribute, Attributes as Headers};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
 use crate::keys::Key;
 use crate::sparse::Packing;
 
 pub(crate) const LAYOUT: &str = "layout";
-const PATH: &str = "path";
+pub(crate) const PATH: &str = "path";
 /// The size of the file, if its object is packed.
 const SPARSE_SIZE: &str = "sparse-size";
 /// Present if the file had never been archived, so that older objects of its FID belong to another file.
@@ -139,6 +139,10 @@ pub(crate) fn is_first_archive(headers: &Headers) -> bool {
 
 pub(crate) fn inline_layout(headers: &Headers) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(field(headers, LAYOUT)?).ok()
+}
+
+pub(crate) fn inline_path(headers: &Headers) -> Option<Vec<u8>> {
+    Some(percent_decode_str(field(headers, PATH)?).collect())
 }
 
 /// Returns the names of the fields that are stored in side objects.

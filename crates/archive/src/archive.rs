@@ -13,7 +13,7 @@ use crate::selection::{self, judge_copies};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
     Adopt, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata, NewCopy,
-    Purpose, Result, Version,
+    OldDestinations, Purpose, Result, Version,
 };
 
 const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,6 +25,7 @@ pub struct Archive {
     files: Arc<dyn FileSystem>,
     /// When a destination is full, all running requests notice it. One of them empties the trash.
     making_room: Mutex<()>,
+    old_destinations: OldDestinations,
     clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
@@ -55,8 +56,24 @@ impl Archive {
             ownership: Default::default(),
             files,
             making_room: Mutex::default(),
+            old_destinations: OldDestinations::default(),
             clock: Box::new(SystemTime::now),
         }
+    }
+
+    /// Adds the destinations from which recovered files are restored.
+    #[must_use]
+    pub fn with_old_destinations(self, old_destinations: OldDestinations) -> Self {
+        Self { old_destinations, ..self }
+    }
+
+    pub fn old_destinations(&self) -> &OldDestinations {
+        &self.old_destinations
+    }
+
+    /// For the archive of another file system, whose destinations the caller has chosen by their owner.
+    pub(crate) fn without_owner_checks(self) -> Self {
+        Self { ownership: [Ownership::verified(), Ownership::verified()], ..self }
     }
 
     /// Replaces each destination, usually with a wrapper around it.
@@ -197,7 +214,10 @@ impl Archive {
 
     /// Finds the copies to restore from. Fails if none can be right.
     pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
-        let search = || RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected);
+        let search = || match self.origin_in_use(fid, expected)? {
+            Some(origin) => self.find_sources_of_origin(&origin),
+            None => RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected),
+        };
         match search() {
             // The search misses a copy that leaves the trash at the same time.
             Err(error) if error.is_missing_or_damaged() => search(),
@@ -211,9 +231,22 @@ impl Archive {
     }
 
     /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets
-    /// the `version` of the file's reference.
+    /// the `version` of the file's reference. For a recovered file without a copy of its own, the findings
+    /// are those of the old destinations.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
-        let candidates = judge_copies(self.find_all(fid, expected, Purpose::Inspect), expected);
+        self.verify_origin(fid, expected, depth, control).unwrap_or_else(|| {
+            self.verify_copies(self.find_all(fid, expected, Purpose::Inspect), expected, depth, control)
+        })
+    }
+
+    pub(crate) fn verify_copies(
+        &self,
+        copies: Vec<Result<CopyInfo>>,
+        expected: &Expected,
+        depth: Depth,
+        control: &Control,
+    ) -> Vec<Finding> {
+        let candidates = judge_copies(copies, expected);
         self.findings(self.destinations.iter().zip(candidates).map(|(destination, candidate)| {
             let candidate = candidate?;
             if depth == Depth::Checksum {
@@ -275,7 +308,7 @@ impl Archive {
         Ok(())
     }
 
-    fn require_owner(&self, index: usize, when: RecordOwner) -> Result<()> {
+    pub(crate) fn require_owner(&self, index: usize, when: RecordOwner) -> Result<()> {
         self.ownership[index].require(&*self.destinations[index], &*self.files, when)
     }
 

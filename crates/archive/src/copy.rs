@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use lustreapi_sys::ParseFidError;
 
 use crate::checksum::{InvalidChecksum, parse_hex};
-use crate::{Checksum, Fid, RangeHasher};
+use crate::{Checksum, Fid, Origin, RangeHasher};
 
 /// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
 /// known generation. Written as 16 hexadecimal digits, which sort like the number.
@@ -171,6 +171,8 @@ pub struct Expected {
     pub mtime: Option<i64>,
     pub stamp: Option<Stamp>,
     pub reference: Option<Version>,
+    /// Present if the file was recovered from the archive of another file system.
+    pub origin: Option<Origin>,
 }
 
 impl Expected {

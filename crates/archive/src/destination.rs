@@ -1,6 +1,9 @@
 //! The interface of a place that holds copies.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use crate::{
@@ -93,6 +96,17 @@ pub trait Destination: Send + Sync {
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>>;
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>>;
+
+    /// Returns the extended attributes that the file had when it was archived, if they are stored.
+    fn xattrs(&self, _copy: &CopyInfo) -> Result<Vec<(OsString, Vec<u8>)>> {
+        Ok(Vec::new())
+    }
+
+    /// Searches the whole destination for the paths that the files had when they were last archived. The
+    /// paths are not validated, and a FID may have no copy any more.
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        Ok(BTreeMap::new())
+    }
 
     /// Reads the whole copy and returns the checksum of the bytes read. `target` is empty, so zeros need not
     /// be written. The caller sets its length and compares the checksum.

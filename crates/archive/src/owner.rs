@@ -29,6 +29,10 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
+    pub(crate) fn verified() -> Self {
+        Self { is_verified: AtomicBool::new(true) }
+    }
+
     /// Like [`Self::verify`], but costs nothing after a success.
     pub(crate) fn require(
         &self,
@@ -75,8 +79,8 @@ fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: File
     }
     Err(Error::Unavailable(format!(
         "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
-         another archive, or if this file system replaces that one, delete {} and run `coordinatool-mover \
-         --adopt`",
+         another archive. To get that file system's files back, see `ctool recover --help`. To give them up, \
+         delete {} and run `coordinatool-mover --adopt`",
         destination.name(),
         destination.owner_location()
     )))
@@ -148,6 +152,11 @@ fn has_copies_but_none_matches(destination: &dyn Destination, files: &dyn FileSy
 
 /// Returns whether `copy` is from `file`, and not from a file of another file system with the same FID.
 fn belongs_to(copy: &CopyInfo, file: &LivingFile) -> bool {
+    // A recovered file resembles the files of the old archive, and can even have got its former FID again.
+    if file.expected.origin.is_some() {
+        return false;
+    }
+
     match (file.copy_state, file.expected.reference, copy.version) {
         (CopyState::None, ..) => false,
         (_, Some(reference), Some(version)) => reference.checksum == version.checksum,

@@ -15,6 +15,7 @@ pub struct RestoreSources<'a> {
     expected: Expected,
     copies: Vec<Result<CopyInfo>>,
     candidates: Vec<Result<Candidate>>,
+    may_repair: bool,
 }
 
 impl<'a> RestoreSources<'a> {
@@ -28,7 +29,12 @@ impl<'a> RestoreSources<'a> {
         if candidates.iter().all(Result::is_err) {
             return Err(overall_error(&candidates));
         }
-        Ok(Self { archive, expected: *expected, copies, candidates })
+        Ok(Self { archive, expected: *expected, copies, candidates, may_repair: true })
+    }
+
+    /// For the copies of another file, which a restore must not replace.
+    pub(crate) fn without_repair(self) -> Self {
+        Self { may_repair: false, ..self }
     }
 
     /// Returns the stored layout, if there is one.
@@ -168,7 +174,7 @@ impl Restored<'_> {
     }
 
     pub fn needs_repair(&self) -> bool {
-        self.fault_of_other_copy().is_some_and(Error::is_missing_or_damaged)
+        self.sources.may_repair && self.fault_of_other_copy().is_some_and(Error::is_missing_or_damaged)
     }
 
     /// Returns the reference that the file should get, if it has none or an outdated one.
@@ -214,6 +220,10 @@ impl Restored<'_> {
         check_request_active: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<()> {
+        if !self.sources.may_repair {
+            return Ok(());
+        }
+
         let RestoreSources { archive, candidates, .. } = &self.sources;
         let Some(bad_index) =
             candidates.iter().position(|copy| copy.as_ref().is_err_and(Error::is_missing_or_damaged))

@@ -1,11 +1,11 @@
-//! Interprets the `destination` lines of coordinatool.conf.
+//! Interprets the `destination` and `old_destination` lines of coordinatool.conf.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::config::{NumberError, parse_number};
 use coordinatool_mover_link::Setting;
 
-use crate::locations::{ArchiveLocation, InvalidLocations, is_url};
+use crate::locations::{ArchiveLocation, InvalidLocations, OldLocation, is_same_location, is_url};
 
 /// The protocol and liblustreapi store an archive id in an `int`.
 pub const MAX_ARCHIVE_ID: u32 = i32::MAX as u32;
@@ -15,6 +15,13 @@ pub enum ConfigError {
     /// `place` is the file and the line.
     #[error("{place}: destination: {source}")]
     Line { place: String, source: InvalidLine },
+    #[error("{place}: old_destination: {source}")]
+    OldLine { place: String, source: InvalidLine },
+    #[error(
+        "{place}: this old destination is also the destination of new copies; choose another directory or \
+         prefix for those"
+    )]
+    OldIsCurrent { place: String },
     #[error(
         "archive {id} has no destination; add `destination {id} DIRECTORY` to coordinatool.conf, or use \
          --hsm-root"
@@ -55,15 +62,36 @@ pub fn configured_archives(
     Ok(archives.into_values().collect())
 }
 
-/// Parses `ID LOCATION`. A second line with the same id gives that archive its second destination.
-fn add_line(archives: &mut BTreeMap<u32, ArchiveLocation>, value: &str) -> Result<(), InvalidLine> {
+/// Interprets the `old_destination` lines. None of them may be a destination of `archives`.
+pub fn configured_old_locations(
+    lines: &[Setting],
+    archives: &[ArchiveLocation],
+) -> Result<Vec<OldLocation>, ConfigError> {
+    let mut old = Vec::new();
+    for Setting { place, value } in lines {
+        let (id, location) =
+            parse_line(value).map_err(|source| ConfigError::OldLine { place: place.clone(), source })?;
+        if archives.iter().flat_map(ArchiveLocation::all).any(|own| is_same_location(own, location)) {
+            return Err(ConfigError::OldIsCurrent { place: place.clone() });
+        }
+        old.push(OldLocation { id, location: location.to_owned() });
+    }
+    Ok(old)
+}
+
+/// Parses `ID LOCATION`.
+fn parse_line(value: &str) -> Result<(u32, &str), InvalidLine> {
     let (id, location) = value.split_once([' ', '\t']).unwrap_or((value, ""));
     let location = location.trim();
     if !location.starts_with('/') && !is_url(location) {
         return Err(InvalidLine::Syntax);
     }
-    let id = parse_number(id, 1, MAX_ARCHIVE_ID.into())? as u32;
+    Ok((parse_number(id, 1, MAX_ARCHIVE_ID.into())? as u32, location))
+}
 
+/// A second line with the same id gives that archive its second destination.
+fn add_line(archives: &mut BTreeMap<u32, ArchiveLocation>, value: &str) -> Result<(), InvalidLine> {
+    let (id, location) = parse_line(value)?;
     let earlier = archives.get(&id).into_iter().flat_map(ArchiveLocation::all);
     let locations: Vec<String> = earlier.chain([location]).map(str::to_owned).collect();
     archives.insert(id, ArchiveLocation::new(vec![id], &locations)?);
@@ -104,6 +132,17 @@ mod tests {
                 "{text}: {error}"
             );
         }
+    }
+
+    #[test]
+    fn an_old_destination_cannot_receive_new_copies() {
+        let archives = configured("1 /a", &[]).unwrap();
+        let old = |value: &str| {
+            configured_old_locations(&[Setting { place: "conf:1".into(), value: value.into() }], &archives)
+        };
+        assert_eq!(old("2 /b").unwrap(), [OldLocation { id: 2, location: "/b".into() }]);
+        assert!(matches!(old("2 /a/"), Err(ConfigError::OldIsCurrent { .. })));
+        assert!(matches!(old("/b"), Err(ConfigError::OldLine { .. })));
     }
 
     #[test]

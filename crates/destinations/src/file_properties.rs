@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 
 use coordinatool_archive::reference::{References, XATTR_NAMESPACE, Xattrs};
-use coordinatool_archive::{Attributes, Error, Expected, Fid, Result, Stamp};
+use coordinatool_archive::{Attributes, Error, Expected, Fid, Origin, Result, Stamp};
 use coordinatool_lustre::{attributes, import};
 use rustix::fs::{SeekFrom, seek};
 
@@ -52,6 +52,7 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
         mtime: Some(cached_attributes(file)?.mtime),
         stamp: stamp(file, fid)?,
         reference: References::read(file, fid)?.current(),
+        origin: Origin::read(file, fid)?,
     })
 }
 

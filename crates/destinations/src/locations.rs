@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinatool_archive::posix::{self, Posix};
-use coordinatool_archive::{Archive, Destination};
+use coordinatool_archive::{Archive, Destination, OldDestinations};
 use coordinatool_lustre::mount::{Mount, MountError};
 use coordinatool_system::threads::spawn_detached;
 
@@ -17,7 +17,15 @@ const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The configured archives.
 pub struct Locations {
     pub archives: Vec<ArchiveLocation>,
+    pub old: Vec<OldLocation>,
     pub posix: posix::Options,
+}
+
+/// A destination of an earlier file system, which holds the copies of recovered files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OldLocation {
+    pub id: u32,
+    pub location: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +90,29 @@ impl Locations {
             Some(location) => Some(self.open_destination(location, mount.fsname())?),
             None => None,
         };
-        Ok(Archive::new(first, second, files))
+
+        let mut old: Vec<Box<dyn Destination>> = Vec::new();
+        for OldLocation { location, .. } in self.old.iter().filter(|old| archive.serves(old.id)) {
+            let destination = self.open_of_any_file_system(location, mount.fsname())?;
+            // Several archive ids can share one.
+            if old.iter().all(|earlier| earlier.name() != destination.name()) {
+                old.push(destination);
+            }
+        }
+        Ok(Archive::new(first, second, files).with_old_destinations(OldDestinations::new(old)))
+    }
+
+    /// Opens a destination whatever file system it belongs to. `fsname` only completes the prefix of a
+    /// bucket.
+    pub fn open_of_any_file_system(
+        &self,
+        location: &str,
+        fsname: &str,
+    ) -> Result<Box<dyn Destination>, OpenError> {
+        match self.open_directory(location) {
+            Some(directory) => Ok(Box::new(directory)),
+            None => self.open_destination(location, fsname),
+        }
     }
 
     /// Opens `location` if it is a directory and not a URL.

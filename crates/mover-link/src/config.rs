@@ -32,6 +32,8 @@ pub struct Config {
     pub verbosity: Verbosity,
     /// The `destination` lines. Only `coordinatool-mover` interprets them and `archive_format`.
     pub destinations: Vec<Setting>,
+    /// The `old_destination` lines.
+    pub old_destinations: Vec<Setting>,
     pub archive_format: Option<Setting>,
     /// How long `coordinatool-mover` keeps removed and replaced copies.
     pub trash_period: Duration,
@@ -60,6 +62,7 @@ impl Default for Config {
             security: ClientSettings::default(),
             verbosity: Verbosity::Normal,
             destinations: Vec::new(),
+            old_destinations: Vec::new(),
             archive_format: None,
             trash_period: Duration::from_secs(7 * 24 * 3600),
         }
@@ -154,10 +157,11 @@ impl Config {
         Ok(())
     }
 
-    /// Two keys are stored with their `place`, because `coordinatool-mover` validates them later.
+    /// Three keys are stored with their `place`, because `coordinatool-mover` validates them later.
     fn set_from_file(&mut self, key: &str, text: &str, place: String) -> Result {
         match key {
             "destination" => self.destinations.push(Setting { place, value: text.to_owned() }),
+            "old_destination" => self.old_destinations.push(Setting { place, value: text.to_owned() }),
             "archive_format" => self.archive_format = Some(Setting { place, value: text.to_owned() }),
             _ => self.set(key, text)?,
         }

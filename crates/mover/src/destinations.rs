@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_archive::posix::{self, Format, InvalidFormat};
 use coordinatool_base::config::{LineKind, decode, lines};
-use coordinatool_destinations::{ArchiveLocation, ConfigError, InvalidLocations, Locations, MAX_ARCHIVE_ID};
+use coordinatool_destinations::{
+    ArchiveLocation, ConfigError, InvalidLocations, Locations, MAX_ARCHIVE_ID, configured_old_locations,
+};
 pub use coordinatool_destinations::{Setting, configured_archives};
 use coordinatool_mover_link::Config;
 use coordinatool_system::files::read_whole;
@@ -70,7 +72,8 @@ impl DestinationOptions {
         if archives.iter().map(|archive| archive.ids.len()).sum::<usize>() > LL_HSM_MAX_ARCHIVES_PER_AGENT {
             return Err(DestinationError::TooManyArchiveIds);
         }
-        Ok(Locations { archives, posix: posix::Options { format, ..posix::Options::default() } })
+        let old = configured_old_locations(&config.old_destinations, &archives)?;
+        Ok(Locations { archives, old, posix: posix::Options { format, ..posix::Options::default() } })
     }
 }
 

@@ -7,11 +7,13 @@ mod attempt;
 mod catalog_files;
 mod inspect;
 pub mod record;
+mod shadow;
 mod sync;
 mod trash;
 mod tree;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -564,6 +566,15 @@ impl Destination for Posix {
             // `lhsmtool_posix` does not sync this file, so a crash can leave it empty.
             .map(|layout| layout.filter(|layout| !layout.is_empty()))
             .map_err(self.failure("read the layout of", copy.fid))
+    }
+
+    fn xattrs(&self, copy: &CopyInfo) -> Result<Vec<(OsString, Vec<u8>)>> {
+        shadow::xattrs(&self.path_of(copy)).map_err(self.failure("read the xattrs of", copy.fid))
+    }
+
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        shadow::paths(&self.root)
+            .map_err(|error| Error::destination(format_args!("read the shadow tree of {}", self.name), error))
     }
 
     /// Reads the whole copy, and writes it to `target` if there is one. Returns the checksum of the bytes

@@ -15,6 +15,8 @@ pub(super) const LAYOUT: &str = ".lov";
 pub(super) const RECORD: &str = ".sum";
 /// The suffixes of a copy's files, with the data last.
 pub(super) const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
+/// The directory with a symbolic link for each archived path.
+pub(super) const SHADOW: &str = "shadow";
 pub(super) const OWNER_READ: u32 = 0o400;
 const DIRECTORY_MODE: u32 = 0o700;
 const V1_LEVELS: usize = 6;
@@ -154,7 +156,7 @@ pub(super) fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::R
     if lustre_path.file_name().is_none() || !lustre_path.components().all(is_name) {
         return Err(io::Error::other("the file's path is not relative to the root of the file system"));
     }
-    let shadow = root.join("shadow");
+    let shadow = root.join(SHADOW);
     let link = shadow.join(lustre_path);
     let target = lustre_path.components().map(|_| "..").collect::<PathBuf>().join(copy);
     if symlink(&target, &link).is_ok() || link.read_link().is_ok_and(|current| current == target) {

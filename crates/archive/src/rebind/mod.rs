@@ -14,7 +14,7 @@ use crate::archive::check_reachable;
 use crate::error::overall_error;
 use crate::selection::{Candidate, judge_copies};
 use crate::{
-    Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Purpose, Result, Version,
+    Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Origin, Purpose, Result, Version,
 };
 
 /// What the caller of a rebind knows about the two files.
@@ -52,6 +52,11 @@ impl Archive {
         last_state: &Expected,
         control: &Control,
     ) -> Result<()> {
+        // Such a copy stays where it is. The caller passes the origin on to the new file.
+        if self.origin_in_use(old, last_state)?.is_some() {
+            return Ok(());
+        }
+
         let rebind = match self.plan_rebind(old, new, RebindMode::Undelete, control) {
             Err(error) if last_state.reference.is_some() && !matches!(error, Error::Missing(_)) => {
                 self.plan_by_reference(old, new, last_state, control).map_err(|_| error)
@@ -59,6 +64,17 @@ impl Archive {
             result => result,
         };
         rebind?.run(control)
+    }
+
+    /// Makes the copies that `origin` names also those of the empty file `new`, which then no longer depends
+    /// on the origin's FID. That FID keeps its copies. Does nothing if they are in an old destination, from
+    /// which no request can remove them.
+    pub fn duplicate_origin(&self, origin: &Origin, new: Fid, control: &Control) -> Result<()> {
+        if !self.is_own(origin)? {
+            return Ok(());
+        }
+        let rebind = self.plan_by_reference(origin.fid, new, &origin.expected(), control)?;
+        Rebind { old_fid_has_one_version: false, ..rebind }.run(control)
     }
 
     /// Plans to give the file `new` the copies that the reference of the deleted file `old` names. Changes

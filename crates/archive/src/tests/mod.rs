@@ -4,6 +4,7 @@ mod catalog_files;
 mod limits;
 pub(crate) mod offline;
 mod one_copy;
+mod origins;
 mod owners;
 pub(crate) mod power_loss;
 mod rebinds;

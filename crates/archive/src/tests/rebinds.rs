@@ -18,7 +18,7 @@ impl Site {
         let version = self.archive.store(fid, &file, &first, &|| Ok(()), &Control::default()).unwrap();
 
         let size = if data.is_empty() { None } else { Some(version.size) };
-        let expected = Expected { size, mtime: Some(mtime), stamp: None, reference: Some(version) };
+        let expected = Expected { size, mtime: Some(mtime), reference: Some(version), ..Expected::default() };
         self.files.put(fid, CopyState::Current, expected);
     }
 

@@ -142,6 +142,7 @@ pub const KEYS: &[Key] = &[
     key("hai_len", Owner::Client, Some("COORDINATOOL_HAI_LEN")),
     key("begin_timeout_ms", Owner::Client, Some("COORDINATOOL_BEGIN_TIMEOUT")),
     key("destination", Owner::Client, None),
+    key("old_destination", Owner::Client, None),
     key("archive_format", Owner::Client, None),
     key("archive_trash_sec", Owner::Client, None),
     // Security.

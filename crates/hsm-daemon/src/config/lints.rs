@@ -8,8 +8,16 @@ use std::collections::BTreeMap;
 /// Keys whose value is split into words with shell quoting rules.
 const SHELL_QUOTED_KEYS: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
 /// Keys for which repeated lines accumulate. Their parsers reject contradictions.
-const CUMULATIVE: [&str; 7] =
-    ["archive_id", "destination", "role", "limit_mover", "limit_hint", "limit_user", "redis_sentinel"];
+const CUMULATIVE: [&str; 8] = [
+    "archive_id",
+    "destination",
+    "old_destination",
+    "role",
+    "limit_mover",
+    "limit_hint",
+    "limit_user",
+    "redis_sentinel",
+];
 /// Keys that may be repeated with a different first word in the value.
 const ONE_PER_FIRST_WORD: [&str; 4] =
     ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];

@@ -155,11 +155,20 @@ impl Checker {
 /// An unavailable destination stops the audit. One copy on a bad sector must not, or no audit could get past
 /// it.
 fn separate_unreadable_copies(archive: &Archive, findings: &mut [Finding]) {
-    for (index, finding) in findings.iter_mut().enumerate() {
+    for finding in findings {
         if let Err(Error::Unavailable(message)) = &finding.result
-            && archive.probe_destination(index, Adopt::Never).is_ok()
+            && is_available(archive, &finding.destination)
         {
             finding.result = Err(Error::Other { errno: libc::EIO, message: message.clone() });
+        }
+    }
+}
+
+fn is_available(archive: &Archive, name: &str) -> bool {
+    match archive.destinations().iter().position(|own| own.name() == name) {
+        Some(index) => archive.probe_destination(index, Adopt::Never).is_ok(),
+        None => {
+            archive.old_destinations().all().any(|old| old.name() == name && old.probe(Adopt::Never).is_ok())
         }
     }
 }

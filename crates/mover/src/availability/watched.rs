@@ -1,6 +1,9 @@
 //! A destination whose calls are tracked, and refused while it is unavailable.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
@@ -90,6 +93,14 @@ impl Destination for Watched {
 
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
         self.call(|inner| inner.read(copy, target, control))
+    }
+
+    fn xattrs(&self, copy: &CopyInfo) -> Result<Vec<(OsString, Vec<u8>)>> {
+        self.call(|inner| inner.xattrs(copy))
+    }
+
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        self.call(|inner| inner.archived_paths())
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {

@@ -148,6 +148,10 @@ fn check_destinations(locations: &Locations, mount: &Mount) -> Result<(), Failur
             archive.probe_destination(index, Adopt::Never).map_err(system_failure)?;
             println!("{} is available", destination.name());
         }
+        for destination in archive.old_destinations().all() {
+            destination.probe(Adopt::Never).map_err(system_failure)?;
+            println!("{} is available as an old destination", destination.name());
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::fs::File;
 
-use coordinatool_archive::{Archive, Error, Result};
+use coordinatool_archive::{Archive, Error, Origin, Result};
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
@@ -37,7 +37,7 @@ impl Worker<'_> {
         for served in self.archives_of_request() {
             had_copy |= served.archive.remove(self.item.fid)?;
         }
-        if !had_copy {
+        if !had_copy && !self.is_recovered(file.as_ref())? {
             // The coordinator then tries the movers with other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
@@ -52,6 +52,12 @@ impl Worker<'_> {
             self.empty_trash_if_immediate(&served.archive);
         }
         Ok(reply)
+    }
+
+    /// A recovered file may have no copy of its own. That of its origin is never removed.
+    fn is_recovered(&self, file: Option<&File>) -> Result<bool> {
+        let Some(file) = file else { return Ok(false) };
+        Ok(Origin::read(file, self.item.fid)?.is_some())
     }
 
     /// Deletes the file's removed and replaced copies now if the site allows them no time in the trash.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinatool_archive::reference::References;
-use coordinatool_archive::{Error, Expected, Metadata, RestoreSources, Restored, Result};
+use coordinatool_archive::{Error, Expected, Fid, Metadata, Origin, RestoreSources, Restored, Result};
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::transfer::{self, Volatile};
 
@@ -44,7 +44,7 @@ impl Worker<'_> {
         // restored.
         let references = References::read(&released, fid)?;
         let mut metadata = self.read_metadata(&released, &references)?;
-        let expected = expected_copy(&released, &metadata)?;
+        let expected = expected_copy(&released, fid, &metadata)?;
         let sources = self.own_archive()?.find_restore_sources(fid, &expected)?;
         metadata.layout = self.stored_layout(&sources)?;
 
@@ -142,7 +142,7 @@ impl Worker<'_> {
 }
 
 /// Returns the properties that the copy of a released file must have.
-fn expected_copy(released: &File, metadata: &Metadata) -> Result<Expected> {
+fn expected_copy(released: &File, fid: Fid, metadata: &Metadata) -> Result<Expected> {
     let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
     Ok(Expected {
         // An empty file can be a placeholder for `--rebind`, whose copy may have any size (test 14 of
@@ -151,5 +151,6 @@ fn expected_copy(released: &File, metadata: &Metadata) -> Result<Expected> {
         mtime: Some(metadata.attributes.mtime),
         stamp: metadata.stamp,
         reference: metadata.reference,
+        origin: Origin::read(released, fid)?,
     })
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_archive::posix;
 use coordinatool_base::config::{CONF_ENV, DEFAULT_PATH, LineKind, decode, keys, lines};
 use coordinatool_base::error::{Context, Result};
-use coordinatool_destinations::{Locations, Setting, configured_archives};
+use coordinatool_destinations::{Locations, Setting, configured_archives, configured_old_locations};
 use coordinatool_system::files::read_whole;
 
 const MAX_CONFIG_BYTES: u64 = 16 << 20;
@@ -32,10 +32,11 @@ impl Settings {
         }
     }
 
-    /// Reads only `destination` and `archive_format`. An unknown key or a line that is not text is no error,
-    /// but the first one is kept in `first_invalid_line`. `path` is only for messages.
+    /// Reads only `destination`, `old_destination` and `archive_format`. An unknown key or a line that is not
+    /// text is no error, but the first one is kept in `first_invalid_line`. `path` is only for messages.
     fn parse(path: &Path, text: &[u8]) -> Result<Self> {
         let mut destinations = Vec::new();
+        let mut old_destinations = Vec::new();
         let mut posix = posix::Options::default();
         let mut first_invalid_line = None;
 
@@ -51,6 +52,9 @@ impl Settings {
             match key.map(|key| key.name) {
                 Some("destination") => {
                     destinations.push(Setting { place: file_and_line, value: value.to_owned() })
+                }
+                Some("old_destination") => {
+                    old_destinations.push(Setting { place: file_and_line, value: value.to_owned() })
                 }
                 Some("archive_format") => {
                     posix.format = Some(value.parse().context(file_and_line)?);
@@ -69,7 +73,8 @@ impl Settings {
             let selected_ids = BTreeSet::new();
             configured_archives(&destinations, &selected_ids)?
         };
-        Ok(Self { locations: Locations { archives, posix }, first_invalid_line })
+        let old = configured_old_locations(&old_destinations, &archives)?;
+        Ok(Self { locations: Locations { archives, old, posix }, first_invalid_line })
     }
 }
 

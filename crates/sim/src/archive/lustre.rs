@@ -186,7 +186,10 @@ impl FileSystem for Site {
             file.call("read the attributes", |file| (file.size(), file.mtime, file.stamp))?;
         let size = if copy_state == CopyState::Current { Some(size) } else { None };
         let reference = References::read(&file, fid)?.current();
-        Ok(Some(LivingFile { copy_state, expected: Expected { size, mtime: Some(mtime), stamp, reference } }))
+        Ok(Some(LivingFile {
+            copy_state,
+            expected: Expected { size, mtime: Some(mtime), stamp, reference, origin: None },
+        }))
     }
 
     fn residence(&self, fid: Fid) -> Result<Option<Residence>> {

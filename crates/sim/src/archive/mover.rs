@@ -217,8 +217,13 @@ impl Worker<'_> {
         let mut metadata =
             Metadata { was_archived: true, reference, ..file.call("read the attributes", metadata)? };
         let size = file.call("read the size at release", |file| file.is_released.then_some(file.size()))?;
-        let expected =
-            Expected { size, mtime: Some(metadata.attributes.mtime), stamp: metadata.stamp, reference };
+        let expected = Expected {
+            size,
+            mtime: Some(metadata.attributes.mtime),
+            stamp: metadata.stamp,
+            reference,
+            origin: None,
+        };
 
         mover.volatile.set_len(0).map_err(|error| Error::lustre("create the temporary file", error))?;
         let restored =

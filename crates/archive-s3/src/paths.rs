@@ -1,0 +1,48 @@
+//! Reads the paths that the objects of a bucket have recorded.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use coordinatool_archive::{Fid, Result};
+use coordinatool_system::parallel;
+
+use crate::client::Client;
+use crate::keys::{COPIES, Key};
+use crate::metadata::{self, PATH};
+
+const PARALLEL_REQUESTS: usize = 16;
+/// A failure of the server ends the search after this many objects at the latest.
+const OBJECTS_PER_BATCH: usize = 256;
+
+/// Returns the path in the newest object of each FID. This takes one request per FID.
+pub(crate) fn read_all(client: &Client) -> Result<BTreeMap<Fid, PathBuf>> {
+    // The objects of a file are listed from the oldest to the newest.
+    let mut newest = BTreeMap::new();
+    for object in client.list(COPIES, None) {
+        if let Some(key) = Key::parse(&object?.key) {
+            newest.insert(key.fid, key);
+        }
+    }
+
+    let keys: Vec<Key> = newest.into_values().collect();
+    let mut paths = BTreeMap::new();
+    for batch in keys.chunks(OBJECTS_PER_BATCH) {
+        for (key, path) in batch.iter().zip(parallel::map(PARALLEL_REQUESTS, batch, |key| read(client, *key)))
+        {
+            if let Some(path) = path? {
+                paths.insert(key.fid, OsString::from_vec(path).into());
+            }
+        }
+    }
+    Ok(paths)
+}
+
+fn read(client: &Client, key: Key) -> Result<Option<Vec<u8>>> {
+    let Some(object) = client.head_if_found(&key.to_string())? else { return Ok(None) };
+    if metadata::side_fields(&object.headers).any(|field| field == PATH) {
+        return client.content(&key.side_object(PATH));
+    }
+    Ok(metadata::inline_path(&object.headers))
+}

@@ -1,0 +1,294 @@
+//! The destinations of earlier file systems, from which recovered files are restored. They are only read.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustix::io::Errno;
+
+use crate::archive::check_reachable;
+use crate::selection::{Candidate, judge_copies};
+use crate::{
+    Adopt, Archive, CatalogFiles, Checksum, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem,
+    FileSystemId, LivingFile, NewCopy, Origin, Purpose, Residence, Result, Trashed, Version,
+};
+
+/// The old destinations of one archive id. They can belong to several file systems.
+#[derive(Default)]
+pub struct OldDestinations {
+    destinations: Vec<ReadOnly>,
+    /// An archive for each pair of indexes into `destinations`, in which equal indexes stand for a single
+    /// destination. The owners show which two belong together, and are unknown while they are unavailable.
+    archives: BTreeMap<(usize, usize), Archive>,
+}
+
+/// The available destinations of one file system.
+pub(crate) struct OldArchive<'a> {
+    pub archive: &'a Archive,
+    /// The error of a destination that may belong to the file system too.
+    pub unreachable: Option<Error>,
+}
+
+impl OldDestinations {
+    /// The destinations need not be available. Of those that have the same owner, the first two are used.
+    pub fn new(destinations: Vec<Box<dyn Destination>>) -> Self {
+        let destinations: Vec<_> = destinations.into_iter().map(ReadOnly::new).collect();
+        let boxed = |index: usize| -> Box<dyn Destination> { Box::new(destinations[index].clone()) };
+
+        let mut archives = BTreeMap::new();
+        for first in 0..destinations.len() {
+            for last in first..destinations.len() {
+                let second = if last == first { None } else { Some(boxed(last)) };
+                let archive = Archive::new(boxed(first), second, Arc::new(LostFileSystem));
+                archives.insert((first, last), archive.without_owner_checks());
+            }
+        }
+        Self { destinations, archives }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &dyn Destination> {
+        self.destinations.iter().map(|destination| destination as &dyn Destination)
+    }
+
+    pub fn has_archive_of(&self, file_system: Option<FileSystemId>) -> Result<bool> {
+        Ok(self.of(file_system)?.is_some())
+    }
+
+    /// Returns `None` if all destinations belong to other file systems.
+    pub(crate) fn of(&self, file_system: Option<FileSystemId>) -> Result<Option<OldArchive<'_>>> {
+        let mut indexes = Vec::new();
+        let mut unreachable = None;
+        for (index, destination) in self.destinations.iter().enumerate() {
+            match destination.owner() {
+                Ok(owner) if owner == file_system => indexes.push(index),
+                Ok(_) => {}
+                Err(error) => unreachable = Some(error),
+            }
+        }
+
+        let pair = match indexes[..] {
+            [] => return unreachable.map_or(Ok(None), Err),
+            [only] => (only, only),
+            [first, second, ..] => (first, second),
+        };
+        Ok(self.archives.get(&pair).map(|archive| OldArchive { archive, unreachable }))
+    }
+
+    /// Returns the latest copy of a file of `file_system`, or `None` if it has no usable one.
+    pub fn latest_copy(&self, file_system: Option<FileSystemId>, fid: Fid) -> Result<Option<CopyInfo>> {
+        let old = self.of(file_system)?.ok_or_else(|| not_configured(file_system))?;
+        let mut copies = old.archive.stat_all(fid);
+
+        // Another copytool has rewritten such a copy in place, and has left our record behind.
+        for copy in copies.iter_mut().flatten().filter(|copy| copy.mtime_was_reset) {
+            copy.version = None;
+        }
+        first_usable(&judge_copies(copies, &Expected::default()))
+    }
+
+    /// Returns the copy that a restore of a file of `file_system` would have used, and the owner of its
+    /// destination. That is an earlier file system if the file had itself been recovered.
+    pub fn restorable_copy(
+        &self,
+        file_system: Option<FileSystemId>,
+        fid: Fid,
+        expected: &Expected,
+    ) -> Result<Option<(Option<FileSystemId>, CopyInfo)>> {
+        let old = self.of(file_system)?.ok_or_else(|| not_configured(file_system))?;
+        let Some(origin) = old.archive.origin_in_use(fid, expected)? else {
+            let copies = old.archive.find_all(fid, expected, Purpose::Inspect);
+            return Ok(first_usable(&judge_copies(copies, expected))?.map(|copy| (file_system, copy)));
+        };
+
+        let earlier = self.of(origin.file_system)?.ok_or_else(|| not_configured(origin.file_system))?;
+        let candidates = judge_copies(earlier.find_all(&origin, Purpose::Inspect), &origin.expected());
+        Ok(first_usable(&candidates)?.map(|copy| (origin.file_system, copy)))
+    }
+}
+
+impl OldArchive<'_> {
+    /// Returns the copy that `origin` names, for each destination.
+    pub(crate) fn find_all(&self, origin: &Origin, purpose: Purpose) -> Vec<Result<CopyInfo>> {
+        let copies = self.archive.find_all(origin.fid, &origin.expected(), purpose).into_iter();
+        let copies = copies.map(|copy| {
+            match (copy.and_then(|copy| origin.reject_later_copy(copy)), &self.unreachable) {
+                // The data does not count as lost while a destination that may have it is unavailable.
+                (Err(error), Some(unreachable)) if error.is_missing_or_damaged() => Err(unreachable.clone()),
+                (copy, _) => copy,
+            }
+        });
+        copies.collect()
+    }
+}
+
+fn first_usable(candidates: &[Result<Candidate>]) -> Result<Option<CopyInfo>> {
+    match candidates.iter().flatten().next() {
+        Some(candidate) => Ok(Some(candidate.described_copy())),
+        None => check_reachable(candidates).map(|()| None),
+    }
+}
+
+/// The copy is not lost, so a request can succeed after the configuration has been corrected.
+pub(crate) fn not_configured(file_system: Option<FileSystemId>) -> Error {
+    let archive = match file_system {
+        Some(id) => format!("the archive of the file system {id}"),
+        None => "the archive of another copytool".to_owned(),
+    };
+    Error::Unavailable(format!(
+        "the file's copy is in {archive}; add an `old_destination` line for it to coordinatool.conf, with \
+         the file's archive id"
+    ))
+}
+
+/// Rejects every call that would change a destination.
+#[derive(Clone)]
+struct ReadOnly {
+    inner: Arc<dyn Destination>,
+    owner: Arc<OnceLock<Option<FileSystemId>>>,
+}
+
+impl ReadOnly {
+    fn new(inner: Box<dyn Destination>) -> Self {
+        Self { inner: inner.into(), owner: Arc::default() }
+    }
+
+    fn reject<T>(&self) -> Result<T> {
+        Err(Error::other(Errno::PERM, format!("cannot change {}: it is an old destination", self.name())))
+    }
+}
+
+// A method with a default must be decided on too: it is either forwarded or rejected.
+#[deny(clippy::missing_trait_methods)]
+impl Destination for ReadOnly {
+    fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    fn probe(&self, _adopt: Adopt) -> Result<()> {
+        self.inner.probe(Adopt::Never)
+    }
+
+    fn test_write(&self) -> Result<()> {
+        self.reject()
+    }
+
+    fn owner(&self) -> Result<Option<FileSystemId>> {
+        if let Some(owner) = self.owner.get() {
+            return Ok(*owner);
+        }
+
+        // A directory that is not mounted has no record of an owner either.
+        self.inner.probe(Adopt::Never)?;
+        let owner = self.inner.owner()?;
+        Ok(*self.owner.get_or_init(|| owner))
+    }
+
+    fn set_owner(&self, _owner: FileSystemId) -> Result<()> {
+        self.reject()
+    }
+
+    fn owner_location(&self) -> String {
+        self.inner.owner_location()
+    }
+
+    /// A restore needs no catalog.
+    fn catalog_files(&self) -> Option<&dyn CatalogFiles> {
+        None
+    }
+
+    fn store(&self, _new: &NewCopy<'_>, _control: &Control) -> Result<()> {
+        self.reject()
+    }
+
+    fn stat(&self, fid: Fid) -> Result<Option<CopyInfo>> {
+        self.inner.stat(fid)
+    }
+
+    fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        self.inner.find(fid, reference, purpose)
+    }
+
+    fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
+        self.inner.other_copies(fid)
+    }
+
+    fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
+        self.inner.layout(copy)
+    }
+
+    fn xattrs(&self, copy: &CopyInfo) -> Result<Vec<(OsString, Vec<u8>)>> {
+        self.inner.xattrs(copy)
+    }
+
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        self.inner.archived_paths()
+    }
+
+    fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
+        self.inner.read(copy, target, control)
+    }
+
+    fn remove(&self, _fid: Fid) -> Result<bool> {
+        self.reject()
+    }
+
+    fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
+        self.inner.list(after, limit)
+    }
+
+    fn duplicate(&self, _copy: &CopyInfo, _new: Fid, _control: &Control) -> Result<()> {
+        self.reject()
+    }
+
+    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        self.inner.visit_trash(visit)
+    }
+
+    fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
+        self.inner.trashed(fid)
+    }
+
+    fn reinstate(&self, _trashed: &Trashed) -> Result<()> {
+        self.reject()
+    }
+
+    fn delete(&self, _trashed: &Trashed) -> Result<()> {
+        self.reject()
+    }
+
+    fn clean(&self, _min_age: Duration) -> Result<u64> {
+        self.reject()
+    }
+}
+
+/// The file system of an old destination. Its files must not appear deleted, so every query fails.
+struct LostFileSystem;
+
+fn lost<T>() -> Result<T> {
+    Err(Error::other(Errno::NODEV, "the file system of an old destination cannot be queried".to_owned()))
+}
+
+impl FileSystem for LostFileSystem {
+    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
+        lost()
+    }
+
+    fn inspect(&self, _fid: Fid) -> Result<Option<LivingFile>> {
+        lost()
+    }
+
+    fn residence(&self, _fid: Fid) -> Result<Option<Residence>> {
+        lost()
+    }
+
+    fn has_request(&self, _fid: Fid) -> Result<bool> {
+        lost()
+    }
+
+    fn set_reference(&self, _fid: Fid, _version: Option<Version>) -> Result<()> {
+        lost()
+    }
+}

@@ -1,0 +1,84 @@
+//! The operations on a recovered file, which uses the copy of its [`Origin`] until it has one of its own.
+
+use crate::old_destinations::{OldArchive, not_configured};
+use crate::owner::RecordOwner;
+use crate::restore::RestoreSources;
+use crate::{Archive, Control, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result};
+
+/// The name in a [`Finding`] if no destination has been found for an origin.
+const UNKNOWN_DESTINATION: &str = "old_destination";
+
+impl Archive {
+    /// Returns the origin of a file if a restore must use it.
+    pub(crate) fn origin_in_use(&self, fid: Fid, expected: &Expected) -> Result<Option<Origin>> {
+        let Some(origin) = expected.origin_unless_superseded() else { return Ok(None) };
+
+        // Another copytool stores no reference. Only its copy shows that it has archived the file since.
+        for index in 0..self.destinations().len() {
+            match self.has_copy_in(index, fid) {
+                Ok(true) => return Ok(None),
+                Ok(false) => {}
+                // With the size and the mtime of its origin, the file has not been written to.
+                Err(Error::Unavailable(_)) if expected.mtime == Some(origin.mtime) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some(origin))
+    }
+
+    /// Returns whether any destination has a copy under this FID, even a damaged one or one in the trash.
+    pub fn has_any_copy(&self, fid: Fid) -> Result<bool> {
+        for index in 0..self.destinations().len() {
+            if self.has_copy_in(index, fid)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn has_copy_in(&self, index: usize, fid: Fid) -> Result<bool> {
+        self.require_owner(index, RecordOwner::Never)?;
+        let destination = &self.destinations()[index];
+        match destination.stat(fid) {
+            Ok(Some(_)) | Err(Error::Damaged(_)) => Ok(true),
+            Ok(None) => Ok(!destination.trashed(fid)?.is_empty()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The origin of a file in a rehearsal is in the file system's own archive.
+    fn archive_of(&self, origin: &Origin) -> Result<OldArchive<'_>> {
+        if self.is_own(origin)? {
+            return Ok(OldArchive { archive: self, unreachable: None });
+        }
+        self.old_destinations().of(origin.file_system)?.ok_or_else(|| not_configured(origin.file_system))
+    }
+
+    pub(crate) fn is_own(&self, origin: &Origin) -> Result<bool> {
+        Ok(origin.file_system.is_some() && origin.file_system == self.files().ensure_id()?)
+    }
+
+    pub(crate) fn find_sources_of_origin(&self, origin: &Origin) -> Result<RestoreSources<'_>> {
+        let old = self.archive_of(origin)?;
+        let copies = old.find_all(origin, Purpose::Read);
+        Ok(RestoreSources::new(old.archive, copies, &origin.expected())?.without_repair())
+    }
+
+    /// Like [`Self::verify`]. Returns `None` if the file does not use an origin.
+    pub(crate) fn verify_origin(
+        &self,
+        fid: Fid,
+        expected: &Expected,
+        depth: Depth,
+        control: &Control,
+    ) -> Option<Vec<Finding>> {
+        let findings = self.origin_in_use(fid, expected).transpose()?.and_then(|origin| {
+            let old = self.archive_of(&origin)?;
+            let copies = old.find_all(&origin, Purpose::Inspect);
+            Ok(old.archive.verify_copies(copies, &origin.expected(), depth, control))
+        });
+        Some(findings.unwrap_or_else(|error| {
+            vec![Finding { destination: UNKNOWN_DESTINATION.to_owned(), result: Err(error) }]
+        }))
+    }
+}

@@ -1,0 +1,119 @@
+//! Recovered files, which use the copies of other files.
+
+use super::*;
+
+const OLD_ID: Option<FileSystemId> = Some(FileSystemId(1));
+const OTHER_FID: Fid = Fid::new(0x2_0000_0401, 7, 0);
+
+/// Returns a new file system. Its file `FID` has got the FID that it had in `old`.
+fn successor_of(old: &Site) -> Site {
+    let directory = tempfile::tempdir().unwrap();
+    let roots = vec![Posix::new(directory.path(), Options::default())];
+    let files = ModelFileSystem::new(FileSystemId(2));
+    let old_roots = old.roots.iter().map(|root| Box::new(root.clone()) as Box<dyn Destination>);
+    let archive = open(&roots, &files).with_old_destinations(OldDestinations::new(old_roots.collect()));
+    archive.probe(Adopt::EvenIfEmpty).unwrap();
+    Site { directory, roots, files, archive }
+}
+
+/// Returns what the restore of a file expects that was recovered from the current copy of `old`.
+fn recovered_from(old: &Site, owner: Option<FileSystemId>) -> Expected {
+    let origin = Origin::of_copy(owner, &old.roots[0].stat(FID).unwrap().unwrap());
+    assert_eq!(Origin::parse(origin.to_string().as_bytes()), Some(origin));
+    Expected { origin: Some(origin), ..sized(origin.size as usize) }
+}
+
+#[test]
+fn archives_and_removes_of_a_recovered_file_leave_the_old_copy_alone() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let new = successor_of(&old);
+    let recovered = recovered_from(&old, OLD_ID);
+    assert_eq!(new.restore(recovered).unwrap(), b"old");
+    assert_eq!(new.archive.remove(FID), Ok(false));
+
+    let rewritten = Expected { reference: Some(new.store(b"new")), ..recovered };
+    assert_eq!(new.restore(rewritten).unwrap(), b"new");
+
+    // The origin must not stand in for the later version.
+    assert_eq!(new.archive.remove(FID), Ok(true));
+    new.empty_trash();
+    assert!(matches!(new.restore(rewritten), Err(Error::Missing(_))));
+    assert_eq!(fs::read(old.copy(0)).unwrap(), b"old");
+}
+
+#[test]
+fn a_later_copy_of_another_copytool_supersedes_the_origin() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let new = successor_of(&old);
+    replace(&new.copy(0), b"new", MTIME);
+    assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"new");
+}
+
+#[test]
+fn a_damaged_old_copy_is_passed_over_and_not_repaired() {
+    let old = Site::new(2);
+    old.store(b"whole");
+    let recovered = recovered_from(&old, OLD_ID);
+    File::options().write(true).open(old.copy(0)).unwrap().write_all_at(b"0", 2).unwrap();
+
+    assert_eq!(successor_of(&old).restore(recovered).unwrap(), b"whole");
+    assert_eq!(fs::read(old.copy(0)).unwrap(), b"wh0le");
+}
+
+#[test]
+fn an_old_destination_that_is_missing_does_not_make_the_data_lost() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let of_another_file_system = recovered_from(&old, Some(FileSystemId(3)));
+    assert!(matches!(successor_of(&old).restore(of_another_file_system), Err(Error::Unavailable(_))));
+
+    let recovered = recovered_from(&old, OLD_ID);
+    old.unmount(0);
+    assert!(matches!(successor_of(&old).restore(recovered), Err(Error::Unavailable(_))));
+}
+
+#[test]
+fn the_copy_of_another_copytool_is_restored_only_while_it_is_unchanged() {
+    let old = Site::new(1);
+    fs::remove_dir_all(old.root(0).join(MARKER)).unwrap();
+    replace(&old.copy(0), b"old", MTIME);
+    let new = successor_of(&old);
+    let recovered = recovered_from(&old, None);
+    assert_eq!(new.restore(recovered).unwrap(), b"old");
+    assert!(!old.root(0).join(MARKER).exists());
+
+    replace(&old.copy(0), b"new", MTIME + 1);
+    assert!(matches!(new.restore(recovered), Err(Error::Missing(_))));
+}
+
+#[test]
+fn a_recovered_file_is_no_evidence_that_the_old_archive_belongs_to_its_file_system() {
+    let old = Site::new(1);
+    fs::remove_dir_all(old.root(0).join(MARKER)).unwrap();
+    replace(&old.copy(0), b"old", MTIME);
+    let files = ModelFileSystem::new(FileSystemId(2));
+    files.put(FID, CopyState::Current, recovered_from(&old, None));
+
+    assert!(matches!(open(&old.roots, &files).remove(FID), Err(Error::Unavailable(_))));
+    assert!(old.copy(0).exists());
+}
+
+#[test]
+fn a_file_with_its_own_duplicate_outlives_the_copy_of_its_origin() {
+    let site = Site::new(1);
+    site.store(b"data");
+    let recovered = recovered_from(&site, OLD_ID);
+    let is_good = || {
+        let findings = site.archive.verify(OTHER_FID, &recovered, Depth::Checksum, &Control::default());
+        findings.iter().all(|finding| finding.result.is_ok())
+    };
+    assert!(is_good());
+
+    site.files.put(OTHER_FID, CopyState::None, Expected::default());
+    site.archive.duplicate_origin(&recovered.origin.unwrap(), OTHER_FID, &Control::default()).unwrap();
+    assert_eq!(site.archive.remove(FID), Ok(true));
+    assert_eq!(site.empty_trash().deleted, 1);
+    assert!(is_good());
+}
