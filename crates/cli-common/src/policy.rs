@@ -57,6 +57,28 @@ pub enum DataCommand {
         ("Bring one back under another name", "ctool undelete --fid 0x200000401:0x1:0x0 --to run7/mesh.old"),
     ]))]
     Undelete(UndeleteOptions),
+
+    /// Rebuild a lost file system from its archive, or the files of a lost OST
+    ///
+    /// The command recreates the tree of the archive's latest catalog in DIRECTORY. Files come back as
+    /// released files, and no data is copied. The movers need an `old_destination` line for the archive in
+    /// coordinatool.conf, and another `destination` for new copies. The old archive is not changed, and no
+    /// existing file is replaced. After an interruption, run the same command again.
+    ///
+    /// The command lists each file that did not come back as it was. The exit code is then 1, and 3 if
+    /// nothing matched.
+    #[command(after_help = examples(&[
+        (
+            "Fill a new file system from the archive of the lost one",
+            "ctool recover --from /mnt/old-archive /mnt/lustre",
+        ),
+        (
+            "Rehearse that for one project",
+            "ctool recover --from /mnt/archive --path proj/a /mnt/lustre/rehearsal",
+        ),
+        ("Bring back the files that had data on OST 3", "ctool recover --ost 3 /mnt/lustre"),
+    ]))]
+    Recover(RecoverOptions),
 }
 
 #[derive(Debug, Subcommand)]
@@ -290,6 +312,45 @@ pub struct UndeleteOptions {
     pub no_wait: bool,
     #[command(flatten)]
     pub common: CommonOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct RecoverOptions {
+    /// The directory in Lustre that stands for the root of the lost file system. With --ost, the directory to
+    /// search
+    pub directory: PathBuf,
+    /// A destination of the lost file system: a directory or an s3:// URL
+    #[arg(long, value_name = "LOCATION", required_unless_present = "ost")]
+    pub from: Option<String>,
+    /// Recover only this file or directory. The path is relative to the root of the lost file system
+    #[arg(long, value_name = "PATH")]
+    pub path: Option<PathBuf>,
+    /// Use this catalog instead of the latest one, and prefer the copies that it names to later ones
+    #[arg(long, value_name = "CATALOG")]
+    pub catalog: Option<String>,
+    /// List the catalogs, and change nothing
+    #[arg(short, long, conflicts_with_all = ["path", "catalog", "without_catalog", "own_copies", "dry_run"])]
+    pub list: bool,
+    /// Use only what the copies store, as for an archive that has no catalog
+    #[arg(long, conflicts_with = "catalog")]
+    pub without_catalog: bool,
+    /// With the file system's own archive, give each new file a copy of its own, so that you can keep it
+    #[arg(long)]
+    pub own_copies: bool,
+    /// Replace the files that had data on this lost OST, if they have a current copy (repeatable)
+    #[arg(long, value_name = "INDEX")]
+    #[arg(conflicts_with_all = ["from", "path", "catalog", "list", "without_catalog", "own_copies"])]
+    pub ost: Vec<u32>,
+    /// Report the result, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The number of files that are created at the same time
+    #[arg(long, value_name = "NUMBER", default_value_t = 32)]
+    #[arg(value_parser = value_parser!(u16).range(1..=1024))]
+    pub threads: u16,
+    /// Print one JSON object per line
+    #[arg(long)]
+    pub json: bool,
 }
 
 #[derive(Debug, Args)]

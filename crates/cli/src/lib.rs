@@ -13,7 +13,7 @@
 //! | `status` | `status` |
 //! | `doctor` | `doctor` |
 //! | `file` | [`files`], which calls Lustre directly |
-//! | `copy`, `policy`, `find`, `du`, `undelete` | `external`, which runs the mover or the policy engine |
+//! | `copy`, `policy`, `find`, `du`, `undelete`, `recover` | `external`, which runs another program |
 //! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
 //! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
 //! | `-Q`, `--lock` and the other C options | `c_client`, with [`connection`], [`queue`] and [`mover`] |

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 
 use coordinatool_hsm_protocol::lustre_call::FileState;
-use lustreapi_sys::abi::{HS_DIRTY, HS_LOST, HS_NOARCHIVE, LOV_MAGIC_V1, LOV_MAGIC_V3};
+use lustreapi_sys::abi::{HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, LOV_MAGIC_V1, LOV_MAGIC_V3};
 use lustreapi_sys::{Fid, xattr};
 use rustix::fs::{AtFlags, Statx, StatxFlags, statx};
 
@@ -36,6 +36,10 @@ pub fn mark_dirty(file: impl AsFd) -> io::Result<()> {
 
 pub fn mark_no_archive(file: impl AsFd) -> io::Result<()> {
     sys::set_flags(file.as_fd(), HS_NOARCHIVE)
+}
+
+pub fn mark_no_release(file: impl AsFd) -> io::Result<()> {
+    sys::set_flags(file.as_fd(), HS_NORELEASE)
 }
 
 pub fn fid(file: impl AsFd) -> io::Result<Fid> {
@@ -68,6 +72,11 @@ pub fn layout(file: impl AsFd) -> io::Result<Option<Vec<u8>>> {
         offset.fill(0xff);
     }
     Ok(Some(layout))
+}
+
+/// Sets the layout that the new files of a directory get. Lustre replaces an earlier one (`ll_xattr_set`).
+pub fn set_default_layout(directory: impl AsFd, layout: &[u8]) -> io::Result<()> {
+    sys::create_attribute(directory.as_fd(), LAYOUT, layout)
 }
 
 /// Returns a number that changes with the file's data.

@@ -38,6 +38,7 @@ mod registration_check;
 mod released;
 mod released_files;
 mod restore_layout;
+pub mod striping;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]
 mod sys;
 pub mod targets;

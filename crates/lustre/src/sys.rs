@@ -376,6 +376,8 @@ pub(super) fn mdt_table_size(root: BorrowedFd<'_>) -> io::Result<u32> {
 /// `IOC_OBD_STATFS`: `_IOWR('f', 164, struct obd_statfs *)`.
 const OBD_STATFS: u64 = 0xc008_66a4;
 
+const OBD_IOCTL_VERSION: u32 = 0x0001_0004;
+
 /// One length and pointer pair of `struct obd_ioctl_data`.
 #[repr(C)]
 #[derive(Clone, Copy, Default)]
@@ -421,7 +423,6 @@ pub(super) const STATFS_BYTES: usize = 144;
 
 /// Returns the `struct obd_statfs` of a target. `flags` are Lustre's `LL_STATFS_*`.
 pub(super) fn target_statfs(root: BorrowedFd<'_>, flags: u32, index: u32) -> io::Result<[u8; STATFS_BYTES]> {
-    const OBD_IOCTL_VERSION: u32 = 0x0001_0004;
     let mut statfs = [0u8; STATFS_BYTES];
     let mut uuid = [0u8; 40];
     let output = |bytes: &mut [u8]| Buffer {
@@ -440,6 +441,55 @@ pub(super) fn target_statfs(root: BorrowedFd<'_>, flags: u32, index: u32) -> io:
     };
     call(root, OBD_STATFS, std::ptr::from_mut(&mut request))?;
     Ok(statfs)
+}
+
+/// `struct obd_ioctl_data` with the two inline buffers of `LL_IOC_LMV_SETSTRIPE`.
+#[repr(C)]
+struct MkdirRequest {
+    length: u32,
+    version: u32,
+    unused: [u32; 117],
+    /// `ioc_type`.
+    mode: u32,
+    output: [Buffer; 2],
+    inline: [Buffer; 4],
+    /// Padded with NULs.
+    name: [u8; 256],
+    /// `struct lmv_user_md_v1`, which starts with its magic, the stripe count and the first MDT.
+    striping: [u32; 12],
+}
+
+const _: () = assert!(std::mem::offset_of!(MkdirRequest, name) == 576);
+
+/// Creates a directory on the MDT `mdt` (`ll_dir_setdirstripe`, llite/dir.c).
+pub(super) fn create_directory(
+    parent: BorrowedFd<'_>,
+    name: &CStr,
+    mode: u32,
+    mdt: u32,
+    stripe_count: u32,
+) -> io::Result<()> {
+    /// `_IOWR('f', 240, struct lmv_user_md)`.
+    const LL_IOC_LMV_SETSTRIPE: u64 = 0xc030_66f0;
+    const LMV_USER_MAGIC: u32 = 0x0cd3_0cd0;
+    let inline = |length: usize| Buffer { length: length as u32, address: 0 };
+    let mut request = MkdirRequest {
+        length: size_of::<MkdirRequest>() as u32,
+        version: OBD_IOCTL_VERSION,
+        unused: [0; 117],
+        mode,
+        output: Default::default(),
+        inline: Default::default(),
+        name: [0; 256],
+        striping: [0; 12],
+    };
+
+    let name = name.to_bytes_with_nul();
+    request.name.get_mut(..name.len()).ok_or(rustix::io::Errno::NAMETOOLONG)?.copy_from_slice(name);
+    request.striping[..3].copy_from_slice(&[LMV_USER_MAGIC, stripe_count, mdt]);
+    request.inline[0] = inline(size_of_val(&request.name));
+    request.inline[1] = inline(size_of_val(&request.striping));
+    call(parent, LL_IOC_LMV_SETSTRIPE, &raw mut request).map(|_| ())
 }
 
 /// Returns the FID of an open file.

@@ -159,8 +159,16 @@ pub struct SavedXattrs {
 pub const ACCESS_ACL: &str = "system.posix_acl_access";
 /// The xattr that holds the ACL that a directory passes on to new entries.
 pub const DEFAULT_ACL: &str = "system.posix_acl_default";
+/// The xattr with which a recovered file names its copy in the archive of the file system that it came from.
+pub const ORIGIN: &str = "trusted.coordinatool.origin";
 
 impl Attributes {
+    /// Returns the value of [`ORIGIN`].
+    pub fn origin(&self) -> Option<&[u8]> {
+        let (_, value) = self.saved_xattrs.values.iter().find(|(name, _)| name == ORIGIN)?;
+        Some(value)
+    }
+
     /// A restore counts as an access. Otherwise files that were restored for a job would be released again
     /// before it starts.
     pub fn last_access(&self) -> Timestamp {

@@ -32,6 +32,7 @@ pub mod ports;
 pub mod probe;
 pub mod protections;
 pub mod reader;
+pub mod recover;
 pub mod robinhood;
 mod run_end_fields;
 pub mod runner;

@@ -18,6 +18,11 @@ const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
 const MAX_SUCCESSORS: usize = 64;
 const ROOT_UID: u32 = 0;
 
+/// Returns the name under which a new file is built for the file `fid`.
+pub(crate) fn hidden_name(fid: Fid) -> String {
+    format!("{HIDDEN_PREFIX}{}", fid.file_name())
+}
+
 pub fn is_hidden_name(name: &[u8]) -> bool {
     name.starts_with(HIDDEN_PREFIX.as_bytes())
 }
@@ -292,7 +297,7 @@ impl Undeleter<'_> {
     fn create_from_copy(&self, file: &Deleted, copy: StoredCopy, path: &[u8]) -> Result<Undeleted> {
         let (directory, _) = paths::split(path);
         let mut hidden_path = directory.to_vec();
-        paths::push(&mut hidden_path, format!("{HIDDEN_PREFIX}{}", file.fid.file_name()).as_bytes());
+        paths::push(&mut hidden_path, hidden_name(file.fid).as_bytes());
         let placeholder = self.rebuilder.create_placeholder(&hidden_path)?;
 
         // A remove rule changes the same state atomically, so only one of the two gets the copy.
@@ -357,6 +362,9 @@ impl Undeleter<'_> {
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
         let Some(copy) = unmoved_copy.or(moved_copy) else { return Ok(Undeleted::Refused(Refusal::NoCopy)) };
 
+        // The copy of a recovered file's origin never moves. Both FIDs find it.
+        let uses_origin = file.attributes.origin().is_some() && unmoved_copy == moved_copy;
+
         match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {
             // The placeholder is still hidden. Both steps can be repeated.
             Some(hidden_path) => {
@@ -365,7 +373,7 @@ impl Undeleter<'_> {
             }
             // A user has renamed the placeholder before it got the copy. Leave it to that user, and create
             // another.
-            None if unmoved_copy.is_some() => self.start_undelete(file, path),
+            None if unmoved_copy.is_some() && !uses_origin => self.start_undelete(file, path),
             // The file was published, or a user has renamed it, possibly before the import.
             None => {
                 self.import_as_released(file, copy, placeholder)?;

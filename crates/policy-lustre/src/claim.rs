@@ -7,6 +7,7 @@
 //! | `engine` | `TOKEN DESCRIPTION` of the engine that got the lock last. An evicted client loses its locks
 //! silently. |
 //! | `undelete.lock` | Locked by a running undelete. |
+//! | `recover.lock` | Locked by a running recovery. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
 //! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an
@@ -29,7 +30,6 @@ const IDENTITY: &str = "identity";
 const ENGINE: &str = "engine";
 const NEW_ENGINE: &str = "engine.new";
 const ENGINE_LOCK: &str = "engine.lock";
-const UNDELETE_LOCK: &str = "undelete.lock";
 
 /// The exclusive right to run actions on a file system. Dropping it lets a standby take over.
 #[derive(Debug)]
@@ -46,9 +46,9 @@ pub enum ClaimAttempt {
     HeldBy(String),
 }
 
-/// Excludes other undeletes on all clients until it is dropped.
+/// Excludes other commands of the same kind on all clients until it is dropped.
 #[derive(Debug)]
-pub struct UndeleteLock {
+pub struct CommandLock {
     _lock: OwnedFd,
 }
 
@@ -93,13 +93,21 @@ impl Lustre {
         })
     }
 
-    pub fn lock_undelete(&self) -> Result<UndeleteLock> {
-        let lock = self.in_state_directory("take the undelete lock", |directory| {
-            self.try_lock(directory, UNDELETE_LOCK)
+    pub fn lock_undelete(&self) -> Result<CommandLock> {
+        self.lock_command("undelete")
+    }
+
+    pub fn lock_recover(&self) -> Result<CommandLock> {
+        self.lock_command("recover")
+    }
+
+    fn lock_command(&self, command: &str) -> Result<CommandLock> {
+        let lock = self.in_state_directory(&format!("take the {command} lock"), |directory| {
+            self.try_lock(directory, &format!("{command}.lock"))
         })?;
-        lock.map(|lock| UndeleteLock { _lock: lock }).ok_or_else(|| {
+        lock.map(|lock| CommandLock { _lock: lock }).ok_or_else(|| {
             Error::Lustre(format!(
-                "another undelete is running on {}; try again when it has ended",
+                "another {command} is running on {}; try again when it has ended",
                 self.fsname()
             ))
         })

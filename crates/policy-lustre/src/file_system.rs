@@ -125,7 +125,7 @@ impl Tree for Lustre {
 }
 
 impl Lustre {
-    fn entry(&self, dir_entry: &DirectoryEntry<'_>, parent: Fid) -> io::Result<Entry> {
+    pub(crate) fn entry(&self, dir_entry: &DirectoryEntry<'_>, parent: Fid) -> io::Result<Entry> {
         let info = dir_entry.info()?;
         Ok(Entry {
             fid: info.fid,

@@ -21,16 +21,14 @@ use rustix::process::geteuid;
 use crate::attributes::timestamps;
 use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
-use crate::{reference, saved_xattrs};
+use crate::reference;
+use crate::saved_xattrs::{self, InheritedAcls};
+
+pub(crate) const UNFINISHED_DIRECTORY_MODE: Mode = UNFINISHED.union(Mode::RWXU);
 
 impl Rebuilder for Lustre {
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation> {
-        let created = self.at_path(path, |dir_entry| match attributes.file_type {
-            FileType::File => finish(&create_file(dir_entry)?, attributes),
-            FileType::Directory => finish(&create_directory(dir_entry)?, attributes),
-            FileType::Symlink => create_symlink(dir_entry, attributes),
-            FileType::Special => Err(Errno::OPNOTSUPP.into()),
-        });
+        let created = self.at_path(path, |dir_entry| create(dir_entry, attributes));
         let created = created.none_on_errno(Errno::EXIST).or_cannot(|| format!("create {}", quoted(path)))?;
         Ok(created.map_or(Creation::NameInUse, |()| Creation::Created))
     }
@@ -68,12 +66,8 @@ impl Rebuilder for Lustre {
     }
 
     fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
-        let is_linked = self.at_path(path, |dir_entry| {
-            Ok(link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
-                || dir_entry.is_name_of(fid)?)
-        });
-        let is_linked = is_linked.or_cannot(|| format!("create {}", quoted(path)))?;
-        Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
+        self.at_path(path, |dir_entry| self.link_at(fid, dir_entry))
+            .or_cannot(|| format!("create {}", quoted(path)))
     }
 
     /// Links and unlinks, because Lustre rejects `RENAME_NOREPLACE` (`ll_rename`).
@@ -92,27 +86,17 @@ impl Rebuilder for Lustre {
 }
 
 impl Lustre {
-    /// Completes a directory or empty file if an interrupted [`Rebuilder::create`] has left it at `path`.
-    /// Returns whether it had.
+    /// Completes the file that an interrupted [`Rebuilder::create`] has left at `path`. Returns whether there
+    /// was one.
     pub fn resume_interrupted_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
-        let completed = self.at_path(path, |dir_entry| {
-            let Some(info) = dir_entry.info().none_on_errno(Errno::NOENT)? else { return Ok(false) };
-            let found = &info.attributes;
-            let is_ours = has_unfinished_mode(found.permissions.into())
-                && [geteuid().as_raw(), attributes.uid].contains(&found.uid)
-                && found.file_type == attributes.file_type;
-            let flags = match found.file_type {
-                FileType::Directory if is_ours => DIRECTORY_FLAGS,
-                FileType::File if is_ours && found.size == 0 && attributes.size == 0 => OFlags::NONBLOCK,
-                _ => return Ok(false),
-            };
-            let file = dir_entry.open(flags)?;
-            if attributes::fid(&file)? != info.fid {
-                return Err(placeholder_was_replaced());
-            }
-            finish(&file, attributes).map(|()| true)
-        });
-        completed.or_cannot(|| format!("complete {}", quoted(path)))
+        self.at_path(path, |dir_entry| resume_creation(dir_entry, attributes))
+            .or_cannot(|| format!("complete {}", quoted(path)))
+    }
+
+    pub(crate) fn link_at(&self, fid: Fid, dir_entry: &DirectoryEntry<'_>) -> io::Result<Creation> {
+        let is_linked = link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
+            || dir_entry.is_name_of(fid)?;
+        Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
     }
 
     /// Sets the atime and mtime of a directory, which change while its entries are recreated.
@@ -127,11 +111,11 @@ fn is_unfinished(uid: u32, mode: u32) -> bool {
     uid == geteuid().as_raw() && has_unfinished_mode(mode)
 }
 
-fn has_unfinished_mode(mode: u32) -> bool {
+pub(crate) fn has_unfinished_mode(mode: u32) -> bool {
     Mode::from_raw_mode(mode) & (UNFINISHED | Mode::RWXG | Mode::RWXO) == UNFINISHED
 }
 
-fn is_placeholder(file: &Attributes) -> bool {
+pub(crate) fn is_placeholder(file: &Attributes) -> bool {
     file.file_type == FileType::File && file.size == 0 && is_unfinished(file.uid, file.permissions.into())
 }
 
@@ -144,15 +128,78 @@ pub(crate) fn create_file(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd>
     Ok(fs::openat(dir_entry.directory, &dir_entry.name, flags, UNFINISHED_FILE_MODE)?)
 }
 
-fn create_directory(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
-    fs::mkdirat(dir_entry.directory, &dir_entry.name, UNFINISHED | Mode::RWXU)?;
+pub(crate) fn create_directory(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
+    fs::mkdirat(dir_entry.directory, &dir_entry.name, UNFINISHED_DIRECTORY_MODE)?;
+    open_new_directory(dir_entry)
+}
+
+pub(crate) fn open_new_directory(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
     let directory = dir_entry.open(DIRECTORY_FLAGS)?;
     let stat = fs::fstat(&directory)?;
     if is_unfinished(stat.st_uid, stat.st_mode) { Ok(directory) } else { Err(placeholder_was_replaced()) }
 }
 
-fn create_symlink(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
-    fs::symlinkat(attributes.link_target.as_slice(), dir_entry.directory, &dir_entry.name)?;
+/// Creates a directory, a symbolic link or an empty file, with all its attributes.
+pub(crate) fn create(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
+    match attributes.file_type {
+        FileType::File => finish(&create_file(dir_entry)?, attributes),
+        FileType::Directory => finish(&create_directory(dir_entry)?, attributes),
+        FileType::Symlink => {
+            fs::symlinkat(attributes.link_target.as_slice(), dir_entry.directory, &dir_entry.name)?;
+            finish_symlink(dir_entry, attributes)
+        }
+        FileType::Special => Err(Errno::OPNOTSUPP.into()),
+    }
+}
+
+/// Creates a FIFO or a socket.
+pub(crate) fn create_node(
+    dir_entry: &DirectoryEntry<'_>,
+    kind: fs::FileType,
+    attributes: &Attributes,
+) -> io::Result<()> {
+    fs::mknodat(dir_entry.directory, &dir_entry.name, kind, UNFINISHED_FILE_MODE, 0)?;
+    finish_node(dir_entry, attributes)
+}
+
+/// Completes the file that an interrupted `create` or `create_node` has left. Returns whether there was one.
+pub(crate) fn resume_creation(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<bool> {
+    let Some(info) = dir_entry.info().none_on_errno(Errno::NOENT)? else { return Ok(false) };
+    let found = &info.attributes;
+    if found.file_type != attributes.file_type {
+        return Ok(false);
+    }
+
+    let is_ours = has_unfinished_mode(found.permissions.into()) && may_own_unfinished(found.uid, attributes);
+    let flags = match found.file_type {
+        FileType::Directory if is_ours => DIRECTORY_FLAGS,
+        FileType::File if is_ours && found.size == 0 && attributes.size == 0 => OFlags::NONBLOCK,
+        FileType::Special if is_ours => return finish_node(dir_entry, attributes).map(|()| true),
+        // A symbolic link has no mode that could mark it. It gets its owner last.
+        FileType::Symlink
+            if found.uid == geteuid().as_raw()
+                && (found.uid, found.gid, found.mtime)
+                    != (attributes.uid, attributes.gid, attributes.mtime)
+                && dir_entry.link_target()? == attributes.link_target =>
+        {
+            return finish_symlink(dir_entry, attributes).map(|()| true);
+        }
+        _ => return Ok(false),
+    };
+
+    let file = dir_entry.open(flags)?;
+    if attributes::fid(&file)? != info.fid {
+        return Err(placeholder_was_replaced());
+    }
+    finish(&file, attributes).map(|()| true)
+}
+
+/// An unfinished file gets its owner before its mode.
+fn may_own_unfinished(uid: u32, wanted: &Attributes) -> bool {
+    [geteuid().as_raw(), wanted.uid].contains(&uid)
+}
+
+fn finish_symlink(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
     let link = dir_entry.open(OFlags::PATH)?;
     // `readlinkat` fails for any other type of file.
     if fs::fstat(&link)?.st_uid != geteuid().as_raw()
@@ -160,18 +207,38 @@ fn create_symlink(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io
     {
         return Err(placeholder_was_replaced());
     }
-    set_owner(&link, attributes)?;
-    // This path resolves to the link itself. `futimens` rejects an `O_PATH` descriptor.
-    let path = format!("/proc/self/fd/{}", link.as_raw_fd());
-    Ok(fs::utimensat(fs::CWD, path, &timestamps(attributes), AtFlags::empty())?)
+    fs::utimensat(fs::CWD, path_of(&link), &timestamps(attributes), AtFlags::empty())?;
+    set_owner(&link, attributes)
 }
 
-fn finish(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> {
+/// A FIFO or socket gets no ACL, so its mode is the one that grants no more access than the ACL did.
+fn finish_node(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
+    let node = dir_entry.open(OFlags::PATH)?;
+    let stat = fs::fstat(&node)?;
+    let is_node =
+        matches!(fs::FileType::from_raw_mode(stat.st_mode), fs::FileType::Fifo | fs::FileType::Socket);
+    if !is_node || !has_unfinished_mode(stat.st_mode) || !may_own_unfinished(stat.st_uid, attributes) {
+        return Err(placeholder_was_replaced());
+    }
+
+    set_owner(&node, attributes)?;
+    fs::utimensat(fs::CWD, path_of(&node), &timestamps(attributes), AtFlags::empty())?;
+    Ok(fs::chmod(path_of(&node), Mode::from_raw_mode((attributes.permissions & 0o777).into()))?)
+}
+
+/// Returns a path that resolves to the file itself, even to a symbolic link. `futimens` and `fchmod` reject
+/// an `O_PATH` descriptor.
+fn path_of(file: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+/// The mode comes last, because it shows that the file is finished.
+pub(crate) fn finish(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> {
     set_project(file, attributes)?;
-    saved_xattrs::restore(file, attributes)?;
+    saved_xattrs::restore(file, attributes, InheritedAcls::Possible)?;
     set_owner(file, attributes)?;
-    fs::fchmod(file, restored_mode(attributes)?)?;
-    Ok(fs::futimens(file, &timestamps(attributes))?)
+    fs::futimens(file, &timestamps(attributes))?;
+    Ok(fs::fchmod(file, restored_mode(attributes)?)?)
 }
 
 /// A file loses its set-id bits, because its content may not be the version that was given them.
@@ -196,7 +263,7 @@ fn set_owner(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> {
 }
 
 /// The index does not store whether a directory passed on its project. Project directories normally do.
-fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
+pub(crate) fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     match wanted.project {
         Some(project) if project != attributes::project(&file).unwrap_or_default() => {
             attributes::set_project(file, project, wanted.file_type == FileType::Directory && project != 0)
@@ -220,12 +287,22 @@ fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result
 
     // The open must not create a layout, because the import gives the file a released one.
     let file = File::from(dir_entry.open(OFlags::WRONLY | DELAY_LAYOUT)?);
-    set_project(&file, attributes)?;
-    saved_xattrs::restore(&file, attributes)?;
+    import_open_file(&file, current.fid, attributes, InheritedAcls::Possible)
+}
+
+/// Turns the open placeholder `file` into a released file.
+pub(crate) fn import_open_file(
+    file: &File,
+    fid: Fid,
+    attributes: &Attributes,
+    inherited: InheritedAcls,
+) -> io::Result<()> {
+    set_project(file, attributes)?;
+    saved_xattrs::restore(file, attributes, inherited)?;
     // The reference names the length and checksum of the archived version, so that a restore can reject a
     // wrong copy.
     if let Some(reference) = attributes.reference {
-        reference::restore(&file, current.fid, reference)?;
+        reference::restore(file, fid, reference)?;
     }
 
     // The import comes last. It sets the size, owner and mode together, after which the file is no
@@ -241,7 +318,7 @@ fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result
         hui_mode: restored_mode(attributes)?.bits(),
         hui_archive_id: attributes.hsm.archive.0,
     };
-    import_into(&file, request)
+    import_into(file, request)
 }
 
 fn link(file: &DirectoryEntry<'_>, new: &DirectoryEntry<'_>) -> io::Result<()> {

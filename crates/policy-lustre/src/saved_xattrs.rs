@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 
-use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileType, SavedXattrs};
+use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileType, ORIGIN, SavedXattrs};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr};
 use rustix::io::Errno;
 
@@ -41,11 +41,14 @@ fn is_acl(name: &str) -> bool {
 
 /// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given
 /// it.
-fn is_restored_by_undelete(name: &str) -> bool {
+pub fn is_restored_by_undelete(name: &str) -> bool {
     match name.split_once('.') {
         // Since 2.16, Lustre sets `user.job` on each new file.
         Some(("user", rest)) => rest != "job",
-        Some(("trusted", _)) => !INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
+        // The origin names a copy by another FID than the file's, so it stays valid for a new inode.
+        Some(("trusted", _)) => {
+            name == ORIGIN || !INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        }
         _ => is_acl(name) || name == "security.selinux",
     }
 }
@@ -85,8 +88,8 @@ pub(crate) fn read_up_to(
             continue;
         };
 
-        // ACLs decide about access, so they are never left out.
-        let bytes = if is_acl(name) { 0 } else { name.len() + value.len() };
+        // ACLs decide about access, and the origin leads to the data, so they are never left out.
+        let bytes = if is_acl(name) || name == ORIGIN { 0 } else { name.len() + value.len() };
         if bytes > free_bytes {
             saved.is_incomplete = true;
             continue;
@@ -104,12 +107,21 @@ pub(crate) fn access_acl(attributes: &Attributes) -> io::Result<Option<Acl>> {
     Acl::parse(value).map(Some).ok_or_else(|| unknown_format("the ACL"))
 }
 
+/// Whether a new file can have got ACLs from its directory. Removing one costs a request to the MDT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum InheritedAcls {
+    Possible,
+    None,
+}
+
 /// Replaces the ACLs that a new file has inherited, and sets the other attributes. The file stays closed to
 /// all but its owner until it gets its mode.
-pub(crate) fn restore(file: impl AsFd, attributes: &Attributes) -> io::Result<()> {
-    remove_if_present(&file, ACCESS_ACL)?;
-    if attributes.file_type == FileType::Directory {
-        remove_if_present(&file, DEFAULT_ACL)?;
+pub(crate) fn restore(file: impl AsFd, attributes: &Attributes, inherited: InheritedAcls) -> io::Result<()> {
+    if inherited == InheritedAcls::Possible {
+        remove_if_present(&file, ACCESS_ACL)?;
+        if attributes.file_type == FileType::Directory {
+            remove_if_present(&file, DEFAULT_ACL)?;
+        }
     }
 
     for (name, value) in &attributes.saved_xattrs.values {
@@ -144,6 +156,7 @@ mod tests {
         for name in ["user.origin", "trusted.site.class", "security.selinux", ACCESS_ACL, DEFAULT_ACL] {
             assert!(is_restored_by_undelete(name), "{name}");
         }
+        assert!(is_restored_by_undelete(coordinatool_archive::Origin::XATTR));
         for name in
             ["trusted.coordinatool.copy", "trusted.hsm", "trusted.lov", "lustre.lov", "security.capability"]
         {

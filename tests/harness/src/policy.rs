@@ -171,6 +171,19 @@ impl<'bed> Engine<'bed> {
         self.bed.wait("the scan ends", || self.status()["index"]["complete"] == true);
     }
 
+    /// Waits until each destination has a catalog with all changes so far, and returns the first one's name.
+    pub fn wait_for_catalogs(&self) -> String {
+        let now = self.status()["time"].as_i64();
+        self.bed.wait_for("the catalogs are current", || {
+            let status = self.status();
+            let catalogs = status["catalogs"].as_array()?;
+            if !catalogs.iter().all(|catalog| catalog["latest"]["current_until"].as_i64() > now) {
+                return None;
+            }
+            Some(catalogs.first()?["latest"]["id"].as_str()?.to_owned())
+        })
+    }
+
     pub fn has_alert(&self, kind: &str) -> bool {
         self.status()["alerts"].as_array().into_iter().flatten().any(|alert| alert["kind"] == kind)
     }

@@ -4,7 +4,7 @@
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Overview", &["status", "doctor"]),
     ("HSM", &["file", "copy", "request", "mover", "hsm"]),
-    ("Data", &["policy", "find", "du", "undelete"]),
+    ("Data", &["policy", "find", "du", "undelete", "recover"]),
     ("HA", &["ha", "fs", "job", "site"]),
     ("Setup", &["cert", "psk", "completion"]),
 ];

@@ -70,16 +70,16 @@ impl CatalogEntry {
 
         !self.fid.is_zero()
             && has_right_name_count
-            && self.names.iter().all(|link| is_valid_name(&link.name))
+            && self.names.iter().all(|link| Self::is_valid_name(&link.name))
             && attributes.permissions <= 0o7777
             && attributes.link_target.len() <= MAX_LINK_TARGET_BYTES
             && !attributes.link_target.contains(&0)
             && attributes.saved_xattrs.values.iter().all(|(name, _)| is_valid_xattr(name))
     }
-}
 
-fn is_valid_name(name: &[u8]) -> bool {
-    !matches!(name, b"" | b"." | b"..")
-        && name.len() <= MAX_NAME_BYTES
-        && !name.iter().any(|byte| matches!(byte, b'/' | 0))
+    pub(crate) fn is_valid_name(name: &[u8]) -> bool {
+        !matches!(name, b"" | b"." | b"..")
+            && name.len() <= MAX_NAME_BYTES
+            && !name.iter().any(|byte| matches!(byte, b'/' | 0))
+    }
 }

@@ -116,7 +116,7 @@ impl Tree {
     }
 
     /// Places the directories that the root leads to, and then the orphans with their descendants.
-    fn from_directories(directories: Vec<CatalogEntry>) -> Self {
+    pub(crate) fn from_directories(directories: Vec<CatalogEntry>) -> Self {
         let mut root = None;
         let mut unplaced = Unplaced::default();
         let mut parents = FxHashMap::default();

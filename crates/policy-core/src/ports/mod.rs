@@ -6,6 +6,7 @@ mod changelog;
 mod coordinator;
 mod file_system;
 mod index;
+mod recovery;
 
 use coordinatool_base::time::Now;
 
@@ -18,6 +19,9 @@ pub use self::file_system::{
     Rebuilder, Request, RequestKind,
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
+pub use self::recovery::{
+    DamagedFiles, DefaultLayouts, DirectoryInfo, OldCopies, OldCopy, Target, TargetDirectory,
+};
 
 pub trait Clock {
     fn now(&self) -> Now;

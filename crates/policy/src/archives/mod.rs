@@ -1,13 +1,14 @@
 //! The [`Archives`] port, on the destinations of `coordinatool-mover`.
 
 mod catalog_store;
+mod old_copies;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use coordinatool_archive::{
-    self as archive, Archive, Control, CopyInfo, Depth, Expected, Generation, RangeHasher,
+    self as archive, Archive, Control, CopyInfo, Depth, Expected, Generation, Origin, RangeHasher,
 };
 use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_destinations::file_properties::{self, LustreResult};
@@ -18,8 +19,10 @@ use coordinatool_policy_core::file::{ArchiveId, Attributes, Details};
 use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Result, StoredCopy};
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::version_of;
+use lustreapi_sys::abi::HS_DIRTY;
 
 pub use self::catalog_store::{DestinationCatalogs, OwnedCatalogs};
+pub use self::old_copies::{Attachment, KnownDestinations, OldArchives};
 use self::settings::Settings;
 
 pub struct Destinations {
@@ -77,6 +80,15 @@ impl Destinations {
         file: &Attributes,
     ) -> Result<Option<(ArchiveId, CopyInfo)>> {
         let result = self.newest_copy_matching(fid, id, &Expected::default());
+
+        // A recovered file has no copy under its own FID until it is archived again.
+        if result == Ok(None)
+            && let Some(expected) = referenced_copy(file)
+            && expected.origin.is_some()
+        {
+            return self.newest_copy_matching(fid, id, &expected);
+        }
+
         if result.is_err()
             && let Some(expected) = referenced_copy(file)
             && let Ok(Some(copy)) = self.newest_copy_matching(fid, id, &expected)
@@ -209,10 +221,18 @@ fn recency(copy: &CopyInfo) -> (Option<Generation>, i64) {
     (copy.version.map(|version| version.generation), copy.attributes.mtime)
 }
 
-/// Returns what a restore would have expected before the file was deleted, if the file had a reference.
+/// Returns what a restore would have expected before the file was deleted, if the file had a reference or an
+/// origin.
 fn referenced_copy(file: &Attributes) -> Option<Expected> {
-    let reference = Some(version_of(file.reference?));
-    Some(Expected { size: Some(file.size), mtime: Some(file.mtime.0), stamp: None, reference })
+    let reference = file.reference.map(version_of);
+    let origin = file.origin().and_then(Origin::parse);
+    if reference.is_none() && origin.is_none() {
+        return None;
+    }
+
+    // The origin of a file that had changed is its older version, whatever its size.
+    let size = if origin.is_some() && file.hsm.has(HS_DIRTY) { None } else { Some(file.size) };
+    Some(Expected { size, mtime: Some(file.mtime.0), stamp: None, reference, origin })
 }
 
 pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {

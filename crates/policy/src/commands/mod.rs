@@ -1,8 +1,9 @@
-//! `ctool policy`, `find`, `du`, `undelete` and `copy audit`. `ctool` runs this program with their arguments,
-//! which [`coordinatool_cli_common::policy`] defines.
+//! `ctool policy`, `find`, `du`, `undelete`, `recover` and `copy audit`. `ctool` runs this program with their
+//! arguments, which [`coordinatool_cli_common::policy`] defines.
 //!
 //! `status` and `control` use the engine's API. The other commands work while the engine is stopped.
 
+mod arguments;
 mod audit;
 mod check;
 mod control;
@@ -14,6 +15,7 @@ mod freshness;
 mod import;
 mod output;
 mod preview;
+mod recover;
 mod search;
 mod site;
 mod status;
@@ -111,6 +113,7 @@ fn run(command: Command) -> Result<Exit> {
         Command::Data(DataCommand::Find(options)) => find::run(&options),
         Command::Data(DataCommand::Du(options)) => du::run(&options),
         Command::Data(DataCommand::Undelete(options)) => undelete::run(&options),
+        Command::Data(DataCommand::Recover(options)) => recover::run(&options),
         Command::Data(DataCommand::Policy(command)) => match command {
             PolicyCommand::Status(options) => status::run(&options),
             PolicyCommand::Check(options) => check::run(&options),

@@ -3,6 +3,7 @@
 mod audit;
 mod check;
 mod last_state;
+mod recover;
 mod rules;
 mod s3;
 mod search;

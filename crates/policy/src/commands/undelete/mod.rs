@@ -1,6 +1,5 @@
 //! `ctool undelete`. Deleted files are processed in the order of their paths, which puts parents first.
 
-mod arguments;
 mod directories;
 mod files;
 mod report;
@@ -25,7 +24,7 @@ use super::find::{Format, Listing};
 use super::output::warn;
 use super::search::Match;
 use super::site::{Site, below, is_at_or_below, recency};
-use super::{Exit, Result, freshness};
+use super::{Exit, Result, arguments, freshness};
 use crate::archives::Destinations;
 
 /// The number of paths whose files are recreated in parallel, after their directories.

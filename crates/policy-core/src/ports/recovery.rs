@@ -1,0 +1,102 @@
+//! The calls of a recovery: the copies of a lost file system, and the file system that receives its files.
+
+use super::{Creation, Result, StoredCopy};
+use crate::Fid;
+use crate::catalog::CatalogEntry;
+use crate::documents::MdtIndex;
+use crate::file::{Attributes, Details, Entry};
+
+/// The copies of the file system that is recovered. `file` is the last known state of the file `fid` in it. A
+/// damaged copy counts as missing, whereas an unreachable destination is an error.
+pub trait OldCopies {
+    /// Returns the copy that was written last under this FID.
+    fn latest(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>>;
+
+    /// Returns the copy that a restore of the file would have used. It can be in the trash.
+    fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>>;
+
+    /// Prepares the archive for a new file that is about to become a released file with this copy.
+    fn attach(&self, copy: &OldCopy, placeholder: Fid) -> Result<()>;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OldCopy {
+    pub stored: StoredCopy,
+    /// The value of [`crate::file::ORIGIN`] for a file that uses this copy.
+    pub origin: Vec<u8>,
+}
+
+/// The file system that receives the files.
+pub trait Target {
+    /// Returns `None` unless `path` is a directory that can be reached without following a symbolic link.
+    fn open_path(&self, path: &[u8]) -> Result<Option<Box<dyn TargetDirectory + '_>>>;
+}
+
+/// An open directory, which stays the same one if a user renames it. No call replaces an existing name.
+///
+/// A new directory is *unfinished* until [`Self::finish`]: it belongs to root, and no user can enter it.
+pub trait TargetDirectory {
+    fn info(&self) -> DirectoryInfo;
+
+    fn entry(&self, name: &[u8]) -> Result<Option<Entry>>;
+
+    /// Returns `None` if the name is missing or is not a directory.
+    fn find_directory(&self, name: &[u8]) -> Result<Option<DirectoryInfo>>;
+
+    /// Creates an unfinished directory. Returns `None` if the name exists.
+    fn create_directory(&self, name: &[u8], directory: &CatalogEntry) -> Result<Option<DirectoryInfo>>;
+
+    /// Creates an empty file, a symbolic link, a FIFO or a socket.
+    fn create(&self, name: &[u8], file: &CatalogEntry) -> Result<Creation>;
+
+    /// Completes the file that an interrupted [`Self::create`] has left. Returns whether there was one.
+    fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool>;
+
+    /// Creates a placeholder, passes its FID to `attach`, and turns it into a released file. An interrupted
+    /// call can leave the placeholder behind. Only root can open it, and it may already be marked as
+    /// released.
+    fn create_released(
+        &self,
+        name: &[u8],
+        attributes: &Attributes,
+        attach: &dyn Fn(Fid) -> Result<()>,
+    ) -> Result<Creation>;
+
+    /// Deletes the placeholders in the directory, except for those of undelete.
+    fn discard_placeholders(&self) -> Result<()>;
+
+    /// Gives a file a further name. Succeeds if the file already has this name.
+    fn link(&self, fid: Fid, name: &[u8]) -> Result<Creation>;
+
+    /// Makes the directory unfinished if it holds nothing of a user. Returns whether it did.
+    fn make_unfinished_if_empty(&self) -> Result<bool>;
+
+    /// Gives the directory its attributes. The mode comes last, so an interrupted call leaves it unfinished.
+    fn finish(&self, directory: &CatalogEntry) -> Result<DefaultLayouts>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DirectoryInfo {
+    pub fid: Fid,
+    pub mdt: MdtIndex,
+    pub owner: u32,
+    pub has_unfinished_mode: bool,
+}
+
+/// Whether a directory has got the layouts for its new entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DefaultLayouts {
+    Applied,
+    /// For example because a layout names a pool that this file system lacks.
+    Rejected,
+}
+
+/// The calls for files whose data was on an OST that is lost. None of them contacts an OST.
+pub trait DamagedFiles {
+    /// The size can be the MDT's estimate, or zero if it has none. Returns `None` if the file is deleted.
+    fn inspect_on_mdt(&self, fid: Fid) -> Result<Option<Details>>;
+
+    /// Moves the name `hidden` to `path`, which is in the same directory. Does nothing and returns `false`
+    /// unless `hidden` is a name of `new`, and `path` one of `damaged`.
+    fn replace(&self, damaged: Fid, path: &[u8], new: Fid, hidden: &[u8]) -> Result<bool>;
+}

@@ -1,0 +1,307 @@
+//! Creates the entries that are not directories, with all their names.
+
+use std::collections::BTreeSet;
+
+use super::directories::{self, Place, Places};
+use super::version::{self, Age};
+use super::{Finding, Obstacle, Options, Outcome, Ports, Shortcoming, Source, finding};
+use crate::catalog::{CatalogEntry, SpecialFile};
+use crate::file::{Attributes, Entry, FileType};
+use crate::ports::{Creation, Error, OldCopy, Result, TargetDirectory};
+use crate::undelete::is_hidden_name;
+use crate::{Fid, paths};
+
+const ACCESS_BITS: u16 = 0o777;
+const SET_ID_BITS: u16 = 0o6000;
+
+pub(super) struct FileToCreate {
+    entry: CatalogEntry,
+    /// At least one.
+    selected_paths: Vec<Vec<u8>>,
+    /// The recovery of another subtree can have created the file under one of these.
+    other_paths: Vec<Vec<u8>>,
+}
+
+impl FileToCreate {
+    pub(super) fn if_selected(paths: Vec<Vec<u8>>, entry: CatalogEntry, options: &Options) -> Option<Self> {
+        let (selected_paths, other_paths): (Vec<_>, _) =
+            paths.into_iter().partition(|path| options.selects(path));
+        if selected_paths.is_empty() { None } else { Some(Self { entry, selected_paths, other_paths }) }
+    }
+
+    /// The directory of the first name.
+    pub(super) fn directory(&self) -> &[u8] {
+        paths::split(&self.selected_paths[0]).0
+    }
+}
+
+/// Creates files one after the other, and returns a finding for each.
+pub(super) fn create_all(
+    ports: Ports<'_>,
+    options: &Options,
+    places: &Places,
+    files: &[FileToCreate],
+) -> Vec<Finding> {
+    let mut creator = Creator { ports, options, places, last_directory: None };
+    let mut findings = Vec::new();
+    for file in files {
+        let (outcome, size) =
+            creator.create(file).unwrap_or_else(|error| (Outcome::Failed(error), file.entry.attributes.size));
+        findings.push(Finding { size, ..finding(options, &file.selected_paths[0], &file.entry, outcome) });
+    }
+    findings
+}
+
+/// A file as it is to be created.
+struct Plan {
+    entry: CatalogEntry,
+    /// `None` if the file has no data.
+    copy: Option<OldCopy>,
+    shortcomings: BTreeSet<Shortcoming>,
+}
+
+/// What the target has at the paths of one file.
+#[derive(Default)]
+struct Names<'a> {
+    free: Vec<&'a [u8]>,
+    taken: Vec<(&'a [u8], Entry)>,
+    /// The files at the paths outside the selection.
+    unselected: Vec<Entry>,
+    /// Why a selected name cannot be created, other than that it exists.
+    obstacle: Option<Obstacle>,
+}
+
+struct Creator<'a> {
+    ports: Ports<'a>,
+    options: &'a Options,
+    places: &'a Places,
+    last_directory: Option<Box<dyn TargetDirectory + 'a>>,
+}
+
+impl Creator<'_> {
+    /// Returns the outcome, and the size that the file has then.
+    fn create(&mut self, file: &FileToCreate) -> Result<(Outcome, u64)> {
+        let entry = &file.entry;
+        let names = self.look_up_names(file)?;
+        let skipped = |obstacle| Ok((Outcome::Skipped(obstacle), entry.attributes.size));
+        if names.free.is_empty() && names.taken.is_empty() {
+            return skipped(names.obstacle.unwrap_or(Obstacle::NoDirectory));
+        }
+
+        // An original that has survived needs no copy.
+        let is_own_catalog = self.options.source == Source::CatalogOfTarget;
+        if is_own_catalog && names.taken.iter().any(|(_, existing)| existing.fid == entry.fid) {
+            return Ok((Outcome::Present(BTreeSet::new()), entry.attributes.size));
+        }
+
+        match self.plan(entry)? {
+            Ok(plan) => {
+                let size = plan.entry.attributes.size;
+                Ok((self.create_with_names(plan, names)?, size))
+            }
+            Err(obstacle) => skipped(obstacle),
+        }
+    }
+
+    /// Reads what the target has at each path of a file. A directory that this run has created is not
+    /// queried.
+    fn look_up_names<'f>(&mut self, file: &'f FileToCreate) -> Result<Names<'f>> {
+        let mut names = Names::default();
+        for path in &file.selected_paths {
+            let (directory, name) = paths::split(path);
+            match self.places.get(directory) {
+                // A file of this name could be taken for an interrupted undelete.
+                _ if is_hidden_name(name) => names.obstacle = Some(Obstacle::ReservedName),
+                None | Some(Place::Unusable) => names.obstacle = Some(Obstacle::NoDirectory),
+                // The file may exist there. Creating it under another name would split a hard link.
+                Some(Place::Unknown) => return Ok(Names::default()),
+                Some(Place::New(_) | Place::Planned) => names.free.push(path),
+                Some(Place::Resumed(_) | Place::Existing(_)) => match self.directory_of(path)?.entry(name)? {
+                    Some(existing) => names.taken.push((path.as_slice(), existing)),
+                    None => names.free.push(path),
+                },
+            }
+        }
+
+        for path in &file.other_paths {
+            let (directory, name) = paths::split(path);
+            if let Some(directory) = self.ports.target.open_path(&self.options.in_target(directory))? {
+                names.unselected.extend(directory.entry(name)?);
+            }
+        }
+        Ok(names)
+    }
+
+    /// Chooses the copy and the attributes of a file.
+    fn plan(&self, entry: &CatalogEntry) -> Result<std::result::Result<Plan, Obstacle>> {
+        let file = &entry.attributes;
+        let mut shortcomings = shortcomings_of_attributes(file);
+        if entry.is_partial {
+            shortcomings.insert(Shortcoming::AttributesMissing);
+        }
+        if entry.names.len() < file.links as usize {
+            shortcomings.insert(Shortcoming::NamesMissing);
+        }
+
+        let chosen = match (file.file_type, entry.special) {
+            (FileType::File, _) => {
+                version::choose(self.ports.copies, entry.fid, file, self.options.preference)?
+            }
+            (FileType::Symlink, _) | (FileType::Special, Some(SpecialFile::Fifo | SpecialFile::Socket)) => {
+                None
+            }
+            // A forged catalog could give a user access to a disk.
+            _ => return Ok(Err(Obstacle::Device)),
+        };
+
+        // A file that was emptied after its last archive needs no copy.
+        let chosen = chosen.filter(|(_, age)| file.size > 0 || *age != Age::Older);
+        let (attributes, copy) = match chosen {
+            None if file.file_type == FileType::File && file.size > 0 => return Ok(Err(Obstacle::NoCopy)),
+            None => (version::attributes_without_copy(file), None),
+            Some((copy, age)) => {
+                match age {
+                    Age::Same => {}
+                    Age::Older => shortcomings.extend([Shortcoming::OlderVersion]),
+                    Age::Newer => shortcomings.extend([Shortcoming::NewerVersion]),
+                }
+
+                // A released file of the size 0 would look like a placeholder.
+                let attributes = version::attributes_with_copy(file, &copy, age);
+                if attributes.size == 0 {
+                    (version::attributes_without_copy(&attributes), None)
+                } else {
+                    (attributes, Some(copy))
+                }
+            }
+        };
+        let entry = CatalogEntry { attributes, special: entry.special, ..CatalogEntry::default() };
+        Ok(Ok(Plan { entry, copy, shortcomings }))
+    }
+
+    /// Creates the file under its first free name unless an earlier run has created it, and links the others.
+    fn create_with_names(&mut self, mut plan: Plan, names: Names<'_>) -> Result<Outcome> {
+        let Names { free, taken, unselected, obstacle } = names;
+        let mut lacks_names = obstacle.is_some();
+
+        let wanted = &plan.entry.attributes;
+        let mut fid =
+            unselected.iter().find(|other| is_same_file(&other.attributes, wanted)).map(|other| other.fid);
+        let mut has_changed = false;
+        for (path, existing) in &taken {
+            let is_resumed = self.resume_creation(path, &plan)?;
+            has_changed |= is_resumed;
+            if is_resumed || is_same_file(&existing.attributes, wanted) {
+                fid = Some(existing.fid);
+            } else {
+                lacks_names = true;
+            }
+        }
+
+        let new_names = if self.options.dry_run { free.len() } else { self.add_names(&free, fid, &plan)? };
+        lacks_names |= new_names < free.len();
+        has_changed |= new_names > 0;
+
+        if fid.is_none() && new_names == 0 {
+            return Ok(Outcome::Skipped(Obstacle::NameInUse));
+        }
+        if lacks_names {
+            plan.shortcomings.insert(Shortcoming::NamesMissing);
+        }
+        Ok(if has_changed {
+            Outcome::Created(plan.shortcomings)
+        } else {
+            Outcome::Present(plan.shortcomings)
+        })
+    }
+
+    /// Gives the file `fid` these names, or creates it if it has none. Returns how many of them were still
+    /// free.
+    fn add_names(&mut self, paths: &[&[u8]], mut fid: Option<Fid>, plan: &Plan) -> Result<usize> {
+        let mut added = 0;
+        for path in paths {
+            let creation = match fid {
+                Some(fid) => self.directory_of(path)?.link(fid, paths::split(path).1)?,
+                None => self.create_at(path, plan)?,
+            };
+            if creation == Creation::NameInUse {
+                continue;
+            }
+
+            added += 1;
+            if fid.is_none() && paths.len() > 1 {
+                fid = Some(self.fid_of_new_file(path, plan)?);
+            }
+        }
+        Ok(added)
+    }
+
+    /// A file with data is never resumed, because its placeholder has been deleted.
+    fn resume_creation(&mut self, path: &[u8], plan: &Plan) -> Result<bool> {
+        if plan.copy.is_some() || self.options.dry_run {
+            return Ok(false);
+        }
+        self.directory_of(path)?.resume_creation(paths::split(path).1, &plan.entry)
+    }
+
+    fn create_at(&mut self, path: &[u8], plan: &Plan) -> Result<Creation> {
+        let copies = self.ports.copies;
+        let name = paths::split(path).1;
+        let directory = self.directory_of(path)?;
+        match &plan.copy {
+            Some(copy) => {
+                directory.create_released(name, &plan.entry.attributes, &|fid| copies.attach(copy, fid))
+            }
+            None => directory.create(name, &plan.entry),
+        }
+    }
+
+    /// In a directory that existed before, a user can have put another file in the place of the new one.
+    fn fid_of_new_file(&mut self, path: &[u8], plan: &Plan) -> Result<Fid> {
+        match self.directory_of(path)?.entry(paths::split(path).1)? {
+            Some(entry) if is_same_file(&entry.attributes, &plan.entry.attributes) => Ok(entry.fid),
+            _ => Err(Error::Lustre("another process has replaced the new file".to_owned())),
+        }
+    }
+
+    /// Opens the directory of a selected path, unless it is the one that was opened last.
+    fn directory_of(&mut self, path: &[u8]) -> Result<&dyn TargetDirectory> {
+        let path = paths::split(path).0;
+        let Some(info) = self.places.get(path).and_then(|place| place.info()) else {
+            return Err(Error::Lustre("the directory was not created".to_owned()));
+        };
+
+        let directory = match self.last_directory.take() {
+            Some(directory) if directory.info().fid == info.fid => directory,
+            _ => directories::open(self.ports.target, &self.options.in_target(path), info)?,
+        };
+        Ok(&**self.last_directory.insert(directory))
+    }
+}
+
+/// Returns whether a recovery has created `existing` with the attributes `wanted`. Only root can set an
+/// origin. Files without one have no data, and count as the same if nothing tells them apart.
+fn is_same_file(existing: &Attributes, wanted: &Attributes) -> bool {
+    if let Some(origin) = wanted.origin() {
+        return existing.origin() == Some(origin);
+    }
+
+    let has_data = existing.file_type == FileType::File && existing.size > 0;
+    let has_same_access = (existing.uid, existing.gid, existing.permissions & ACCESS_BITS)
+        == (wanted.uid, wanted.gid, wanted.permissions & ACCESS_BITS);
+    (existing.file_type, existing.mtime) == (wanted.file_type, wanted.mtime)
+        && existing.link_target == wanted.link_target
+        && has_same_access
+        && !has_data
+}
+
+pub(super) fn shortcomings_of_attributes(file: &Attributes) -> BTreeSet<Shortcoming> {
+    let mut shortcomings = BTreeSet::new();
+    if file.permissions & SET_ID_BITS != 0 {
+        shortcomings.insert(Shortcoming::SetIdCleared);
+    }
+    if file.saved_xattrs.is_incomplete {
+        shortcomings.insert(Shortcoming::AttributesMissing);
+    }
+    shortcomings
+}

@@ -1,0 +1,127 @@
+//! Tests of the choice of a copy, and of the tree without a catalog. The simulator runs whole recoveries.
+
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS};
+
+use super::Preference::{self, Latest, OfCatalog, OnlyOfCatalog};
+use super::from_copies::{ArchivedFile, tree_of};
+use super::version::{Age, choose};
+use crate::Fid;
+use crate::file::{ArchiveId, Attributes, CopyReference, Hsm};
+use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
+use crate::time::Timestamp;
+
+const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
+/// The second in which the file of the catalog was written and archived.
+const CATALOGED: u64 = 100;
+
+struct Copies {
+    latest: Option<OldCopy>,
+    restorable: Option<OldCopy>,
+}
+
+impl OldCopies for Copies {
+    fn latest(&self, _: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
+        Ok(self.latest.clone())
+    }
+
+    fn restorable(&self, _: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
+        Ok(self.restorable.clone())
+    }
+
+    fn attach(&self, _: &OldCopy, _: Fid) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// Each version is named by the second in which it was written and archived.
+fn version(second: u64) -> CopyReference {
+    CopyReference {
+        generation: second * 1_000_000_000,
+        size: 10,
+        checksum: second,
+        mtime: Timestamp(second as i64),
+    }
+}
+
+fn copy(second: u64) -> OldCopy {
+    let CopyReference { generation, size, checksum, mtime } = version(second);
+    let record = CopyRecord::Present { generation, checksum };
+    OldCopy {
+        stored: StoredCopy { archive: ArchiveId(1), size, record, mtime, uid: 0, gid: 0 },
+        origin: Vec::new(),
+    }
+}
+
+fn file(flags: u32) -> Attributes {
+    let CopyReference { size, mtime, .. } = version(CATALOGED);
+    let reference = if flags == 0 { None } else { Some(version(CATALOGED)) };
+    Attributes {
+        size,
+        mtime,
+        ctime: mtime,
+        hsm: Hsm { flags, ..Hsm::default() },
+        reference,
+        ..Attributes::default()
+    }
+}
+
+fn chosen(file: &Attributes, copies: &Copies, preference: Preference) -> Option<(i64, Age)> {
+    let (copy, age) = choose(copies, Fid::default(), file, preference).unwrap()?;
+    Some((copy.stored.mtime.0, age))
+}
+
+#[test]
+fn every_version_but_that_of_the_catalog_is_reported() {
+    for (flags, latest, restorable, preference, expected) in [
+        (ARCHIVED, Some(100), None, Latest, Some((100, Age::Same))),
+        (ARCHIVED | HS_DIRTY, Some(100), None, Latest, Some((100, Age::Older))),
+        // The file was removed, or archived again, after the catalog.
+        (ARCHIVED, None, Some(100), Latest, Some((100, Age::Same))),
+        (ARCHIVED, None, None, Latest, None),
+        (ARCHIVED, Some(200), Some(100), Latest, Some((200, Age::Newer))),
+        (ARCHIVED, Some(200), Some(100), OfCatalog, Some((100, Age::Same))),
+        (ARCHIVED, Some(200), None, OfCatalog, Some((200, Age::Newer))),
+        (ARCHIVED, Some(200), None, OnlyOfCatalog, None),
+        // The archive has been restored from a backup.
+        (ARCHIVED, Some(50), None, Latest, Some((50, Age::Older))),
+        // The file was first archived after the catalog, or an earlier file has had its FID.
+        (0, Some(100), None, Latest, Some((100, Age::Same))),
+        (0, Some(200), None, Latest, Some((200, Age::Newer))),
+        (0, Some(50), Some(50), Latest, None),
+    ] {
+        let copies = Copies { latest: latest.map(copy), restorable: restorable.map(copy) };
+        assert_eq!(chosen(&file(flags), &copies, preference), expected, "{flags} {latest:?} {preference:?}");
+    }
+}
+
+#[test]
+fn a_truncated_copy_of_another_copytool_is_not_used() {
+    let mut truncated = copy(CATALOGED);
+    truncated.stored =
+        StoredCopy { size: 5, record: CopyRecord::Missing { checksum_of_zeros: 0 }, ..truncated.stored };
+    let file = Attributes { reference: None, ..file(ARCHIVED) };
+    assert_eq!(chosen(&file, &Copies { latest: Some(truncated), restorable: None }, Latest), None);
+}
+
+#[test]
+fn copies_with_invalid_or_contested_paths_become_orphans() {
+    let paths = ["home/a/f", "home/a/f", "home/b/g", "home/b", "../x", "/etc/x", ".lustre/x"];
+    let files = (1..).zip(paths).map(|(number, path)| ArchivedFile {
+        fid: Fid::new(9, number, 0),
+        path: Some(path.into()),
+        attributes: Attributes { uid: if number < 3 { 7 } else { 8 }, ..Attributes::default() },
+    });
+    let (tree, mut entries) = tree_of(files.collect(), Timestamp(0));
+
+    entries.sort_by_key(|entry| entry.fid);
+    let found: Vec<_> =
+        entries.iter().map(|entry| String::from_utf8(tree.paths(entry).remove(0)).unwrap()).collect();
+    assert_eq!(found[1..3], ["home/a/f", "home/b/g"]);
+    assert_eq!(found.iter().filter(|path| path.starts_with("lost+found.catalog/0x")).count(), 5, "{found:?}");
+
+    let owner_of = |wanted: &str| {
+        let (_, directory) = tree.directories().find(|(path, _)| path == wanted.as_bytes()).unwrap();
+        (directory.attributes.uid, directory.attributes.permissions)
+    };
+    assert_eq!(["home", "home/a", "home/b"].map(owner_of), [(0, 0o700), (7, 0o700), (8, 0o700)]);
+}

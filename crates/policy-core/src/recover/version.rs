@@ -1,0 +1,137 @@
+//! Chooses the copy with which a file comes back.
+
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+
+use crate::Fid;
+use crate::file::{Attributes, Hsm, ORIGIN};
+use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
+
+const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
+
+/// Which copy a file gets if it was archived again after the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Preference {
+    Latest,
+    /// The one that the catalog names, as long as the archive has it.
+    OfCatalog,
+    /// Never another one. The archive has since passed to another file system, which uses the same FIDs.
+    OnlyOfCatalog,
+}
+
+/// How the content of a copy relates to that which the file had in the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Age {
+    Same,
+    Older,
+    Newer,
+}
+
+/// Returns the best copy of the regular file `fid`, whose state in the catalog is `file`.
+pub(super) fn choose(
+    copies: &dyn OldCopies,
+    fid: Fid,
+    file: &Attributes,
+    preference: Preference,
+) -> Result<Option<(OldCopy, Age)>> {
+    // Usually this is the only lookup.
+    let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
+    match latest {
+        Some(copy) if has_referenced_content(copy.stored, file) => {
+            return Ok(Some(same_unless_changed(copy, file)));
+        }
+        Some(copy) if preference == Preference::Latest && is_newer(copy.stored, file) => {
+            return Ok(Some(newer_unless_equal(copy, file)));
+        }
+        _ => {}
+    }
+
+    // Without a reference, a restore accepts any copy of the right length, also a later one.
+    if file.hsm.may_have_copy()
+        && let Some(copy) = copies.restorable(fid, file)?
+        && (file.reference.is_some()
+            || file.origin() == Some(copy.origin.as_slice())
+            || is_plausible(copy.stored, file, preference))
+    {
+        return Ok(Some(same_unless_changed(copy, file)));
+    }
+
+    let Some(copy) = latest else { return Ok(None) };
+    if is_newer(copy.stored, file) {
+        return Ok(Some(newer_unless_equal(copy, file)));
+    }
+
+    // An older copy of a file that was never archived belongs to an earlier file with its FID. A copy that
+    // has the file's mtime and another length is truncated.
+    let is_truncated = copy.stored.mtime == file.mtime && copy.stored.size != file.size;
+    if !file.hsm.may_have_copy() || (is_truncated && !file.hsm.has(HS_DIRTY)) {
+        return Ok(None);
+    }
+    Ok(Some((copy, Age::Older)))
+}
+
+/// Dates the copy that the catalog names for a file.
+fn same_unless_changed(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
+    // Lustre marks a file as dirty only while it counts as archived.
+    let is_tracked = file.hsm.has(HS_ARCHIVED) || has_size_and_mtime_of(copy.stored, file);
+    let has_changed = file.hsm.has(HS_DIRTY) || !is_tracked;
+    (copy, if has_changed { Age::Older } else { Age::Same })
+}
+
+fn has_referenced_content(copy: StoredCopy, file: &Attributes) -> bool {
+    let CopyRecord::Present { checksum, .. } = copy.record else { return false };
+    file.reference.is_some_and(|reference| (reference.size, reference.checksum) == (copy.size, checksum))
+}
+
+/// Returns whether a copy can be the one that a file without a reference had at the time of the catalog.
+fn is_plausible(copy: StoredCopy, file: &Attributes, preference: Preference) -> bool {
+    match preference {
+        Preference::OnlyOfCatalog => copy.mtime == file.mtime,
+        Preference::Latest | Preference::OfCatalog => !is_newer(copy, file),
+    }
+}
+
+/// Returns whether a copy was written after the file had reached its state in the catalog.
+fn is_newer(copy: StoredCopy, file: &Attributes) -> bool {
+    let was_waiting = !file.hsm.has(HS_ARCHIVED) && has_size_and_mtime_of(copy, file);
+    match (copy.record, file.reference) {
+        (CopyRecord::Present { generation, .. }, Some(reference)) => generation > reference.generation,
+        // A generation is the time at which the archive request started.
+        (CopyRecord::Present { generation, .. }, None) => {
+            was_waiting || (generation / NANOSECONDS_PER_SECOND).cast_signed() >= file.ctime.0
+        }
+        // Only its mtime dates the copy of another copytool.
+        (CopyRecord::Missing { .. }, _) => was_waiting || copy.mtime > file.mtime,
+    }
+}
+
+/// A file that was only waiting for its archive request comes back as the catalog shows it.
+fn newer_unless_equal(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
+    let was_archived_with_other_content = file.hsm.has_current_copy() && file.reference.is_some();
+    let is_equal = has_size_and_mtime_of(copy.stored, file) && !was_archived_with_other_content;
+    (copy, if is_equal { Age::Same } else { Age::Newer })
+}
+
+fn has_size_and_mtime_of(copy: StoredCopy, file: &Attributes) -> bool {
+    (copy.size, copy.mtime) == (file.size, file.mtime)
+}
+
+/// Returns the attributes of the released file that uses `copy`.
+pub(super) fn attributes_with_copy(file: &Attributes, copy: &OldCopy, age: Age) -> Attributes {
+    let mut attributes = attributes_without_copy(file);
+    attributes.saved_xattrs.values.push((ORIGIN.to_owned(), copy.origin.clone()));
+    attributes.hsm = Hsm { archive: copy.stored.archive, ..file.hsm };
+
+    // The catalog's size can be an estimate. Its mtime can have been set after the file was archived.
+    attributes.size = copy.stored.size;
+    if age != Age::Same {
+        attributes.mtime = copy.stored.mtime;
+    }
+    attributes
+}
+
+/// Removes what ties a file to the copies of the file system that is recovered.
+pub(super) fn attributes_without_copy(file: &Attributes) -> Attributes {
+    let mut attributes = Attributes { size: 0, reference: None, ..file.clone() };
+    attributes.saved_xattrs.values.retain(|(name, _)| name != ORIGIN);
+    attributes
+}

@@ -1,0 +1,306 @@
+//! Implements the port [`Target`]. The files are built by the same steps as those of undelete, in `rebuild`.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+
+use coordinatool_lustre::{attributes, striping};
+use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{Attributes, DEFAULT_ACL, Entry, FileType};
+use coordinatool_policy_core::ports::{
+    Creation, DefaultLayouts, DirectoryInfo, Result, Target, TargetDirectory,
+};
+use coordinatool_policy_core::undelete::is_hidden_name;
+use coordinatool_policy_core::{Fid, paths};
+use lustreapi_sys::abi::{HS_NOARCHIVE, HS_NORELEASE};
+use rustix::fs::{self, AtFlags, Dir, Mode, OFlags, XattrFlags};
+use rustix::io::Errno;
+
+use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
+use crate::errors::{IoResultExt, quoted};
+use crate::names::is_internal;
+use crate::rebuild::{self, UNFINISHED_DIRECTORY_MODE};
+use crate::saved_xattrs::InheritedAcls;
+
+impl Target for Lustre {
+    fn open_path(&self, path: &[u8]) -> Result<Option<Box<dyn TargetDirectory + '_>>> {
+        if is_internal(path) {
+            return Ok(None);
+        }
+        let opened =
+            self.open_for_recovery(path).or_cannot(|| format!("open the directory {}", quoted(path)))?;
+        Ok(opened.map(|directory| Box::new(directory) as Box<dyn TargetDirectory>))
+    }
+}
+
+impl Lustre {
+    fn open_for_recovery(&self, path: &[u8]) -> io::Result<Option<OpenDirectory<'_>>> {
+        // With `O_PATH`, the ancestors need no requests to open and close them.
+        let mut ancestor = self.mount.clone_root()?;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            let dir_entry = DirectoryEntry::new(ancestor.as_fd(), name)?;
+            let Some(next) = if_directory(dir_entry.open(OFlags::PATH | OFlags::DIRECTORY))? else {
+                return Ok(None);
+            };
+            ancestor = next;
+        }
+        let descriptor = fs::openat(&ancestor, ".", DIRECTORY_FLAGS, Mode::empty())?;
+
+        let default_acl = attributes::extended(&descriptor, DEFAULT_ACL).none_on_errno(Errno::OPNOTSUPP)?;
+        let inherited_acls =
+            if default_acl.flatten().is_some() { InheritedAcls::Possible } else { InheritedAcls::None };
+        let info = self.directory_info(&descriptor)?;
+        Ok(Some(OpenDirectory { lustre: self, path: path.to_vec(), descriptor, info, inherited_acls }))
+    }
+
+    fn directory_info(&self, directory: &OwnedFd) -> io::Result<DirectoryInfo> {
+        let fid = attributes::fid(directory)?;
+        let stat = fs::fstat(directory)?;
+        Ok(DirectoryInfo {
+            fid,
+            mdt: MdtIndex(self.mount.mdt_of(fid)?),
+            owner: stat.st_uid,
+            has_unfinished_mode: rebuild::has_unfinished_mode(stat.st_mode),
+        })
+    }
+}
+
+/// Maps the errors for a missing name, another type of file and a symbolic link to `None`.
+fn if_directory(opened: io::Result<OwnedFd>) -> io::Result<Option<OwnedFd>> {
+    match opened {
+        Err(error)
+            if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP)) =>
+        {
+            Ok(None)
+        }
+        opened => opened.map(Some),
+    }
+}
+
+struct OpenDirectory<'a> {
+    lustre: &'a Lustre,
+    /// For messages.
+    path: Vec<u8>,
+    descriptor: OwnedFd,
+    info: DirectoryInfo,
+    inherited_acls: InheritedAcls,
+}
+
+impl OpenDirectory<'_> {
+    /// Calls `work` with a name in this directory. `verb` completes "cannot ... PATH".
+    fn at<T>(
+        &self,
+        verb: &str,
+        name: &[u8],
+        work: impl FnOnce(&DirectoryEntry<'_>) -> io::Result<T>,
+    ) -> Result<T> {
+        let result = if self.is_internal(name) {
+            Err(io::Error::other("the name belongs to Lustre or coordinatool"))
+        } else {
+            DirectoryEntry::new(self.descriptor.as_fd(), name).and_then(|dir_entry| work(&dir_entry))
+        };
+        result.or_cannot(|| {
+            let mut path = self.path.clone();
+            paths::push(&mut path, name);
+            format!("{verb} {}", quoted(&path))
+        })
+    }
+
+    fn is_internal(&self, name: &[u8]) -> bool {
+        self.info.fid == self.lustre.root && is_internal(name)
+    }
+
+    /// Returns the names of users, with their types if the listing shows them.
+    fn names(&self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, fs::FileType)>>> {
+        let names = Dir::read_from(&self.descriptor)?.map(|entry| -> io::Result<_> {
+            let entry = entry?;
+            Ok((entry.file_name().to_bytes().to_vec(), entry.file_type()))
+        });
+        Ok(names.filter(|entry| {
+            !entry.as_ref().is_ok_and(|(name, _)| name == b"." || name == b".." || self.is_internal(name))
+        }))
+    }
+
+    /// Creates a directory on the MDTs on which it has been. Returns `false` if that is left to Lustre, as in
+    /// a file system with fewer MDTs.
+    fn create_on_former_mdts(&self, dir_entry: &DirectoryEntry<'_>, layout: &DirectoryLayout) -> bool {
+        let stripe_count = striping::stripe_count(&layout.striping).unwrap_or(1);
+        if layout.mdt == self.info.mdt.0 && stripe_count <= 1 {
+            return false;
+        }
+        striping::create_directory(
+            dir_entry.directory,
+            &dir_entry.name,
+            UNFINISHED_DIRECTORY_MODE,
+            layout.mdt,
+            stripe_count,
+        )
+        .is_ok()
+    }
+
+    fn set_default_layouts(&self, layout: &DirectoryLayout) -> DefaultLayouts {
+        let mut results = Vec::new();
+        if !layout.default_file_layout.is_empty() {
+            results
+                .push(attributes::set_default_layout(&self.descriptor, &layout.default_file_layout).is_ok());
+        }
+        if !layout.default_striping.is_empty() {
+            let flags = XattrFlags::empty();
+            results.push(
+                fs::fsetxattr(&self.descriptor, "trusted.dmv", &layout.default_striping, flags).is_ok(),
+            );
+        }
+        if results.contains(&false) { DefaultLayouts::Rejected } else { DefaultLayouts::Applied }
+    }
+
+    fn import(&self, file: &File, fid: Fid, wanted: &Attributes) -> io::Result<()> {
+        if wanted.hsm.has(HS_NORELEASE) {
+            attributes::mark_no_release(file)?;
+        }
+        if wanted.hsm.has(HS_NOARCHIVE) {
+            attributes::mark_no_archive(file)?;
+        }
+        rebuild::import_open_file(file, fid, wanted, self.inherited_acls)
+    }
+}
+
+impl TargetDirectory for OpenDirectory<'_> {
+    fn info(&self) -> DirectoryInfo {
+        self.info
+    }
+
+    fn entry(&self, name: &[u8]) -> Result<Option<Entry>> {
+        self.at("read", name, |dir_entry| {
+            self.lustre.entry(dir_entry, self.info.fid).none_on_errno(Errno::NOENT)
+        })
+    }
+
+    fn find_directory(&self, name: &[u8]) -> Result<Option<DirectoryInfo>> {
+        self.at("open the directory", name, |dir_entry| {
+            let directory = if_directory(dir_entry.open(DIRECTORY_FLAGS))?;
+            directory.map(|directory| self.lustre.directory_info(&directory)).transpose()
+        })
+    }
+
+    fn create_directory(&self, name: &[u8], wanted: &CatalogEntry) -> Result<Option<DirectoryInfo>> {
+        self.at("create", name, |dir_entry| {
+            let is_created =
+                wanted.directory.as_ref().is_some_and(|layout| self.create_on_former_mdts(dir_entry, layout));
+            let directory = if is_created {
+                rebuild::open_new_directory(dir_entry)?
+            } else {
+                let Some(directory) = rebuild::create_directory(dir_entry).none_on_errno(Errno::EXIST)?
+                else {
+                    return Ok(None);
+                };
+                directory
+            };
+
+            // The files then inherit their project, which saves a request for each.
+            rebuild::set_project(&directory, &wanted.attributes)?;
+            self.lustre.directory_info(&directory).map(Some)
+        })
+    }
+
+    fn create(&self, name: &[u8], file: &CatalogEntry) -> Result<Creation> {
+        self.at("create", name, |dir_entry| {
+            let created = match (file.attributes.file_type, file.special) {
+                (FileType::Special, Some(SpecialFile::Fifo)) => {
+                    rebuild::create_node(dir_entry, fs::FileType::Fifo, &file.attributes)
+                }
+                (FileType::Special, Some(SpecialFile::Socket)) => {
+                    rebuild::create_node(dir_entry, fs::FileType::Socket, &file.attributes)
+                }
+                _ => rebuild::create(dir_entry, &file.attributes),
+            };
+            Ok(created.none_on_errno(Errno::EXIST)?.map_or(Creation::NameInUse, |()| Creation::Created))
+        })
+    }
+
+    fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool> {
+        self.at("complete", name, |dir_entry| rebuild::resume_creation(dir_entry, &file.attributes))
+    }
+
+    fn create_released(
+        &self,
+        name: &[u8],
+        wanted: &Attributes,
+        attach: &dyn Fn(Fid) -> Result<()>,
+    ) -> Result<Creation> {
+        let placeholder = self.at("create", name, |dir_entry| {
+            let Some(file) = rebuild::create_file(dir_entry).none_on_errno(Errno::EXIST)? else {
+                return Ok(None);
+            };
+            Ok(Some((attributes::fid(&file)?, File::from(file))))
+        })?;
+        let Some((fid, file)) = placeholder else { return Ok(Creation::NameInUse) };
+
+        let imported =
+            attach(fid).and_then(|()| self.at("import", name, |_| self.import(&file, fid, wanted)));
+        if imported.is_err() {
+            // If this fails too, the next recovery deletes the placeholder.
+            let _ = self.at("delete", name, discard_if_placeholder);
+        }
+        imported.map(|()| Creation::Created)
+    }
+
+    fn discard_placeholders(&self) -> Result<()> {
+        let list = || format!("list the directory {}", quoted(&self.path));
+        for entry in self.names().or_cannot(list)? {
+            let (name, file_type) = entry.or_cannot(list)?;
+            if matches!(file_type, fs::FileType::RegularFile | fs::FileType::Unknown)
+                && !is_hidden_name(&name)
+            {
+                self.at("delete the placeholder", &name, |dir_entry| {
+                    discard_if_placeholder(dir_entry).none_on_errno(Errno::NOENT)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn link(&self, fid: Fid, name: &[u8]) -> Result<Creation> {
+        self.at("create", name, |dir_entry| self.lustre.link_at(fid, dir_entry))
+    }
+
+    fn make_unfinished_if_empty(&self) -> Result<bool> {
+        let make = || -> io::Result<bool> {
+            if self.names()?.next().transpose()?.is_some() {
+                return Ok(false);
+            }
+            fs::fchmod(&self.descriptor, UNFINISHED_DIRECTORY_MODE)?;
+            Ok(true)
+        };
+        make().or_cannot(|| format!("prepare the directory {}", quoted(&self.path)))
+    }
+
+    fn finish(&self, wanted: &CatalogEntry) -> Result<DefaultLayouts> {
+        let finish = || -> io::Result<DefaultLayouts> {
+            let mut layouts = DefaultLayouts::Applied;
+            if let Some(layout) = &wanted.directory {
+                layouts = self.set_default_layouts(layout);
+
+                // `rebuild::finish` leaves a project that is right as it is.
+                if let Some(project) = wanted.attributes.project
+                    && (project != 0 || layout.passes_on_project)
+                {
+                    attributes::set_project(&self.descriptor, project, layout.passes_on_project)?;
+                }
+            }
+            rebuild::finish(&self.descriptor, &wanted.attributes)?;
+            Ok(layouts)
+        };
+        finish().or_cannot(|| format!("set the attributes of {}", quoted(&self.path)))
+    }
+}
+
+fn discard_if_placeholder(dir_entry: &DirectoryEntry<'_>) -> io::Result<()> {
+    // The MDT also reports the size 0 for a file whose size only the OSTs have.
+    if rebuild::is_placeholder(&dir_entry.info()?.attributes)
+        && fs::statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?.st_size == 0
+    {
+        fs::unlinkat(dir_entry.directory, &dir_entry.name, AtFlags::empty())?;
+    }
+    Ok(())
+}

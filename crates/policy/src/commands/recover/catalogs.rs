@@ -1,0 +1,105 @@
+//! Lists the catalogs of a destination, and chooses the one to recover.
+
+use std::collections::BTreeSet;
+
+use coordinatool_archive::{Destination, FileSystemId};
+use coordinatool_cli_common::text::Table;
+use coordinatool_policy_core::catalog::{self, Catalog, CatalogError, CatalogId, Manifest, Tree};
+use coordinatool_policy_core::ports::CatalogStore;
+use serde_json::json;
+
+use crate::archives::DestinationCatalogs;
+use crate::commands::output::{print_json, print_table, time, warn};
+use crate::commands::{Exit, Result};
+
+/// A catalog that has been read completely, and is intact.
+pub(super) struct Chosen {
+    pub catalog: Catalog,
+    pub tree: Tree,
+    /// A later catalog is damaged.
+    pub is_fallback: bool,
+}
+
+pub(super) fn list(archive: &dyn Destination, json: bool) -> Result<Exit> {
+    let store = DestinationCatalogs(archive);
+    let ids = catalog::list(&store)?;
+    if ids.is_empty() {
+        return Err(Exit::NoMatch.because(format!("{} has no catalog", archive.name())));
+    }
+
+    let mut table = Table::new(&["COMPLETE UNTIL", "FILE SYSTEM", "CATALOG"]);
+    let mut exit = Exit::Success;
+    for id in ids {
+        match Manifest::read(&store, id) {
+            Ok(Manifest { fsname, current_until, .. }) if json => {
+                print_json(&json!({ "catalog": id, "fsname": fsname, "current_until": current_until }));
+            }
+            Ok(Manifest { fsname, current_until, .. }) => {
+                table.row(vec![time(current_until), fsname.escape_debug().to_string(), id.to_string()]);
+            }
+            Err(error) => {
+                warn(&error.to_string());
+                exit = Exit::Failure;
+            }
+        }
+    }
+    print_table(&table);
+    Ok(exit)
+}
+
+/// Returns the catalog `name`, or else the latest intact one of the file system `owner`. Returns `None` if
+/// the destination has no catalog at all.
+pub(super) fn choose(
+    store: &dyn CatalogStore,
+    owner: Option<FileSystemId>,
+    name: Option<&str>,
+) -> Result<Option<Chosen>> {
+    if let Some(name) = name {
+        let id =
+            name.parse().map_err(|error| Exit::Usage.because(format!("--catalog: {error}; see --list")))?;
+        return Ok(Some(read(store, id, &BTreeSet::new()).map_err(|error| error.to_string())?));
+    }
+
+    let mut ids = catalog::list(store)?;
+    if ids.is_empty() {
+        return Ok(None);
+    }
+
+    // If another file system has written catalogs here too, the latest one can be that of an empty tree.
+    let source = ids[0].source;
+    if ids.iter().any(|id| id.source != source) || owner != Some(FileSystemId(source.file_system_id)) {
+        return Err(Exit::Usage.because(
+            "more than one file system has used this destination; choose a catalog with --list and --catalog",
+        ));
+    }
+
+    let mut damaged_files = BTreeSet::new();
+    while let Some(id) = ids.pop() {
+        match read(store, id, &damaged_files) {
+            Ok(chosen) => return Ok(Some(chosen)),
+            Err(CatalogError::Damaged { file, damage }) => {
+                if damaged_files.insert(file.clone()) {
+                    warn(&format!("{}; trying an earlier catalog", CatalogError::Damaged { file, damage }));
+                }
+            }
+            Err(error) => return Err(error.to_string().into()),
+        }
+    }
+    Err(Exit::Failure
+        .because("all catalogs are damaged; use the other destination, or give --without-catalog"))
+}
+
+/// Reads and checks a catalog. One that has any of the `damaged_files` fails without being read.
+fn read(
+    store: &dyn CatalogStore,
+    id: CatalogId,
+    damaged_files: &BTreeSet<String>,
+) -> std::result::Result<Chosen, CatalogError> {
+    let catalog = Catalog::open(store, id)?;
+    if let Some(part) = catalog.layers().iter().flatten().find(|part| damaged_files.contains(&part.file)) {
+        return Err(CatalogError::Damaged { file: part.file.clone(), damage: catalog::Damage::Checksum });
+    }
+
+    let tree = Tree::read(&catalog, store)?;
+    Ok(Chosen { catalog, tree, is_fallback: !damaged_files.is_empty() })
+}

@@ -1,0 +1,99 @@
+//! Reads what the copies of a destination store about their files.
+
+use std::os::unix::ffi::OsStringExt;
+
+use coordinatool_archive::{self as archive, CopyInfo, Destination};
+use coordinatool_cli_common::policy::RecoverOptions;
+use coordinatool_cli_common::progress::Bar;
+use coordinatool_cli_common::text::count;
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::catalog::{CatalogEntry, Tree};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Hsm, SavedXattrs};
+use coordinatool_policy_core::recover::from_copies::{ArchivedFile, tree_of};
+use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_lustre::is_restored_by_undelete;
+use coordinatool_system::clock::Clock;
+use coordinatool_system::parallel;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
+
+use crate::commands::Result;
+
+const FIDS_PER_LISTING: usize = 10_000;
+/// The permission bits of a mode. Anybody who can write to the archive could have set the others.
+const PERMISSIONS: u32 = 0o777;
+/// For a copy that cannot be inspected. Any size above zero makes the recovery report the file.
+const UNKNOWN_SIZE: u64 = 1;
+
+/// Returns the tree of all files that have a copy outside the trash. It is held in memory.
+pub(super) fn read_tree(
+    destination: &dyn Destination,
+    id: ArchiveId,
+    options: &RecoverOptions,
+) -> Result<(Tree, Vec<CatalogEntry>)> {
+    let bar = Bar::start();
+    let mut paths = destination.archived_paths().map_err(|error| error.to_string())?;
+
+    let mut files: Vec<ArchivedFile> = Vec::new();
+    let mut after = None;
+    loop {
+        let fids = destination.list(after, FIDS_PER_LISTING).map_err(|error| error.to_string())?;
+        let Some(last) = fids.last() else { break };
+        after = Some(*last);
+
+        let described = parallel::map(options.threads.into(), &fids, |fid| describe(destination, *fid, id));
+        for (fid, attributes) in fids.into_iter().zip(described) {
+            if let Some(attributes) = attributes.map_err(|error| error.to_string())? {
+                let path = paths.remove(&fid).map(|path| path.into_os_string().into_vec());
+                files.push(ArchivedFile { fid, path, attributes });
+            }
+        }
+        if let Some(bar) = &bar {
+            bar.set_message(&format!("Found the copies of {}", count(files.len() as u64, "file")));
+        }
+    }
+    Ok(tree_of(files, Clock::new().now().into()))
+}
+
+/// Returns `None` if the copy has been removed since it was listed.
+fn describe(destination: &dyn Destination, fid: Fid, id: ArchiveId) -> archive::Result<Option<Attributes>> {
+    let hsm = Hsm { flags: HS_EXISTS | HS_ARCHIVED, archive: id };
+    let copy = match destination.stat(fid) {
+        Ok(Some(copy)) => copy,
+        Ok(None) => return Ok(None),
+        Err(archive::Error::Damaged(_)) => {
+            return Ok(Some(Attributes { size: UNKNOWN_SIZE, hsm, ..Attributes::default() }));
+        }
+        Err(error) => return Err(error),
+    };
+
+    let mut saved_xattrs = SavedXattrs::default();
+    for (name, value) in destination.xattrs(&copy)? {
+        match name.into_string() {
+            Ok(name) if is_restored_by_undelete(&name) => saved_xattrs.values.push((name, value)),
+            Ok(_) => {}
+            Err(_) => saved_xattrs.is_incomplete = true,
+        }
+    }
+    Ok(Some(Attributes { hsm, saved_xattrs, ..attributes_of(&copy) }))
+}
+
+fn attributes_of(copy: &CopyInfo) -> Attributes {
+    // The record of a copy that another copytool has rewritten describes the earlier data.
+    let version = if copy.mtime_was_reset { None } else { copy.version };
+    let stored = copy.attributes;
+    Attributes {
+        permissions: (stored.mode & PERMISSIONS) as u16,
+        uid: stored.uid,
+        gid: stored.gid,
+        size: version.map_or(stored.size, |version| version.size),
+        atime: Timestamp(stored.atime),
+        mtime: Timestamp(version.map_or(stored.mtime, |version| version.mtime)),
+        reference: version.map(|version| CopyReference {
+            generation: version.generation.0,
+            size: version.size,
+            checksum: version.checksum.0,
+            mtime: Timestamp(version.mtime),
+        }),
+        ..Attributes::default()
+    }
+}

@@ -1,0 +1,263 @@
+//! `ctool recover`. It needs neither a policy file nor an index.
+
+mod catalogs;
+mod copies;
+mod lost_ost;
+mod report;
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path};
+
+use coordinatool_archive::reference::Xattrs;
+use coordinatool_archive::{Adopt, Destination, FileSystemId};
+use coordinatool_cli_common::policy::RecoverOptions;
+use coordinatool_cli_common::text::shown;
+use coordinatool_policy_core::catalog::{CatalogEntry, CatalogError, Tree};
+use coordinatool_policy_core::paths;
+use coordinatool_policy_core::ports::{self, FileSystem, Target};
+use coordinatool_policy_core::recover::{self, Driver, Finding, Options, Outcome, Ports, Preference, Source};
+use coordinatool_policy_lustre::Lustre;
+use coordinatool_system::parallel;
+
+use self::catalogs::Chosen;
+use self::report::Report;
+use super::output::warn;
+use super::{Exit, Result, arguments};
+use crate::archives::{Attachment, DestinationCatalogs, Destinations, KnownDestinations, OldArchives};
+
+/// The file system that receives the files.
+struct Site<'a> {
+    options: &'a RecoverOptions,
+    lustre: Lustre,
+    /// `None` until a mover or the policy engine has given the file system an id.
+    id: Option<FileSystemId>,
+    /// Relative to the root.
+    target: Vec<u8>,
+    destinations: KnownDestinations,
+}
+
+pub(super) fn run(options: &RecoverOptions) -> Result<Exit> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Exit::Failure.because("only root can recover files"));
+    }
+    let mut site = Site::open(options)?;
+
+    let Some(location) = &options.from else { return lost_ost::run(&mut site) };
+    let archive = site.destinations.open(location)?;
+    archive.probe(Adopt::Never).map_err(|error| error.to_string())?;
+    if options.list {
+        return catalogs::list(&*archive, options.json);
+    }
+
+    let _lock = if options.dry_run { None } else { Some(site.lustre.lock_recover()?) };
+    recover_from(&mut site, location, &*archive)
+}
+
+impl<'a> Site<'a> {
+    fn open(options: &'a RecoverOptions) -> Result<Self> {
+        let unusable = |cause: &dyn std::fmt::Display| {
+            Exit::Usage.because(format!("cannot use {}: {cause}", shown(&options.directory)))
+        };
+
+        // Only the root of a Lustre file system has this entry.
+        let directory = std::path::absolute(&options.directory).map_err(|error| unusable(&error))?;
+        let mut ancestors = directory.ancestors().filter_map(|ancestor| ancestor.canonicalize().ok());
+        let existing = ancestors.next().unwrap_or_default();
+        let Some(mount) = existing.ancestors().find(|ancestor| ancestor.join(".lustre/fid").exists()) else {
+            return Err(unusable(&"it is not in a Lustre file system whose root is mounted"));
+        };
+        let lustre = Lustre::open(mount, options.threads.into())?;
+
+        let target = match arguments::relative_to(mount, &directory) {
+            Err(arguments::Error::OutsideMount) => {
+                return Err(unusable(&"its path has a symbolic link of a user"));
+            }
+            target => target.map_err(|error| unusable(&error))?,
+        };
+        let is_directory = lustre.open_path(&target)?.is_some();
+        if !is_directory
+            && (lustre.entry_at(&target)?.is_some() || lustre.open_path(paths::split(&target).0)?.is_none())
+        {
+            return Err(unusable(
+                &"it must be a directory or a new name in one, with no symbolic link of a user in its path",
+            ));
+        }
+
+        let id = mount.get(FileSystemId::XATTR).map_err(|error| unusable(&error))?;
+        let id = id.and_then(|id| String::from_utf8(id).ok()?.parse().ok());
+        let destinations = KnownDestinations::load(lustre.fsname())?;
+        Ok(Self { options, lustre, id, target, destinations })
+    }
+
+    fn copies_of(&mut self, owner: Option<FileSystemId>, attachment: Attachment) -> Result<OldArchives> {
+        for error in self.destinations.drop_unavailable() {
+            warn(&format!("not searching for copies: {error}"));
+        }
+        Ok(self.destinations.copies_of(owner, self.options.from.as_deref(), attachment)?)
+    }
+
+    fn own_archives(&self) -> Result<Destinations> {
+        Ok(Destinations::open(self.lustre.mount_point())?)
+    }
+
+    /// Decides how the new files get their data from `location`, and warns about what they will depend on.
+    fn attachment(&self, location: &str, owner: Option<FileSystemId>) -> Result<Attachment> {
+        let is_own_archive = owner.is_some() && owner == self.id;
+        if !is_own_archive {
+            if self.options.own_copies {
+                return Err(Exit::Usage.because("--own-copies needs the file system's own archive"));
+            }
+            if !self.destinations.is_old_destination(location) {
+                warn(&format!(
+                    "no recovered file can be read until the movers have the line `old_destination {} \
+                     LOCATION` for this archive in coordinatool.conf",
+                    self.destinations.archive_id_of(location).0
+                ));
+            }
+            return Ok(Attachment::Nothing);
+        }
+
+        if self.options.own_copies {
+            return Ok(Attachment::OwnCopy(self.own_archives()?));
+        }
+        if self.target.is_empty() {
+            return Err(Exit::Usage.because(
+                "this is the file system's own archive; name a spare directory for a rehearsal, or give \
+                 --own-copies to bring back missing files",
+            ));
+        }
+        warn(
+            "this is a rehearsal: each new file loses its data when the copy of its original is removed or \
+             replaced; for files that you want to keep, give --own-copies",
+        );
+        Ok(Attachment::Rehearsal(self.own_archives()?))
+    }
+}
+
+/// Recovers the tree of a catalog, or else the one that the copies show.
+fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) -> Result<Exit> {
+    let options = site.options;
+    let subtree = subtree(options.path.as_deref())?;
+    let owner = archive.owner().map_err(|error| error.to_string())?;
+    let attachment = site.attachment(location, owner)?;
+    let copies = site.copies_of(owner, attachment)?;
+
+    let store = DestinationCatalogs(archive);
+    let chosen = if options.without_catalog {
+        None
+    } else {
+        catalogs::choose(&store, owner, options.catalog.as_deref())?
+    };
+    let mut plan = Options {
+        target: site.target.clone(),
+        subtree,
+        preference: Preference::Latest,
+        source: Source::Copies,
+        dry_run: options.dry_run,
+    };
+    let mut report = Report::new(site.lustre.mount_point(), options);
+
+    let Some(chosen) = chosen else {
+        report.announce_no_catalog(archive.name());
+        let (tree, files) = copies::read_tree(archive, site.destinations.archive_id_of(location), options)?;
+        report.start(count_selected(&plan, &tree, files.iter().cloned().map(Ok))?);
+        return Threads { site, copies, report }.run(&plan, &tree, files.into_iter().map(Ok));
+    };
+
+    let manifest = chosen.catalog.manifest();
+    let described = Some(FileSystemId(manifest.id.source.file_system_id));
+    plan.source =
+        if described == site.id { Source::CatalogOfTarget } else { Source::CatalogOfOtherFileSystem };
+    if described != owner {
+        plan.preference = Preference::OnlyOfCatalog;
+    } else if options.catalog.is_some() {
+        plan.preference = Preference::OfCatalog;
+    }
+
+    report.announce_catalog(&chosen);
+    let Chosen { catalog, tree, .. } = &chosen;
+    if plan.subtree.is_empty() {
+        report.start(tree.directories().len() as u64 + tree.others().files);
+    } else {
+        report.start(count_selected(&plan, tree, catalog.entries(&store))?);
+    }
+    Threads { site, copies, report }.run(&plan, tree, catalog.entries(&store))
+}
+
+/// Returns the number of files and directories that are to come back. Fails if there is none, before anything
+/// is created for a mistyped path.
+fn count_selected(
+    plan: &Options,
+    tree: &Tree,
+    entries: impl Iterator<Item = std::result::Result<CatalogEntry, CatalogError>>,
+) -> Result<u64> {
+    let mut count =
+        tree.directories().filter(|(path, _)| !path.is_empty() && plan.selects(path)).count() as u64;
+    for entry in entries {
+        let entry = entry.map_err(|error| error.to_string())?;
+        if !entry.is_directory() && tree.paths(&entry).iter().any(|path| plan.selects(path)) {
+            count += 1;
+        }
+    }
+
+    if count == 0 {
+        let path = Path::new(OsStr::from_bytes(&plan.subtree));
+        return Err(Exit::NoMatch.because(format!("the archive has nothing at or below /{}", shown(path))));
+    }
+    Ok(count)
+}
+
+/// Converts the value of `--path`.
+fn subtree(path: Option<&Path>) -> Result<Vec<u8>> {
+    let mut subtree = Vec::new();
+    for component in path.iter().flat_map(|path| path.components()) {
+        match component {
+            Component::Normal(name) => paths::push(&mut subtree, name.as_bytes()),
+            Component::CurDir => {}
+            _ => {
+                return Err(Exit::Usage
+                    .because("--path must be relative to the root of the file system, without `..`"));
+            }
+        }
+    }
+    Ok(subtree)
+}
+
+/// Runs a recovery on several threads.
+struct Threads<'a> {
+    site: &'a Site<'a>,
+    copies: OldArchives,
+    report: Report<'a>,
+}
+
+impl Threads<'_> {
+    fn run(
+        mut self,
+        plan: &Options,
+        tree: &Tree,
+        entries: impl Iterator<Item = std::result::Result<CatalogEntry, CatalogError>>,
+    ) -> Result<Exit> {
+        recover::run(&mut self, plan, tree, entries).map_err(|error| {
+            format!("{error}; the recovery is incomplete until you run the command again")
+        })?;
+        Ok(self.report.finish())
+    }
+}
+
+impl Driver for Threads<'_> {
+    fn map<T: Sync, R: Send>(&self, items: &[T], work: impl Fn(Ports<'_>, &T) -> R + Sync) -> Vec<R> {
+        let (target, copies) = (&self.site.lustre, &self.copies);
+        parallel::map(self.site.options.threads.into(), items, |item| work(Ports { target, copies }, item))
+    }
+
+    fn report(&mut self, findings: Vec<Finding>) -> ports::Result<()> {
+        // While a destination is down, every file would fail.
+        if findings.iter().any(|finding| matches!(finding.outcome, Outcome::Failed(ports::Error::Archive(_))))
+        {
+            self.copies.probe()?;
+        }
+        findings.iter().for_each(|finding| self.report.add(finding));
+        Ok(())
+    }
+}

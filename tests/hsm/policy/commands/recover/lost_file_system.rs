@@ -1,0 +1,223 @@
+//! A new file system gets the files of a lost one.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use harness::s3::S3Server;
+use harness::{Settings, Testbed};
+use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, mknodat, setxattr};
+
+use super::{CATALOGS, Site, USER, archive_of, attributes_below, copies_in, start_testbed};
+
+fn create_mixed_tree(site: &Site<'_>) {
+    site.write(&[
+        ("home/a/data", "data"),
+        ("home/a/empty", ""),
+        ("proj/mesh", "mesh"),
+        ("proj/notes", "notes"),
+    ]);
+    fs::create_dir(site.path("proj/void")).unwrap();
+    fs::hard_link(site.path("proj/mesh"), site.path("home/a/mesh")).unwrap();
+    symlink("/etc/passwd", site.path("home/a/link")).unwrap();
+    mknodat(CWD, site.path("home/a/fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    setxattr(site.path("home/a/data"), "user.color", b"blue", XattrFlags::empty()).unwrap();
+
+    for name in ["home/a", "home/a/data", "home/a/empty", "home/a/link", "home/a/fifo"] {
+        lchown(site.path(name), Some(USER), Some(USER + 1)).unwrap();
+    }
+    for (name, mode) in [("home/a", 0o750), ("proj", 0o2775), ("home/a/data", 0o640)] {
+        fs::set_permissions(site.path(name), Permissions::from_mode(mode)).unwrap();
+        let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(mode.into());
+        File::open(site.path(name)).unwrap().set_modified(long_ago).unwrap();
+    }
+}
+
+#[test]
+fn the_tree_comes_back_and_its_use_leaves_the_old_archive_unchanged() {
+    let Some(lost) = start_testbed("recover-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    create_mixed_tree(&site);
+    site.archive_with_catalog();
+    drop(site);
+    let archive = archive_of(&lost);
+    let old_copies = copies_in(&archive);
+
+    let bed = Testbed::start("recover-new");
+    let site = Site::successor(&bed, &[&archive]);
+    let (predicted, _) = site.recover(&format!("--dry-run --from {archive} ."), 0);
+    assert!(attributes_below(bed.mount(0)).is_empty());
+
+    // The hard link joins the subtree that came first.
+    site.recover(&format!("--from {archive} --path proj ."), 0);
+    assert!(!site.path("home").exists());
+    let (summary, _) = site.recover(&format!("--from {archive} ."), 0);
+    assert_eq!((&predicted["created"]["files"], &summary["present"]["files"]), (&6.into(), &1.into()));
+    assert_eq!(attributes_below(bed.mount(0)), attributes_below(lost.mount(0)));
+    assert_eq!(site.fid("proj/mesh"), site.fid("home/a/mesh"));
+    assert_eq!(getxattr(site.path("home/a/data"), "user.color", &mut [0; 8]), Ok(4));
+    site.run("copy verify --checksum home proj", 0);
+
+    assert_eq!(site.read("home/a/data"), "data");
+    site.release("home/a/data");
+    assert_eq!(site.read("home/a/data"), "data");
+    site.rewrite_and_archive("proj/notes", "NOTES");
+    site.release("proj/notes");
+    assert_eq!(site.read("proj/notes"), "NOTES");
+    site.delete_and_remove("proj/notes");
+    site.write(&[("new/one", "1"), ("new/two", "2")]);
+    site.archive();
+
+    // A recovered file can be undeleted, although it has no copy of its own.
+    fs::remove_file(site.path("home/a/data")).unwrap();
+    site.run("undelete home/a/data", 0);
+    assert_eq!(site.read("home/a/data"), "data");
+    site.delete_and_remove("home/a/data");
+    assert_eq!(copies_in(&archive), old_copies);
+}
+
+#[test]
+fn a_recovered_file_system_can_be_lost_again() {
+    let Some(first) = start_testbed("recover-first") else { return };
+    let site = Site::start(&first, CATALOGS);
+    site.write(&[("untouched", "first"), ("rewritten", "first")]);
+    site.archive_with_catalog();
+    drop(site);
+
+    let second = Testbed::start("recover-second");
+    let site = Site::successor(&second, &[&archive_of(&first)]);
+    site.recover(&format!("--from {} .", archive_of(&first)), 0);
+    site.rewrite_and_archive("rewritten", "later");
+    site.archive_with_catalog();
+    drop(site);
+
+    let third = Testbed::start("recover-third");
+    let site = Site::successor(&third, &[&archive_of(&first), &archive_of(&second)]);
+    site.recover(&format!("--from {} .", archive_of(&second)), 0);
+    assert_eq!([site.read("untouched"), site.read("rewritten")], ["first", "later"]);
+}
+
+#[test]
+fn files_without_their_last_version_are_listed() {
+    let Some(lost) = start_testbed("recover-versions-lost") else { return };
+    let mut site = Site::start(&lost, CATALOGS);
+    site.write(&[("dirty", "old"), ("later", "old"), ("vanished", "old"), ("x.tmp", "never archived")]);
+    site.archive();
+    site.write(&[("dirty", "changed")]);
+    site.wait_until_dirty("dirty");
+    site.run("policy scan --wait --timeout 2m", 0);
+    let catalog = site.engine.wait_for_catalogs();
+    site.engine.stop();
+    site.rewrite_and_archive("later", "after the catalog");
+    fs::remove_file(site.copy_path(1, &site.fid("vanished"))).unwrap();
+    drop(site);
+
+    let archive = archive_of(&lost);
+    let bed = Testbed::start("recover-versions-new");
+    let site = Site::successor(&bed, &[&archive]);
+    let (_, listed) = site.recover(&format!("--from {archive} latest"), 1);
+    assert_eq!(listed["latest/dirty"]["shortcomings"][0], "older_version");
+    assert_eq!(listed["latest/later"]["shortcomings"][0], "newer_version");
+    for name in ["latest/vanished", "latest/x.tmp"] {
+        assert!(listed[name]["reason"] == "no_copy" && !site.path(name).exists());
+    }
+    assert_eq!([site.read("latest/dirty"), site.read("latest/later")], ["old", "after the catalog"]);
+
+    // The version of the catalog is in the trash.
+    let catalogs = site.json_lines(&format!("recover --list --from {archive} ."), 0);
+    assert!(catalogs.iter().any(|line| line["catalog"] == catalog));
+    site.recover(&format!("--from {archive} --catalog {catalog} --path later earlier"), 0);
+    assert_eq!(site.read("earlier/later"), "old");
+    site.run(&format!("recover --from {archive} --path typo other"), 3);
+    assert!(!site.path("other").exists());
+}
+
+#[test]
+fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
+    let Some(lost) = start_testbed("recover-kill-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    let names: Vec<_> = (0..60).map(|number| format!("t/{}/{number}", number % 3)).collect();
+    for name in &names {
+        site.write(&[(name, name)]);
+    }
+    site.write(&[("mine", "old"), ("linked/f", "old"), ("foreign/f", "old")]);
+    site.archive_with_catalog();
+    drop(site);
+
+    let archive = archive_of(&lost);
+    let bed = Testbed::start("recover-kill-new");
+    let site = Site::successor(&bed, &[&archive]);
+    site.write(&[("mine", "new"), ("elsewhere/keep", ""), ("foreign/keep", "")]);
+    symlink("elsewhere", site.path("linked")).unwrap();
+    chown(site.path("foreign"), Some(USER), None).unwrap();
+
+    let created =
+        || (0..3).map(|n| site.path(&format!("t/{n}")).read_dir().map_or(0, Iterator::count)).sum::<usize>();
+    for threshold in [1, 20, 40] {
+        let mut run = site.command(&format!("recover --threads 2 --from {archive} .")).spawn().unwrap();
+        while threshold > created() && run.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        run.kill().unwrap();
+        run.wait().unwrap();
+    }
+
+    // A run with another catalog has left this placeholder.
+    File::create(site.path("stray")).unwrap().set_permissions(Permissions::from_mode(0o1600)).unwrap();
+    let (_, listed) = site.recover(&format!("--from {archive} ."), 1);
+    assert!(!site.path("stray").exists());
+    assert_eq!(attributes_below(&site.path("t")), attributes_below(&lost.mount(0).join("t")));
+    assert_eq!(site.path("t").metadata().unwrap().mode(), lost.mount(0).join("t").metadata().unwrap().mode());
+    site.run("file restore --recursive --wait t", 0);
+    assert!(names.iter().all(|name| fs::read_to_string(site.path(name)).unwrap() == *name));
+
+    let reasons = ["mine", "linked", "foreign"].map(|name| listed[name]["reason"].as_str().unwrap());
+    assert_eq!(reasons, ["name_in_use", "name_in_use", "other_owner"]);
+    assert_eq!(site.read("mine"), "new");
+    assert!(!site.path("elsewhere/f").exists() && !site.path("foreign/f").exists());
+}
+
+#[test]
+fn a_damaged_catalog_gives_way_to_an_earlier_one() {
+    let Some(lost) = start_testbed("recover-damaged-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    site.write(&[("file", "data")]);
+    site.archive_with_catalog();
+    site.write(&[("later", "")]);
+    site.engine.wait_for_catalogs();
+    drop(site);
+
+    let archive = archive_of(&lost);
+    let bed = Testbed::start("recover-damaged-new");
+    let site = Site::successor(&bed, &[&archive]);
+    let latest = site.json(&format!("recover --list --from {archive} ."), 0)["catalog"].take();
+    let manifest = format!(".coordinatool/catalog/manifests/{}.json.gz", latest.as_str().unwrap());
+    fs::write(Path::new(&archive).join(manifest), "damaged").unwrap();
+
+    assert_ne!(site.json(&format!("recover --from {archive} ."), 1)["catalog"], latest);
+    assert_eq!(site.read("file"), "data");
+}
+
+#[test]
+fn files_come_back_from_a_bucket_with_and_without_its_catalog() {
+    let Some(lost) = start_testbed("recover-s3-lost") else { return };
+    let Some(server) = S3Server::start(lost.directory()) else { return };
+    let url = server.url("old");
+    let site =
+        Site::with_destinations(&lost, &Settings::new().line(format!("destination 1 {url}")), CATALOGS);
+    site.write(&[("d/a name", "data")]);
+    site.archive_with_catalog();
+    drop(site);
+    let old_keys = server.keys("old");
+
+    let bed = Testbed::start("recover-s3-new");
+    let site = Site::successor(&bed, &[&url]);
+    site.recover(&format!("--from {url} with"), 0);
+    site.recover(&format!("--from {url} --without-catalog without"), 0);
+    for name in ["with/d/a name", "without/d/a name"] {
+        assert_eq!(site.read(name), "data");
+        site.delete_and_remove(name);
+    }
+    assert_eq!(server.keys("old"), old_keys);
+}

@@ -1,0 +1,83 @@
+//! Recoveries from a file system's own archive: a rehearsal, missing files, and a lost OST.
+
+use std::fs;
+
+use super::{CATALOGS, Site, archive_of, copies_in, start_testbed};
+
+#[test]
+fn deleting_a_rehearsal_does_not_harm_the_copies_of_the_originals() {
+    let Some(bed) = start_testbed("recover-rehearsal") else { return };
+    let site = Site::start(&bed, CATALOGS);
+    site.write(&[("d/read", "one"), ("d/unread", "two")]);
+    site.archive_with_catalog();
+    site.release("d/read");
+    let archive = archive_of(&bed);
+    let copies = copies_in(&archive);
+
+    site.run(&format!("recover --from {archive} ."), 2);
+    site.recover(&format!("--from {archive} spare"), 0);
+    assert_eq!(site.read("spare/d/read"), "one");
+    site.run("file remove --wait spare/d/read", 0);
+    site.delete_and_remove("spare/d/unread");
+
+    assert_eq!(copies_in(&archive), copies);
+    assert_eq!(site.read("d/read"), "one");
+}
+
+#[test]
+fn a_file_with_its_own_copy_survives_the_removal_of_the_original() {
+    let Some(bed) = start_testbed("recover-own-copies") else { return };
+    let mut site = Site::start(&bed, CATALOGS);
+    site.write(&[("d/stays", "one"), ("d/goes", "two"), ("d/x.tmp", "no copy")]);
+    site.archive_with_catalog();
+    site.engine.stop();
+    let old_copy = site.copy_path(1, &site.fid("d/goes"));
+    fs::remove_file(site.path("d/goes")).unwrap();
+
+    let (summary, _) = site.recover(&format!("--from {} --own-copies .", archive_of(&bed)), 0);
+    assert_eq!((&summary["created"]["files"], &summary["present"]["files"]), (&1.into(), &2.into()));
+    fs::remove_file(old_copy).unwrap();
+    assert_eq!(site.read("d/goes"), "two");
+}
+
+#[test]
+fn the_archived_files_of_a_lost_ost_are_replaced() {
+    let Some(bed) = start_testbed("recover-ost") else { return };
+    let site = Site::start(&bed, "");
+    let lustre_tool = |line: &str| {
+        let mut words = line.split(' ');
+        let tool = bed.mount(0).join(".lustre/bin").join(words.next().unwrap());
+        let status = std::process::Command::new(tool).args(words).current_dir(bed.mount(0)).status();
+        assert!(status.unwrap().success(), "{line}");
+    };
+    for (ost, pool) in ["lost", "intact"].into_iter().enumerate() {
+        fs::create_dir(site.path(pool)).unwrap();
+        lustre_tool(&format!("lctl pool_new testfs0.{pool}"));
+        lustre_tool(&format!("lctl pool_add testfs0.{pool} OST000{ost}"));
+        lustre_tool(&format!("lfs setstripe -p {pool} {pool}"));
+    }
+    site.write(&[("lost/good", "good"), ("lost/dirty", "old"), ("lost/x.tmp", "no copy"), ("intact/f", "f")]);
+    fs::hard_link(site.path("lost/good"), site.path("intact/link")).unwrap();
+    site.archive();
+    site.write(&[("lost/dirty", "changed")]);
+    site.wait_until_dirty("lost/dirty");
+    let [damaged, intact] = ["lost/good", "intact/f"].map(|name| site.fid(name));
+
+    site.run("recover --ost 0 .", 2);
+    assert!(bed.lustre().run(&["ost", "0", "--health", "down"]).status.success());
+    site.recover("--ost 0 --dry-run .", 1);
+    assert_eq!(site.fid("lost/good"), damaged);
+
+    let (summary, listed) = site.recover("--ost 0 .", 1);
+    assert_eq!(summary["created"]["files"], 1);
+    assert_eq!(
+        [&listed["lost/dirty"]["reason"], &listed["lost/x.tmp"]["reason"]],
+        ["outdated_copy", "no_copy"]
+    );
+    assert!(site.fid("lost/good") != damaged && site.fid("lost/good") == site.fid("intact/link"));
+    assert_eq!((site.fid("intact/f"), site.path("lost").read_dir().unwrap().count()), (intact, 3));
+
+    // A remove rule takes the copy of the damaged file later.
+    fs::remove_file(site.copy_path(1, &damaged)).unwrap();
+    assert_eq!(site.read("intact/link"), "good");
+}

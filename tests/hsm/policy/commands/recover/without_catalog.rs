@@ -1,0 +1,50 @@
+//! A recovery from an archive of `lhsmtool_posix`.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+
+use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+use super::{Site, USER, copies_in, start_testbed};
+
+#[test]
+fn the_shadow_tree_and_the_copies_give_paths_and_attributes() {
+    let Some(bed) = start_testbed("recover-lhsmtool") else { return };
+    let root = bed.directory().join("lhsmtool");
+    for (number, path, owner) in
+        [(1, Some("home/a/f"), USER), (2, Some("home/b/g"), USER + 1), (3, None, USER)]
+    {
+        let copy = harness::copy_path(&root, &format!("0x200000401:{number:#x}:0x0"));
+        fs::create_dir_all(copy.parent().unwrap()).unwrap();
+        fs::write(&copy, format!("file {number}")).unwrap();
+        chown(&copy, Some(owner), Some(owner)).unwrap();
+        fs::set_permissions(&copy, Permissions::from_mode(0o4750)).unwrap();
+        for name in ["user.color", "trusted.hsm"] {
+            setxattr(&copy, name, b"blue", XattrFlags::empty()).unwrap();
+        }
+
+        if let Some(link) = path.map(|path| root.join("shadow").join(path)) {
+            fs::create_dir_all(link.parent().unwrap()).unwrap();
+            symlink(&copy, link).unwrap();
+        }
+    }
+    let archive = root.display().to_string();
+    let copies = copies_in(&archive);
+
+    let site = Site::successor(&bed, &[&archive]);
+    let (summary, listed) = site.recover(&format!("--from {archive} ."), 1);
+    assert_eq!(summary["created"]["files"], 3);
+    assert_eq!(listed.keys().collect::<Vec<_>>(), ["home"]);
+
+    let access =
+        |name: &str| site.path(name).metadata().map(|stat| (stat.uid(), stat.mode() & 0o7777)).unwrap();
+    assert_eq!(["home", "home/a", "home/a/f"].map(access), [(0, 0o700), (USER, 0o700), (USER, 0o750)]);
+    assert_eq!(getxattr(site.path("home/a/f"), "user.color", &mut [0; 8]), Ok(4));
+    assert_eq!(site.read("home/b/g"), "file 2");
+    assert_eq!(site.read("lost+found.catalog/0x200000401:0x3:0x0.unnamed"), "file 3");
+
+    site.rewrite_and_archive("home/a/f", "changed");
+    site.delete_and_remove("home/a/f");
+    assert_eq!(copies_in(&archive), copies);
+    assert!(!root.join(".coordinatool").exists());
+}
