@@ -103,6 +103,20 @@ crate::coverage::checks! {
     CatalogStaysReadable: Rare,
     /// After the faults have stopped, the latest catalog has the true paths and attributes.
     CatalogConverges: Common,
+    /// A recovery changes no directory that another user has put in its way.
+    RecoveryAvoidsIntruder: Common,
+    /// A complete recovery leaves no placeholder, no released file of size 0 and no unfinished directory.
+    RecoveryLeavesNothingUnfinished: Common,
+    /// A recovery leaves out only files that lack their copy.
+    UnrecoveredFileHasNoCopy: Common,
+    /// All names of a recovered file lead to one inode.
+    RecoveredFileHasAllNames: Common,
+    /// A recovered file has the type, the owner and the mode of the catalog, and a directory also the mtime.
+    RecoveredFileHasAttributes: Common,
+    /// A recovery creates a file without a copy only if the file was empty.
+    OnlyEmptyFileIsRecoveredEmpty: Common,
+    /// A recovery reports every version that is not the one of the catalog.
+    OtherRecoveredVersionIsReported: Common,
     /// A worker fails only while faults are injected.
     ErrorHasFault: Common,
     /// The readers clear the changelogs without any other worker.

@@ -16,6 +16,7 @@ mod database;
 mod faults;
 mod file_system;
 mod namespace;
+mod recovery;
 mod report;
 mod scenario;
 mod site;

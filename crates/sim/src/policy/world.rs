@@ -54,6 +54,7 @@ impl World {
             self.verdict()?;
         }
         self.settle()?;
+        self.site().lose_and_recover()?;
         Ok(self.site.into_inner().report)
     }
 
