@@ -4,7 +4,8 @@
 # catches it, and runs an unmodified copytool as the alternative to coordinatool-mover. Another step
 # shows a standby daemon taking over. It needs redis-server, which this script installs when it runs as root
 # on Debian. Without redis-server, that step is skipped. Finally, the policy engine archives and releases
-# files while users fill a small file system, and brings back a deleted tree.
+# files while users fill a small file system, and brings back a deleted tree. As root, the demo then destroys
+# that file system, and rebuilds it from its archive.
 #
 #     -v        list every file and request at the end
 #     --shell   open a shell on a site with simulated users, to try `ctool` yourself

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod policies;
+mod recovery;
 mod site;
 mod story;
 mod summary;

@@ -1,5 +1,5 @@
-//! The last part of the HSM demo: the policy engine keeps a small file system from filling up, and brings back a
-//! deleted tree.
+//! The third part of the HSM demo: the policy engine keeps a small file system from filling up, and brings
+//! back a deleted tree.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,14 +8,16 @@ use harness::demo::{self, Step};
 use harness::policy::Engine;
 use harness::{ARCHIVED, Daemon, MoverSettings, Settings, Testbed, TestbedSettings};
 
+use crate::recovery;
 use crate::story::{MDT_TIME_SCALE, random_bytes};
 
 const POLICY: &str = "\
+catalog_interval: 1s
 rules:
   - {name: archive, action: archive, quiet: 0s, every: 1s}
   - {name: make-space, action: release, every: 1s, watermark: {high: 70%, low: 45%}}";
 
-const MIB: usize = 1 << 20;
+pub const MIB: usize = 1 << 20;
 const CAPACITY_MIB: usize = 10;
 const HIGH_WATERMARK_PERCENT: u64 = 70;
 /// The directories that users fill one after the other, and their numbers of files of 1 MiB.
@@ -35,8 +37,8 @@ pub fn run() {
         .start();
     let archive = bed.directory().join("archive");
     fs::create_dir_all(&archive).expect("cannot create the archive");
-    let _daemon = Daemon::start(&bed, &Settings::new().line(format!("destination 1 {}", archive.display())));
-    let _mover = MoverSettings::new(&bed, "mover1", 1).native().root("").start(&bed);
+    let daemon = Daemon::start(&bed, &Settings::new().line(format!("destination 1 {}", archive.display())));
+    let mover = MoverSettings::new(&bed, "mover1", 1).native().root("").start(&bed);
     create_directories(&bed).expect("cannot create the demo's directories");
     let engine = Engine::start(&bed, POLICY);
     engine.enable("make-space");
@@ -49,6 +51,12 @@ pub fn run() {
     wait_found(&bed, &engine, "state == archived", file_count - released_count);
     show(&bed, &engine, "du --by state");
     undelete(&bed, &engine, &climate);
+
+    if recovery::is_possible() {
+        engine.wait_for_catalogs();
+        drop((engine, mover, daemon));
+        recovery::run(bed, &archive, &PROJECTS);
+    }
 }
 
 fn create_directories(bed: &Testbed) -> std::io::Result<()> {
@@ -60,7 +68,7 @@ fn create_directories(bed: &Testbed) -> std::io::Result<()> {
     std::os::unix::fs::symlink("run1", bed.mount(0).join("climate/latest"))
 }
 
-fn show(bed: &Testbed, engine: &Engine<'_>, arguments: &str) {
+pub fn show(bed: &Testbed, engine: &Engine<'_>, arguments: &str) {
     demo::show(
         &format!("ctool {arguments}"),
         engine.command("ctool").args(arguments.split(' ')).current_dir(bed.mount(0)),
