@@ -8,13 +8,15 @@ use futures_util::TryStreamExt;
 use hyper::Method;
 use object_store::aws::AwsCredentialProvider;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::{Attributes as Headers, ObjectStoreExt, PutPayload};
+use object_store::{Attributes as Headers, GetResult, ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 
+use crate::cold::StorageState;
 use crate::credentials::CredentialsError;
 use crate::evidence::{Digester, Digests, Receipt};
 use crate::failure::{AttemptResult, Failure, if_found};
+use crate::keys::Key;
 use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
 use crate::settings::{OldVersions, Settings, SettingsError};
@@ -72,7 +74,19 @@ pub(crate) struct Listed {
 pub(crate) struct Object {
     pub size: u64,
     pub headers: Headers,
+    pub state: StorageState,
     pub content: Option<Vec<u8>>,
+}
+
+impl Object {
+    fn without_content(response: &GetResult) -> Self {
+        Self {
+            size: response.meta.size,
+            headers: response.attributes.clone(),
+            state: response.extensions.get().copied().unwrap_or_default(),
+            content: None,
+        }
+    }
 }
 
 pub(crate) struct Client {
@@ -101,6 +115,14 @@ impl Client {
         let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
+    }
+
+    /// Returns the key of the copy with this `s3://` URL.
+    pub(crate) fn key_at(&self, location: &str) -> Result<Key> {
+        location.strip_prefix(&self.settings.location("")).and_then(Key::parse).ok_or_else(|| Error::Other {
+            errno: libc::EINVAL,
+            message: format!("{location} is not in {}", self.settings.name()),
+        })
     }
 
     /// Runs `work`, and repeats it with exponential back-off after a transient failure, until the time limit
@@ -220,7 +242,7 @@ impl Client {
     pub(crate) fn head(&self, key: &str) -> Result<Object> {
         self.call_with_retries(Retry::Briefly, "look up", key, async |session| {
             let found = session.head(&self.settings.path(key)).await?;
-            Ok(Object { size: found.meta.size, headers: found.attributes, content: None })
+            Ok(Object::without_content(&found))
         })
     }
 
@@ -235,8 +257,8 @@ impl Client {
                 let message = format!("{} is unexpectedly large: {size} bytes", self.settings.location(key));
                 return Err(Error::Other { errno: libc::EFBIG, message }.into());
             }
-            let headers = found.attributes.clone();
-            Ok(Some(Object { size, headers, content: Some(found.bytes().await?.to_vec()) }))
+            let object = Object::without_content(&found);
+            Ok(Some(Object { content: Some(found.bytes().await?.to_vec()), ..object }))
         })
     }
 
@@ -244,7 +266,7 @@ impl Client {
     pub(crate) fn head_if_found(&self, key: &str) -> Result<Option<Object>> {
         self.call_with_retries(Retry::Briefly, "look up", key, async |session| {
             let found = if_found(session.head(&self.settings.path(key)).await)?;
-            Ok(found.map(|found| Object { size: found.meta.size, headers: found.attributes, content: None }))
+            Ok(found.as_ref().map(Object::without_content))
         })
     }
 

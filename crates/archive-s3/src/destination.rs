@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_archive::{
@@ -17,7 +18,7 @@ use crate::download::{self, Download};
 use crate::keys::{self, COPIES, Key, MARKER, OWNER};
 use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
-use crate::{displaced, multipart, trash, upload};
+use crate::{cold, displaced, multipart, trash, upload};
 
 /// The format covers the keys, the metadata and the records of uploads.
 const MARKER_CONTENT: &str = "coordinatool S3 archive, format 1";
@@ -34,9 +35,18 @@ struct ListedCopy {
     is_displaced: bool,
 }
 
+/// What is known about the size of a copy before it is looked up.
+#[derive(Clone, Copy)]
+enum ExpectedSize {
+    /// From the file's reference.
+    OfFile(u64),
+    /// From a listing.
+    OfObject(u64),
+}
+
 pub struct S3 {
     name: String,
-    client: Client,
+    client: Arc<Client>,
     probed_at: Mutex<Option<Instant>>,
     /// The error of the latest lookup, if the server was unavailable.
     outage: Mutex<Option<Error>>,
@@ -51,8 +61,8 @@ impl S3 {
         let settings = Settings::parse(url, fsname, &|name| std::env::var(name).ok())
             .map_err(OpenError::InvalidDestination)?;
         Ok(Self {
-            name: settings.location("").trim_end_matches('/').to_owned(),
-            client: Client::new(settings)?,
+            name: settings.name(),
+            client: Arc::new(Client::new(settings)?),
             probed_at: Mutex::default(),
             outage: Mutex::default(),
             outage_lookup: Mutex::default(),
@@ -120,17 +130,18 @@ impl S3 {
     /// Describes an object, usually with one request. Returns `None` if it does not exist.
     ///
     /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
-    /// the content if `expected_bytes` is at most `MAX_PREFETCHED_BYTES`.
+    /// the content if `expected_size` is at most `MAX_PREFETCHED_BYTES`.
     ///
     /// An object that has lost its headers needs a second request, which shows whether it is that of a sparse
-    /// file.
+    /// file. If it is also cold, this fails with [`Error::Cold`], unless `expected_size` is that of the file.
     fn describe_and_prefetch(
         &self,
         key: Key,
-        expected_bytes: u64,
+        expected_size: ExpectedSize,
         purpose: Purpose,
     ) -> Result<Option<CopyInfo>> {
         let name = key.to_string();
+        let (ExpectedSize::OfFile(expected_bytes) | ExpectedSize::OfObject(expected_bytes)) = expected_size;
         let object = if purpose == Purpose::Read && expected_bytes <= MAX_PREFETCHED_BYTES {
             match self.client.get(&name) {
                 Err(error @ Error::Unavailable(_)) => return Err(error),
@@ -147,7 +158,13 @@ impl S3 {
         // The object of a sparse file omits the holes. Callers need the size of the file, and not that of the
         // object.
         let mut copy = self.describe(key, &object);
-        if let Some(size) = download::packed_file_size(&self.client, key, object.size, &object.headers)? {
+        let packed_file_size = download::packed_file_size(&self.client, key, object.size, &object.headers);
+        let file_size = match (packed_file_size, expected_size) {
+            // The read after the recall verifies this size.
+            (Err(error), ExpectedSize::OfFile(size)) if cold::is_refusal(&error) => Some(size),
+            (result, _) => result.map_err(|error| cold::explain_refusal(&self.client, key, error))?,
+        };
+        if let Some(size) = file_size {
             copy.attributes.size = size;
             copy.version = copy.version.map(|version| Version { size, ..version });
         }
@@ -161,16 +178,15 @@ impl S3 {
     }
 
     fn describe(&self, key: Key, object: &Object) -> CopyInfo {
-        metadata::decode(key, self.client.settings.location(&key.to_string()), object.size, &object.headers)
+        let location = self.client.settings.location(&key.to_string());
+        CopyInfo {
+            readiness: object.state.readiness,
+            ..metadata::decode(key, location, object.size, &object.headers)
+        }
     }
 
     fn key_of(&self, copy: &CopyInfo) -> Result<Key> {
-        copy.location.strip_prefix(&self.client.settings.location("")).and_then(Key::parse).ok_or_else(|| {
-            Error::Other {
-                errno: libc::EINVAL,
-                message: format!("{} is not in {}", copy.location, self.name),
-            }
-        })
+        self.client.key_at(&copy.location)
     }
 
     /// Deletes a copy with its side objects, and then its entry in the trash.
@@ -292,7 +308,8 @@ impl Destination for S3 {
         self.prefetched.lock().retain(|(key, _)| key.fid != fid);
         if let Some(Version { generation, checksum, size, .. }) = reference
             && let Some(copy) = self.one_at_a_time_if_down(|| {
-                self.describe_and_prefetch(Key::new(fid, generation, checksum), size, purpose)
+                let key = Key::new(fid, generation, checksum);
+                self.describe_and_prefetch(key, ExpectedSize::OfFile(size), purpose)
             })?
         {
             return Ok(Some(copy));
@@ -305,7 +322,7 @@ impl Destination for S3 {
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);
         let best = usable.max_by_key(|copy| (is_referenced(copy.key), !copy.is_displaced));
         let Some(ListedCopy { key, size, .. }) = best else { return Ok(None) };
-        match self.describe_and_prefetch(key, size, purpose)? {
+        match self.describe_and_prefetch(key, ExpectedSize::OfObject(size), purpose)? {
             None => Err(Error::Unavailable(format!(
                 "{} is listed, but cannot be found",
                 self.client.settings.location(&key.to_string())
@@ -322,7 +339,7 @@ impl Destination for S3 {
 
         let mut copies = Vec::new();
         for ListedCopy { key, size, .. } in listed {
-            copies.extend(self.describe_and_prefetch(key, size, Purpose::Inspect)?);
+            copies.extend(self.describe_and_prefetch(key, ExpectedSize::OfObject(size), Purpose::Inspect)?);
         }
         Ok(copies)
     }
@@ -350,7 +367,22 @@ impl Destination for S3 {
         let download = Download::new(copy.attributes.size, target, control);
         match self.take_prefetched(key).and_then(|object| object.content) {
             Some(content) => download.read_memory(&content),
-            None => download.read_object(&self.client, &key.to_string()),
+            None => download
+                .read_object(&self.client, &key.to_string())
+                .map_err(|error| cold::explain_refusal(&self.client, key, error)),
+        }
+    }
+
+    fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
+        // The restore of an empty file reads nothing.
+        if copy.attributes.size == 0 {
+            return Ok(());
+        }
+
+        let key = self.key_of(copy)?;
+        match download::read_start(&self.client, &key.to_string(), 1, Retry::Briefly) {
+            Ok(_first_byte) => Ok(()),
+            Err(error) => Err(cold::explain_refusal(&self.client, key, error)),
         }
     }
 
@@ -384,7 +416,7 @@ impl Destination for S3 {
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
         let mut copies = Vec::new();
         for entry in trash::entries_of(&self.client, fid)? {
-            match self.describe_and_prefetch(entry.key, 0, Purpose::Inspect)? {
+            match self.describe_and_prefetch(entry.key, ExpectedSize::OfObject(0), Purpose::Inspect)? {
                 Some(copy) => copies.push(Trashed { copy, since: entry.since }),
                 // Its deletion was interrupted. A failure only leaves that to the next caller.
                 None => drop(self.delete_objects(entry.key)),

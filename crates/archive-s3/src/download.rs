@@ -169,7 +169,7 @@ fn read_packing(client: &Client, key: &str, retry: Retry<'_>) -> Result<Option<P
 }
 
 /// Returns the first `length` bytes of an object, or all of a shorter one.
-fn read_start(client: &Client, key: &str, length: u64, retry: Retry<'_>) -> Result<Bytes> {
+pub(crate) fn read_start(client: &Client, key: &str, length: u64, retry: Retry<'_>) -> Result<Bytes> {
     client.call_with_retries(retry, "read", key, async |session| {
         match get_range(client, session, key, 0..length).await? {
             Some(response) => Ok(response.bytes().await?),

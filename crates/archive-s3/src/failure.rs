@@ -92,7 +92,8 @@ impl Failure {
         }
     }
 
-    fn code(&self) -> &str {
+    /// Returns the error code of S3, or an empty string.
+    pub(crate) fn code(&self) -> &str {
         match self {
             Self::Response { code, .. } => code,
             _ => "",
@@ -127,6 +128,7 @@ impl Failure {
         }
 
         match (status, code) {
+            // If the object is a copy, `cold::explain_refusal` replaces this error.
             (_, "InvalidObjectState") => (
                 ErrorClass::Refused { errno: libc::ENOMEDIUM },
                 Some("the object is in cold storage; run `aws s3api restore-object` and retry"),

@@ -3,6 +3,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | operations | `destination`, `upload`, `multipart`, `download`, `parts`, `trash`, `versions`, `bucket_test` |
+//! | cold storage | `cold` |
 //! | formats | [`settings`], [`credentials`], [`keys`], `metadata`, [`sparse`], `evidence`, `failure`, [`xml`] |
 //! | requests | `client` (retries), `request` (signatures), `session` (timeouts), `transport` (connections), `tls` |
 //!
@@ -13,6 +14,7 @@
 
 mod bucket_test;
 mod client;
+mod cold;
 pub mod credentials;
 mod destination;
 mod displaced;

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use coordinatool_archive::{Attributes, Checksum, CopyInfo, Metadata, Version};
+use coordinatool_archive::{Attributes, Checksum, CopyInfo, Metadata, Readiness, Version};
 use object_store::{Attribute, Attributes as Headers};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
@@ -111,6 +111,7 @@ pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -
         mtime_was_reset: false,
         has_mover_mtime_mark: false,
         copied_reference: None,
+        readiness: Readiness::Online,
     }
 }
 

@@ -12,7 +12,7 @@ use url::Url;
 
 use crate::credentials::{self, Source, VariableError};
 
-const OPTIONS: [&str; 14] = [
+const OPTIONS: [&str; 16] = [
     "addressing",
     "ca",
     "credentials",
@@ -24,6 +24,8 @@ const OPTIONS: [&str; 14] = [
     "old_versions",
     "profile",
     "proxy",
+    "recall_limit",
+    "recall_tier",
     "region",
     "storage_class",
     "timeout",
@@ -33,6 +35,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A key has at most 1024 bytes, of which the mover needs about 100 and the name of the file system.
 const MAX_PREFIX_BYTES: usize = 600;
+const DEFAULT_RECALL_LIMIT_BYTES: u64 = 1 << 40;
 const COLD_STORAGE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 /// Returns the value of an environment variable.
@@ -68,6 +71,25 @@ pub(crate) enum OldVersions {
     Delete,
 }
 
+/// The speed and the price of a recall from cold storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecallTier {
+    Expedited,
+    Standard,
+    Bulk,
+}
+
+impl RecallTier {
+    /// Returns the name in the S3 API, which the option uses too.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Expedited => "Expedited",
+            Self::Standard => "Standard",
+            Self::Bulk => "Bulk",
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Settings {
     pub(crate) bucket: String,
@@ -85,6 +107,9 @@ pub struct Settings {
     pub(crate) storage_class: Option<String>,
     pub(crate) encryption: Encryption,
     pub(crate) old_versions: OldVersions,
+    pub(crate) recall_tier: RecallTier,
+    /// Per day, for all movers together.
+    pub(crate) recall_limit_bytes: u64,
     pub(crate) timeout: Duration,
 }
 
@@ -122,8 +147,12 @@ pub enum SettingsError {
     InvalidEncryption,
     #[error("old_versions must be keep or delete")]
     InvalidOldVersions,
-    #[error("the mover cannot restore from this storage_class; use GLACIER_IR")]
+    #[error("the mover cannot write to this storage_class; use GLACIER_IR, or a lifecycle rule")]
     ColdStorageClass,
+    #[error("recall_tier must be Expedited, Standard or Bulk")]
+    InvalidRecallTier,
+    #[error("recall_limit must be a size, such as 500G")]
+    InvalidRecallLimit,
     #[error("timeout must be a duration from 1s to 1h")]
     InvalidTimeout,
     #[error("instance_metadata cannot be combined with credentials or profile")]
@@ -177,8 +206,15 @@ impl Settings {
             storage_class: options.get("storage_class").map(|text| parse_storage_class(text)).transpose()?,
             encryption: parse_encryption(&options)?,
             old_versions: parse_old_versions(&options)?,
+            recall_tier: parse_recall_tier(&options)?,
+            recall_limit_bytes: parse_recall_limit(&options)?,
             timeout: options.get("timeout").map_or(Ok(DEFAULT_TIMEOUT), |text| parse_timeout(text))?,
         })
+    }
+
+    /// Returns the `s3://` URL of the destination, without its options.
+    pub(crate) fn name(&self) -> String {
+        self.location("").trim_end_matches('/').to_owned()
     }
 
     /// Returns the `s3://` URL of a key below the prefix.
@@ -301,7 +337,21 @@ fn parse_old_versions(options: &Options<'_>) -> Result<OldVersions, SettingsErro
     }
 }
 
+fn parse_recall_tier(options: &Options<'_>) -> Result<RecallTier, SettingsError> {
+    let Some(text) = options.get("recall_tier") else { return Ok(RecallTier::Standard) };
+    [RecallTier::Expedited, RecallTier::Standard, RecallTier::Bulk]
+        .into_iter()
+        .find(|tier| tier.name().eq_ignore_ascii_case(text))
+        .ok_or(SettingsError::InvalidRecallTier)
+}
+
+fn parse_recall_limit(options: &Options<'_>) -> Result<u64, SettingsError> {
+    let Some(text) = options.get("recall_limit") else { return Ok(DEFAULT_RECALL_LIMIT_BYTES) };
+    coordinatool_base::size::parse(text).map_err(|_| SettingsError::InvalidRecallLimit)
+}
+
 fn parse_storage_class(text: &str) -> Result<String, SettingsError> {
+    // An upload is read back if the server's response does not prove its content.
     if COLD_STORAGE_CLASSES.contains(&text) {
         return Err(SettingsError::ColdStorageClass);
     }
@@ -389,7 +439,9 @@ mod tests {
             ("s3://b?endpoint=http://id:hunter2@localhost", "endpoint must"),
             ("s3://b?region=r&instance_metadata=off", "instance_metadata must"),
             ("s3://b?region=r&timeout=0s", "timeout must"),
-            ("s3://b?region=r&storage_class=GLACIER", "cannot restore"),
+            ("s3://b?region=r&storage_class=GLACIER", "cannot write"),
+            ("s3://b?region=r&recall_tier=fast", "recall_tier must"),
+            ("s3://b?region=r&recall_limit=hunter2", "recall_limit must"),
             ("s3://b?region=r&proxy=http://id:hunter2@localhost", "proxy must"),
             ("s3://b?region=r&encryption=on", "encryption must"),
             ("s3://b?region=r&kms_key=hunter2", "needs encryption=aws:kms"),

@@ -20,6 +20,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::cold::StorageState;
 use crate::evidence::Receipt;
 use crate::failure::{AttemptResult, Failure};
 use crate::settings::Settings;
@@ -227,6 +228,12 @@ impl HttpService for Transport {
             Ok(response) if is_listing => check_listing(response).await,
             Ok(response) if reads_object && !describes_object(response.headers()) => {
                 Err(Failure::transport("the response is not an S3 object; check the endpoint"))
+            }
+            Ok(mut response) if reads_object => {
+                // object_store drops these headers, but passes the extensions of a response on.
+                let state = StorageState::from_headers(response.headers());
+                response.extensions_mut().insert(state);
+                Ok(response)
             }
             response => response,
         };

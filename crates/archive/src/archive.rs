@@ -195,7 +195,7 @@ impl Archive {
         emptied.deleted > 0
     }
 
-    /// Finds the copies to restore from. Fails if none can be right.
+    /// Finds the copies to restore from. Fails if none can be right, or if all that can are cold.
     pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
         let search = || RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected);
         match search() {

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use lustreapi_sys::ParseFidError;
 
 use crate::checksum::{InvalidChecksum, parse_hex};
-use crate::{Checksum, Fid, RangeHasher};
+use crate::{Checksum, Fid, RangeHasher, Readiness};
 
 /// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
 /// known generation. Written as 16 hexadecimal digits, which sort like the number.
@@ -161,6 +161,7 @@ pub struct CopyInfo {
     pub has_mover_mtime_mark: bool,
     /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
     pub copied_reference: Option<Version>,
+    pub readiness: Readiness,
 }
 
 /// The properties of the Lustre file that its copy must match. The default suits a deleted or dirty file.

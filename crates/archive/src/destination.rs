@@ -91,6 +91,11 @@ pub trait Destination: Send + Sync {
     /// be written. The caller sets its length and compares the checksum.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
 
+    /// Fails with [`crate::Error::Cold`] if [`Self::read`] would, but does not read the whole copy.
+    fn check_readable(&self, _copy: &CopyInfo) -> Result<()> {
+        Ok(())
+    }
+
     /// Moves all copies of a file to the trash, except for displaced ones. Returns whether there was one.
     fn remove(&self, fid: Fid) -> Result<bool>;
 

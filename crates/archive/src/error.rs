@@ -4,6 +4,8 @@ use std::{fmt, io};
 
 use rustix::io::Errno;
 
+use crate::ColdCopy;
+
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// The errors with which a file system reports a fault of its server, its network, its disks or this host,
@@ -50,6 +52,9 @@ pub enum Error {
     /// The copy has the wrong length or checksum.
     #[error("{0}")]
     Damaged(String),
+    /// The copy exists, but can be read only after a recall.
+    #[error("{0}")]
+    Cold(Box<ColdCopy>),
     /// The destination has no free space or quota.
     #[error("{0}")]
     Full(String),
@@ -102,6 +107,16 @@ pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
     let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     if errors.iter().any(|error| matches!(error, Error::Unavailable(_))) {
         return Error::Unavailable(message);
+    }
+
+    // No destination is about to come back with a readable copy, so a recall is worth its price. One that is
+    // running has been paid for.
+    let cold_copies = errors.iter().filter_map(|error| match error {
+        Error::Cold(copy) => Some(copy),
+        _ => None,
+    });
+    if let Some(copy) = cold_copies.min_by_key(|copy| !copy.is_recalling) {
+        return Error::Cold(copy.clone());
     }
 
     match errors.iter().find(|error| !error.is_missing_or_damaged()) {

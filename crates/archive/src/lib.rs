@@ -9,6 +9,7 @@
 
 mod archive;
 mod checksum;
+mod cold;
 mod control;
 mod copy;
 mod destination;
@@ -29,6 +30,7 @@ mod trash;
 
 pub use archive::{Archive, Depth, Finding};
 pub use checksum::{Checksum, InvalidChecksum, RangeHasher};
+pub use cold::{ColdCopy, ColdStorage, Readiness};
 pub use control::{Control, Limits, Reservation};
 pub use copy::{
     Attributes, CopyInfo, Expected, Generation, InvalidGeneration, InvalidStamp, Metadata, Stamp, Version,

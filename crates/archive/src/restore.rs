@@ -6,7 +6,7 @@ use crate::error::overall_error;
 use crate::selection::{self, Candidate, judge_copies};
 use crate::{
     Archive, Checksum, Control, CopyInfo, Destination, Error, Expected, Generation, Metadata, NewCopy,
-    Result, Version,
+    Readiness, Result, Version,
 };
 
 /// The copies of a file, in the order of the destinations.
@@ -18,16 +18,14 @@ pub struct RestoreSources<'a> {
 }
 
 impl<'a> RestoreSources<'a> {
-    /// Fails if none of the copies can be right.
+    /// Fails if none of the copies can be right, or if all that can are cold.
     pub(crate) fn new(
         archive: &'a Archive,
         copies: Vec<Result<CopyInfo>>,
         expected: &Expected,
     ) -> Result<Self> {
         let candidates = judge_copies(copies.clone(), expected);
-        if candidates.iter().all(Result::is_err) {
-            return Err(overall_error(&candidates));
-        }
+        check_one_is_readable(archive, &candidates)?;
         Ok(Self { archive, expected: *expected, copies, candidates })
     }
 
@@ -44,8 +42,8 @@ impl<'a> RestoreSources<'a> {
         layout.unwrap_or(Ok(None))
     }
 
-    /// Writes the first good copy to the empty file `target`, which the caller then syncs. After an error,
-    /// `target` can hold wrong data.
+    /// Writes the first good copy to the empty file `target`, which the caller then syncs. A cold copy is
+    /// tried last. After an error, `target` can hold wrong data.
     ///
     /// If no copy is good, this tries the trash with `restore_from_trash`. A cancel or an error of Lustre
     /// ends it at once.
@@ -57,7 +55,8 @@ impl<'a> RestoreSources<'a> {
             .iter()
             .position(|candidate| matches!(candidate, Ok(Candidate { other_copy_checksum: Some(_), .. })));
 
-        for (index, destination) in self.archive.destinations().iter().enumerate() {
+        for index in self.warmest_first() {
+            let destination = &self.archive.destinations()[index];
             let Ok(candidate) = &self.candidates[index] else { continue };
             if only_allowed_index.is_some_and(|allowed| allowed != index) {
                 continue;
@@ -79,6 +78,13 @@ impl<'a> RestoreSources<'a> {
             resize(target, 0)?;
         }
         self.restore_from_trash(target, control)
+    }
+
+    /// Returns the indexes of the destinations. Those whose copies are equally ready keep their order.
+    fn warmest_first(&self) -> Vec<usize> {
+        let mut indexes: Vec<usize> = (0..self.candidates.len()).collect();
+        indexes.sort_by_key(|&index| self.candidates[index].as_ref().ok().map(|one| one.copy.readiness));
+        indexes
     }
 
     /// The last resort of a restore, after the chosen copy of every destination has failed. Tries the copies
@@ -118,6 +124,23 @@ impl<'a> RestoreSources<'a> {
         }
         Err(failure)
     }
+}
+
+/// Fails unless one of the candidates can be read now. A restore that waits for a recall is tried many times,
+/// and this spares it the creation of a temporary file in Lustre each time.
+fn check_one_is_readable(archive: &Archive, candidates: &[Result<Candidate>]) -> Result<()> {
+    if candidates.iter().flatten().any(|candidate| candidate.copy.readiness == Readiness::Online) {
+        return Ok(());
+    }
+
+    let mut results = Vec::new();
+    for (destination, candidate) in archive.destinations().iter().zip(candidates) {
+        match candidate.clone().and_then(|candidate| destination.check_readable(&candidate.copy)) {
+            Ok(()) => return Ok(()),
+            failure => results.push(failure),
+        }
+    }
+    Err(overall_error(&results))
 }
 
 impl Candidate {
@@ -162,9 +185,10 @@ pub struct Restored<'a> {
 }
 
 impl Restored<'_> {
-    /// Returns the problem of the other destination's copy, if one was noticed.
+    /// Returns the problem of the other destination's copy, if one was noticed. To be cold is no problem.
     pub fn fault_of_other_copy(&self) -> Option<&Error> {
-        self.sources.candidates.iter().find_map(|candidate| candidate.as_ref().err())
+        let mut errors = self.sources.candidates.iter().filter_map(|candidate| candidate.as_ref().err());
+        errors.find(|error| !matches!(error, Error::Cold(_)))
     }
 
     pub fn needs_repair(&self) -> bool {

@@ -331,6 +331,19 @@ pub fn unresponsive_mover(mover: &UnresponsiveMover) -> HsmAlert {
     alert::new(Critical, AlertKind::MoverUnresponsive, &mover.id, text, Some(ListMovers))
 }
 
+/// Returns the alert about restores that wait for the daily limit of recalls, if there are any.
+pub fn recall_limit(waiting: u64) -> Option<HsmAlert> {
+    if waiting == 0 {
+        return None;
+    }
+    let text = format!(
+        "the daily limit of recalls from cold storage is reached, which delays {} until after 00:00 UTC. \
+         Raise recall_limit in the movers' destination, or cancel the restores that nobody needs",
+        plural(waiting, "restore")
+    );
+    Some(alert::new(Warning, AlertKind::RecallLimit, WHOLE_DAEMON, text, NO_ACTION))
+}
+
 /// Returns the alerts about the health and the settings of the store.
 pub fn from_store(store: &Store) -> Vec<HsmAlert> {
     let mut alerts = Vec::new();

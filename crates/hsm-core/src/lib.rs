@@ -46,6 +46,7 @@ mod mdt;
 pub mod operator;
 pub mod ops;
 mod outcome;
+pub mod recalls;
 mod released;
 pub mod restore_ahead;
 mod table;

@@ -47,6 +47,11 @@ pub fn is_read(item: &ActionItem) -> bool {
     item.action == Action::Restore && without_nuls(&item.data).is_empty()
 }
 
+/// Returns whether restore-ahead has submitted a request.
+pub(crate) fn is_speculative(item: &ActionItem) -> bool {
+    without_nuls(&item.data) == HINT.as_bytes()
+}
+
 /// Returns the value of the hint `prefix` (`NAME=`) if `item` is an ARCHIVE that carries it.
 pub fn archived_with<'a>(item: &'a ActionItem, prefix: &str) -> Option<&'a [u8]> {
     if item.action != Action::Archive {

@@ -15,6 +15,7 @@ pub mod failover;
 pub mod index;
 pub mod lustre_call;
 pub mod message;
+pub mod recall;
 pub mod reconcile;
 pub mod report;
 pub mod shim;

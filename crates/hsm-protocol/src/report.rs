@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::recall::ColdRestore;
+
 /// The daemon keeps at most this many unavailable destinations of one mover.
 const MAX_UNAVAILABLE: usize = 64;
 /// The daemon keeps at most this many characters of a text from a mover.
@@ -29,6 +31,11 @@ pub struct MoverReport {
     pub unavailable: Vec<UnavailableDestination>,
     /// A removed copy can still be restored, so a REMOVE that this mover finishes late destroys no data.
     pub keeps_removed_copies: bool,
+    /// The restores that the mover gives back with this report. The daemon takes them out, so the API does
+    /// not show them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub cold_restores: Vec<ColdRestore>,
 }
 
 /// A directory or bucket that a mover cannot use.
@@ -50,6 +57,7 @@ impl MoverReport {
                 *text = text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
             }
         }
+        self.cold_restores.iter_mut().for_each(ColdRestore::sanitize);
         self
     }
 }

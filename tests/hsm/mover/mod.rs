@@ -1,6 +1,7 @@
 //! `coordinatool-mover` with archive directories, on the embedded Lustre.
 
 mod availability;
+mod cold;
 mod copies;
 mod identity;
 mod interruptions;

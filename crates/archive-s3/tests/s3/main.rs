@@ -3,6 +3,7 @@
 
 mod access;
 mod buckets;
+mod cold;
 mod evidence;
 mod faults;
 mod objects;

@@ -78,6 +78,7 @@ pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> Copy
         mtime_was_reset: false,
         has_mover_mtime_mark: record::is_marked_fraction(stat.mtime_nsec()),
         copied_reference: None,
+        readiness: crate::Readiness::Online,
     }
 }
 

@@ -34,6 +34,8 @@ pub enum AlertKind {
     ArchivePaused,
     /// A mover reports that a destination is unavailable. The subject is `MOVER LOCATION`.
     ArchiveUnavailable,
+    /// Restores wait because the daily limit of recalls from cold storage is reached.
+    RecallLimit,
     /// A setting of an MDT may prevent the delivery of requests.
     MdtSettings,
     /// The MDTs have requests that they have not delivered.
@@ -102,6 +104,7 @@ impl AlertKind {
             Self::Stranded => "stranded",
             Self::ArchivePaused => "archive_paused",
             Self::ArchiveUnavailable => "archive_unavailable",
+            Self::RecallLimit => "recall_limit",
             Self::MdtSettings => "mdt_settings",
             Self::WaitingAtMdts => "waiting_at_mdts",
             Self::Doubtful => "doubtful",

@@ -61,7 +61,7 @@ pub enum RequestState {
     Oversized,
     /// Waiting for another request for the same file to complete.
     Held,
-    /// Waiting because a configured limit is reached.
+    /// Waiting because a configured limit is reached, or for the recall of a copy from cold storage.
     Limited,
     /// Waiting for the MDT to confirm that it still knows the request.
     Doubtful,

@@ -93,6 +93,7 @@ impl Coordinator {
             effects.store.push(StoreOp::Remove { key });
         }
 
+        self.dispatch.forget_recall(&self.cx, handle);
         self.cx.table.remove(handle);
         self.dispatch.removed(&mut self.cx, handle, class);
         self.mdt.removed(&mut self.cx, handle, key);

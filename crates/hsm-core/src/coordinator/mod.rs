@@ -5,6 +5,7 @@ mod admission;
 mod archive_usage;
 mod bulk_cancel;
 mod cancel;
+mod cold_restores;
 mod copy_search;
 mod decisions;
 mod done;
@@ -128,9 +129,11 @@ impl Coordinator {
             }
         }
 
-        // Store the quarantines, the archive pauses and the used archive ids that this step has changed.
+        // Store the quarantines, the archive pauses, the used archive ids and the budget of recalls, as far
+        // as this step has changed them.
         self.dispatch.movers.persist(&self.cx, effects);
         self.archive_usage.persist(&self.cx, effects);
+        self.dispatch.persist_recall_budget(effects);
         self.quit_if_idle(effects);
     }
 
@@ -249,11 +252,7 @@ impl Coordinator {
 
             // Only movers with our library send these.
             Message::Lease { serial } => self.handle_lease_renewal(peer, serial, effects),
-            // The reply to a mover's statistics lists the archive ids that have ever held a copy.
-            Message::Report(report) => {
-                self.dispatch.movers.set_report(peer.mover, report);
-                effects.reply(conn, Reply::Report(self.archive_usage.used()));
-            }
+            Message::Report(report) => self.handle_report(peer, report, effects),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_hsm_api::views::{PausedArchive, Select};
+use coordinatool_hsm_api::views::{PausedArchive, Reason, Select};
 use coordinatool_hsm_api::{FileActivity, Workload};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::StatusCursor;
@@ -15,6 +15,8 @@ use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
 use crate::dispatch::movers::{RefusedMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies};
+use crate::ops;
+use crate::recalls::RecallSummary;
 use crate::views::feed::FeedEvent;
 use crate::views::listing::{BySequence, ListCursor, ListPart};
 use crate::views::mover_views::Flow;
@@ -26,6 +28,28 @@ impl Coordinator {
     /// movers, not of requests.
     pub fn explain(&self, find: &Find) -> Vec<Explanation> {
         self.inspect().explain(find)
+    }
+
+    /// Like [`Self::explain`], in the form of the API. Only this form describes the wait for a recall, which
+    /// the released enum of reasons shows as a limit.
+    pub fn explain_for_api(&self, find: &Find, now: Now) -> Vec<ops::Explanation> {
+        let mut explanations = Vec::new();
+        for view in self.explain(find) {
+            let mut explanation = ops::Explanation::new(&view, now.wall);
+            if let Some(handle) = self.cx.table.find(view.request.key)
+                && let Some(wait) = self.dispatch.view().recall_wait(&self.cx, handle)
+                && let Some(limit) = view.reasons.iter().position(|one| matches!(one, Reason::Limit { .. }))
+            {
+                explanation.reasons[limit] = wait.reason(now.wall);
+            }
+            explanations.push(explanation);
+        }
+        explanations
+    }
+
+    /// Returns the numbers of the recalls from cold storage.
+    pub fn recalls(&self, now: Now) -> RecallSummary {
+        self.dispatch.view().recall_summary(now.wall)
     }
 
     /// Returns the next part of the selected requests, with at most `most` entries.

@@ -153,6 +153,7 @@ impl Coordinator {
                 self.inherit_hold();
             } else if !self.listed_movers.recover(&name)
                 && !self.archive_usage.recover(&name)
+                && !self.dispatch.recover_recall_budget(&name, &value)
                 && !self.mdt.recover(&self.cx, &name, &value)
                 && !self.dispatch.movers.recover(&self.cx, &name, &value)
             {

@@ -6,6 +6,7 @@
 
 use coordinatool_hsm_protocol::action::{ActionItem, KINDS, Kind};
 use coordinatool_hsm_protocol::message::{Lock, WorkList};
+use coordinatool_hsm_protocol::recall;
 
 use super::Coordinator;
 use crate::context::Context;
@@ -211,6 +212,11 @@ impl Coordinator {
             let room = entry.room(self.cx.table.at(handle).kind.array_index());
             items.reserve_exact(TYPICAL_LIST_LENGTH.min(room.saturating_add(1)) as usize);
         }
-        items.push(self.cx.table.item_for_mover(handle));
+
+        let mut item = self.cx.table.item_for_mover(handle);
+        if let Some(location) = self.dispatch.recall_permit(&self.cx, handle) {
+            recall::add_permit(&mut item, location);
+        }
+        items.push(item);
     }
 }

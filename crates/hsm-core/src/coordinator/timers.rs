@@ -69,6 +69,7 @@ impl Timer {
             Self::Dispatch(DispatchTimer::Locations) => 18,
             Self::Coordinator(CoordinatorTimer::Holds) => 19,
             Self::Movers(MoverTimer::Silence(_)) => 20,
+            Self::Dispatch(DispatchTimer::Recalls) => 21,
         }
     }
 }
@@ -172,6 +173,7 @@ mod tests {
                 DispatchTimer::Limits,
                 DispatchTimer::Tape(TapeId::new(1)),
                 DispatchTimer::Locations,
+                DispatchTimer::Recalls,
             ],
             Timer::Dispatch,
         );

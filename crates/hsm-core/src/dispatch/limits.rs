@@ -36,6 +36,8 @@ pub(crate) enum LimitGroup {
     Hint(Box<str>, Box<[u8]>),
     /// Requests for files of this user id.
     User(u32),
+    /// Restores that wait for a copy in cold storage. `recalls.rs` decides how long, so they have no `Usage`.
+    Recall,
 }
 
 /// The running and waiting requests under one limit.
@@ -114,6 +116,7 @@ impl LimitGroup {
         match self {
             Self::Hint(name, value) => format!("limit_hint {name}{}", String::from_utf8_lossy(value)),
             Self::User(user) => format!("limit_user {user}"),
+            Self::Recall => "recall from cold storage".to_owned(),
         }
     }
 }
@@ -230,12 +233,18 @@ impl Dispatch {
         }
     }
 
+    pub(super) fn set_aside_for_recall(&mut self, cx: &mut Context, handle: Handle) {
+        cx.table.enter(handle, State::Limited);
+        self.limited.waiting.insert(handle, LimitGroup::Recall);
+    }
+
     /// Removes a request from the waiting list of its limit.
     pub(super) fn leave_limited(&mut self, cx: &Context, handle: Handle) {
         let timestamp = cx.table.at(handle).timestamp;
-        if let Some(group) = self.limited.waiting.remove(&handle)
-            && let Some(usage) = self.limited.usage.get_mut(&group)
-        {
+        let Some(group) = self.limited.waiting.remove(&handle) else { return };
+        if group == LimitGroup::Recall {
+            self.cancel_recall_check(handle);
+        } else if let Some(usage) = self.limited.usage.get_mut(&group) {
             usage.waiting.remove(&(timestamp, handle));
             self.forget_usage(cx, &group);
         }
@@ -412,7 +421,10 @@ impl Dispatch {
             cx.table.at(handle).key()
         );
 
-        if let Some(group) = group {
+        let awaits_recall = group == Some(&LimitGroup::Recall);
+        self.check_recall(cx, handle, awaits_recall);
+
+        if !awaits_recall && let Some(group) = group {
             let usage = &self.limited.usage[group];
             assert!(usage.waiting.contains(&(cx.table.at(handle).timestamp, handle)));
             // Something must end the wait: the completion of a running request, a timer, or the removal of
@@ -466,5 +478,6 @@ fn limit_of(cx: &Context, group: &LimitGroup) -> Option<Limit> {
     match group {
         LimitGroup::Hint(name, value) => cx.config.limits.of_hint(name, value),
         LimitGroup::User(user) => cx.config.limits.of_user(*user),
+        LimitGroup::Recall => None,
     }
 }

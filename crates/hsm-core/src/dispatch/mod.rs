@@ -20,6 +20,8 @@ pub(super) mod movers;
 mod no_eligible_mover;
 mod priorities;
 mod queues;
+mod recall_budget;
+mod recalls;
 mod reclassify;
 mod redirects;
 mod run_queues;
@@ -51,6 +53,7 @@ use priorities::Deficits;
 pub(super) use priorities::Rank;
 pub(super) use queues::ClassKey;
 use queues::{Class, RunQueues};
+use recalls::Recalls;
 use redirects::Redirect;
 use rustc_hash::FxHashMap;
 pub(super) use schedule::{WorkListDraft, WorkListStart};
@@ -85,6 +88,7 @@ pub(super) struct Dispatch {
     redirects: BTreeMap<Handle, Redirect>,
     tags: Interned<TagId, TagKey, Tag>,
     limited: Limited,
+    recalls: Recalls,
     no_mover: NoMoverTracker,
     capacities: SideTable<MoverId, Capacity>,
     available: AvailableMovers,
@@ -129,6 +133,8 @@ pub(super) enum DispatchTimer {
     Tape(TapeId),
     /// Requests have waited too long for the locator, or are to be located again.
     Locations,
+    /// A mover is to check whether a cold copy has been recalled.
+    Recalls,
 }
 
 impl Dispatch {
@@ -247,6 +253,7 @@ impl Dispatch {
         match timer {
             DispatchTimer::Slot(mover, slot) => self.review_slot(cx, mover, slot as usize),
             DispatchTimer::Limits => self.review_due_limits(cx),
+            DispatchTimer::Recalls => self.queue_due_recall_checks(cx),
             DispatchTimer::Tape(tape) => self.tape_timer_expired(cx, tape),
             DispatchTimer::NoEligibleMover => {
                 let scan = step.scan.get_or_insert_with(|| self.start_no_mover_scan());

@@ -33,7 +33,7 @@ pub(crate) enum State {
     BoundToLostMover,
     /// The MDT may have forgotten the request, so it is being investigated.
     Investigating,
-    /// Waiting because a hint or user limit is reached.
+    /// Waiting because a hint or user limit is reached, or for the recall of a cold copy.
     Limited,
     /// Running on a mover.
     Running,

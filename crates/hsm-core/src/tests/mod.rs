@@ -4,6 +4,7 @@ mod batches;
 mod bound_restores;
 mod cancels;
 mod clock;
+mod cold_restores;
 mod dispatch_checks;
 mod explaining;
 mod failures;

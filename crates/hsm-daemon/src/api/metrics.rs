@@ -8,6 +8,7 @@ use coordinatool_base::prometheus::{self, Kind, Page};
 use coordinatool_hsm_core::mover_views::{Flow, Histogram, MoverView, Top};
 use coordinatool_hsm_core::overview::Overview;
 use coordinatool_hsm_core::paused::PausedArchive;
+use coordinatool_hsm_core::recalls::RecallSummary;
 use coordinatool_hsm_core::{Counters, TopWalk};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_hsm_protocol::message::Lock;
@@ -28,6 +29,7 @@ struct Snapshot {
     errors: Vec<(i32, u64)>,
     paused: Vec<PausedArchive>,
     missing: u64,
+    recalls: RecallSummary,
     store: StoreState,
     health: Health,
 }
@@ -42,6 +44,7 @@ fn snapshot(shell: &Shell) -> Snapshot {
         errors: core.errors(),
         paused: core.paused_archives(),
         missing: core.missing_copies().count,
+        recalls: core.recalls(now),
         store,
         health,
     })
@@ -77,6 +80,7 @@ fn render(mut page: Page, walk: &TopWalk, snapshot: &Snapshot) -> String {
     store(&mut page, snapshot);
     failures(&mut page, snapshot);
     requests(&mut page, &walk.top);
+    recalls(&mut page, &snapshot.recalls);
     completions(&mut page, &snapshot.flows);
     durations(&mut page, &snapshot.flows);
     page.family("lustre_hsm_errors_total", Kind::Counter, "Requests that failed on movers, by errno.");
@@ -157,6 +161,24 @@ fn requests(page: &mut Page, top: &Top) {
     for (action, archive, load) in &top.classes {
         let oldest = load.oldest.unwrap_or_default().as_secs_f64();
         page.value(&[("action", action.name()), ("archive", &archive.to_string())], oldest);
+    }
+}
+
+fn recalls(page: &mut Page, recalls: &RecallSummary) {
+    let help = "Restores whose copy is in cold storage, by what they wait for: `recall` or `recall_limit`.";
+    page.family("lustre_hsm_cold_restores", Kind::Gauge, help);
+    page.value(&[("reason", "recall")], recalls.recalling);
+    page.value(&[("reason", "recall_limit")], recalls.over_limit);
+
+    let help = "Recalls from cold storage that the daemon has permitted.";
+    page.single("lustre_hsm_recalls_total", Kind::Counter, help, recalls.permitted as f64);
+    let help = "Total length of the copies whose recall the daemon has permitted.";
+    page.single("lustre_hsm_recalled_bytes_total", Kind::Counter, help, recalls.permitted_bytes as f64);
+
+    let help = "Bytes that count against a destination's recall_limit since 00:00 UTC.";
+    page.family("lustre_hsm_recalled_today_bytes", Kind::Gauge, help);
+    for (destination, bytes) in &recalls.used_bytes {
+        page.value(&[("destination", destination)], *bytes);
     }
 }
 

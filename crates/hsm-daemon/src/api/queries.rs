@@ -6,9 +6,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::Coordinator;
-use coordinatool_hsm_core::ops::{
-    AtMdt, Cookie, DeadLetter, Ended, Explanation, FidText, FileReport, Mover, Select, Top,
-};
+use coordinatool_hsm_core::ops::{AtMdt, Cookie, DeadLetter, Ended, FidText, FileReport, Mover, Select, Top};
 use coordinatool_hsm_core::views::{Find, HistoryQuery};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_http::envelope::success;
@@ -50,14 +48,15 @@ pub(super) async fn explain(State(context): State<Context>, Query(query): Query<
     };
 
     let of_file = HistoryQuery { fid: Some(fid.0), most: FILE_HISTORY, ..HistoryQuery::default() };
-    let query = move |core: &Coordinator, now: Now| (core.explain(&find), core.history(&of_file), now);
+    let query =
+        move |core: &Coordinator, now: Now| (core.explain_for_api(&find, now), core.history(&of_file), now);
     let (explanations, history, now) = context.core.query(query).await?;
     let at_mdt = if explanations.is_empty() { at_mdt(&context, fid.0).await } else { None };
 
     let report = FileReport {
         fid,
         now: now.wall.0,
-        requests: explanations.iter().map(|request| Explanation::new(request, now.wall)).collect(),
+        requests: explanations,
         history: history.iter().map(Ended::from).collect(),
         at_mdt,
     };

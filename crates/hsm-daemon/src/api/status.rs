@@ -38,6 +38,7 @@ struct AlertInputs {
     /// The id and the address of each mover.
     refused_movers: Vec<(String, String)>,
     unresponsive_movers: Vec<UnresponsiveMover>,
+    over_recall_limit: u64,
 }
 
 /// Returns the status without queues, movers and alerts, and the further facts from which the alerts are
@@ -89,6 +90,7 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
                 .map(|refused| (refused.id, refused.peer))
                 .collect(),
             unresponsive_movers: core.unresponsive_movers(),
+            over_recall_limit: core.recalls(now).over_limit,
         };
         (status, inputs)
     })
@@ -187,6 +189,7 @@ fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity
 
     found.extend(status.holds.iter().flatten().map(|hold| hold.hsm_alert(status.now)));
     found.extend(inputs.unresponsive_movers.iter().map(alerts::unresponsive_mover));
+    found.extend(alerts::recall_limit(inputs.over_recall_limit));
     found.extend(alerts::from_store(&status.store));
     found.extend(alerts::unconfirmed_copies(
         inputs.unconfirmed_copies.count,

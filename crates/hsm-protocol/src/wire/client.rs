@@ -247,6 +247,14 @@ pub fn parse_reply(object: &[u8]) -> Result<ServerMessage, ReplyError> {
     fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.into_message()
 }
 
+/// Returns whether the reply to a report comes from a daemon that takes back the report's `cold_restores`.
+pub(crate) fn takes_cold_restores(reply: &[u8]) -> bool {
+    matches!(
+        parse_complete(reply, Any(Fields::default())),
+        Ok(Some(Fields { takes_cold_restores: true, .. }))
+    )
+}
+
 #[derive(Default)]
 struct Fields {
     command: Option<Box<str>>,
@@ -259,6 +267,7 @@ struct Fields {
     lease_ms: u64,
     ehlo_reply: EhloReply,
     used_archives: Option<UsedArchives>,
+    takes_cold_restores: bool,
 }
 
 fn unless_failed<T>(failure: Option<Failure>, value: T) -> Result<T, Failure> {
@@ -285,6 +294,7 @@ impl<'de> Member<'de> for Fields {
             "serial" => self.serial = next(map, Integer)?.as_u64_bits().unwrap_or(0),
             "lease_ms" => self.lease_ms = count(next(map, Integer)?),
             "used_archive_ids" => self.used_archives = map.next_value()?,
+            "takes_cold_restores" => self.takes_cold_restores = int(next(map, Integer)?) != 0,
             "coordinatool" => self.ehlo_reply = next(map, EhloReply::default())?.unwrap_or_default(),
             _ => skip(map)?,
         }

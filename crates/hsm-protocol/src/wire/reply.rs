@@ -41,6 +41,7 @@ pub fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
         Reply::Report(used) => {
             // Writing numbers to a vector cannot fail.
             let _ = serde_json::to_writer(object.string("command", b"report").key("used_archive_ids"), used);
+            object.int("takes_cold_restores", 1);
         }
         Reply::Error { command, status, error } => write_result(command, *status, error, &mut object),
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coordinatool_archive::{Error, Finding};
+use coordinatool_archive::{Error, Finding, Readiness};
 use coordinatool_base::text::one_line;
 use coordinatool_cli_common::text::{count, moment, size};
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub(super) enum FileState {
     Good,
+    /// No copy is bad, but a restore must wait for a recall.
+    Cold,
     /// One of two copies is bad.
     Degraded,
     /// All copies are bad, but the data is still in Lustre.
@@ -26,7 +28,10 @@ impl FileState {
     pub(super) fn of(copies: &[CopyReport], released: bool) -> Self {
         let bad = copies.iter().filter(|copy| matches!(copy.state, CopyState::Missing | CopyState::Damaged));
         match bad.count() {
-            0 if copies.iter().all(|copy| copy.state == CopyState::Good) => Self::Good,
+            0 if copies.iter().all(|copy| copy.state.is_cold()) => Self::Cold,
+            0 if copies.iter().all(|copy| copy.state == CopyState::Good || copy.state.is_cold()) => {
+                Self::Good
+            }
             0 => Self::Unchecked,
             bad if bad < copies.len() => Self::Degraded,
             _ if released => Self::Lost,
@@ -35,12 +40,13 @@ impl FileState {
     }
 
     pub(super) fn is_problem(self) -> bool {
-        !matches!(self, Self::Good | Self::NotArchived)
+        !matches!(self, Self::Good | Self::Cold | Self::NotArchived)
     }
 
     fn label(self) -> &'static str {
         match self {
             Self::Good => "good",
+            Self::Cold => "cold",
             Self::Degraded => "degraded",
             Self::Unprotected => "unprotected",
             Self::Lost => "LOST",
@@ -54,10 +60,20 @@ impl FileState {
 #[serde(rename_all = "snake_case")]
 pub(super) enum CopyState {
     Good,
+    /// The copy has passed the check, and is in cold storage.
+    Cold,
+    /// Like `Cold`, while its recall is running.
+    Recalling,
     Missing,
     Damaged,
     Unavailable,
     Unchecked,
+}
+
+impl CopyState {
+    fn is_cold(self) -> bool {
+        matches!(self, Self::Cold | Self::Recalling)
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -77,8 +93,12 @@ impl From<Finding> for CopyReport {
         let copy = result.as_ref().ok();
         let version = copy.and_then(|copy| copy.version);
         Self {
-            state: match result {
-                Ok(_) => CopyState::Good,
+            state: match &result {
+                Ok(copy) => match copy.readiness {
+                    Readiness::Online => CopyState::Good,
+                    Readiness::Recalling => CopyState::Recalling,
+                    Readiness::Cold => CopyState::Cold,
+                },
                 Err(Error::Missing(_)) => CopyState::Missing,
                 Err(Error::Damaged(_)) => CopyState::Damaged,
                 Err(Error::Unavailable(_)) => CopyState::Unavailable,
@@ -143,6 +163,11 @@ impl FileReport {
                     copy.archived_at.map(|time| format!(", archived {}", moment(time))).unwrap_or_default();
                 text += &format!("          {}, {checksum}{time}\n", count(size, "byte"));
             }
+            match copy.state {
+                CopyState::Cold => text += "          in cold storage; it can be read only after a recall\n",
+                CopyState::Recalling => text += "          in cold storage; its recall is running\n",
+                _ => {}
+            }
         }
         text
     }
@@ -157,6 +182,9 @@ impl FileReport {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
     pub good: u64,
+    /// The checkpoints of older versions lack it.
+    #[serde(default)]
+    pub cold: u64,
     degraded: u64,
     unprotected: u64,
     lost: u64,
@@ -178,6 +206,7 @@ impl Totals {
                     self.without_checksum += 1;
                 }
             }
+            FileState::Cold => self.cold += 1,
             FileState::Degraded => self.degraded += 1,
             FileState::Unprotected => self.unprotected += 1,
             FileState::Lost => self.lost += 1,
@@ -191,7 +220,7 @@ impl Totals {
     }
 
     pub(super) fn files(&self) -> u64 {
-        self.good + self.skipped + self.problems()
+        self.good + self.cold + self.skipped + self.problems()
     }
 
     /// Returns a line for the good files, and one with advice for each other state that occurs.
@@ -204,6 +233,7 @@ impl Totals {
         }
 
         let other_states = [
+            (self.cold, "cold: no copy is bad, but a restore must wait for a recall"),
             (self.skipped, "skipped: not archived, dirty or not selected"),
             (self.unchecked, "unchecked: see the errors above"),
             (

@@ -212,7 +212,7 @@ impl<'a> Run<'a> {
         if let Some(path) = &self.options.resume {
             std::fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))?;
         }
-        Ok(match (totals.problems(), totals.good) {
+        Ok(match (totals.problems(), totals.good + totals.cold) {
             (0, 0) => EXIT_NOTHING_MATCHED.into(),
             (0, _) => ExitCode::SUCCESS,
             _ => ExitCode::FAILURE,

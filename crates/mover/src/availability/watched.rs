@@ -88,6 +88,10 @@ impl Destination for Watched {
         self.call(|inner| inner.read(copy, target, control))
     }
 
+    fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
+        self.call(|inner| inner.check_readable(copy))
+    }
+
     fn remove(&self, fid: Fid) -> Result<bool> {
         self.call(|inner| inner.remove(fid))
     }

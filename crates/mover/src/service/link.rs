@@ -45,18 +45,21 @@ impl CoordinatorLink {
         self.shim.handle(self.clock.now().mono, event, &mut self.effects);
     }
 
-    /// Returns whether the current connection has not carried a report yet.
+    /// Returns whether the current connection has not carried a report yet, or deferred restores need one.
     pub(super) fn needs_report(&self) -> bool {
-        self.shim.is_ready() && self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn()
+        let is_first = self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn();
+        self.shim.is_ready() && (is_first || self.shim.has_deferrals_to_send())
     }
 
     /// Sends a report if it has news, or if the reply may allow the adoption of a destination.
     pub(super) fn report(&mut self, report: MoverReport) {
         let wants_reply = !report.unavailable.is_empty();
+        // The same restore can be deferred twice in a row.
+        let has_deferrals = !report.cold_restores.is_empty();
         let effect = self.shim.report(&report);
         let ready_conn = if self.shim.is_ready() { self.shim.conn() } else { None };
         let reported = ready_conn.map(|conn| (conn, report));
-        if wants_reply || reported != self.reported {
+        if wants_reply || has_deferrals || reported != self.reported {
             self.effects.extend(effect);
             self.reported = reported;
         }

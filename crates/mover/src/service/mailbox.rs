@@ -4,15 +4,15 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use coordinatool_hsm_protocol::shim::Event;
 use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, eventfd};
 
 use crate::attempt::Attempt;
+use crate::worker::AttemptEnd;
 
 #[derive(Debug)]
 pub(super) enum Message {
-    Finished(Arc<Attempt>, Event<'static>),
+    Finished(Arc<Attempt>, AttemptEnd),
     /// A destination was probed.
     Probed,
     Signal(&'static str),

@@ -25,7 +25,7 @@ use super::spawn;
 use super::statistics::Throughput;
 use crate::attempt::{Attempt, StopReason};
 use crate::options::Options;
-use crate::worker::{Shared, Worker};
+use crate::worker::{AttemptEnd, Shared, Worker};
 
 /// The interval of reports to the coordinator, and the resolution of the other timers.
 const TICK: Duration = Duration::from_secs(1);
@@ -149,7 +149,12 @@ impl<'a> MainLoop<'a> {
 
     fn handle_message(&mut self, now: Mono, message: Message) {
         match message {
-            Message::Finished(attempt, event) => {
+            Message::Finished(attempt, AttemptEnd::Deferred(restore)) => {
+                if self.requests.finish(&attempt) {
+                    self.link.shim.defer(now, restore);
+                }
+            }
+            Message::Finished(attempt, AttemptEnd::Event(event)) => {
                 let fid = attempt.item.fid;
                 if self.options.abort_on_error
                     && let Event::Ended(end) | Event::Withheld(end) = &event
@@ -182,6 +187,7 @@ impl<'a> MainLoop<'a> {
         }
         // Only now, so that no worker sees the new lease without the revocations that came with it.
         self.shared.lease.publish(self.link.shim.lease_until());
+        self.shared.can_defer.store(self.link.shim.can_defer(), Ordering::Relaxed);
 
         if let Some(used) = self.link.shim.take_used_archives() {
             self.offer.adopt_unused(now, &used);
@@ -211,8 +217,8 @@ impl<'a> MainLoop<'a> {
         let mailbox = Arc::clone(&self.mailbox);
         let own_attempt = Arc::clone(attempt);
         let work = move || {
-            let event = Worker::new(&shared, &own_attempt).run();
-            mailbox.post(Message::Finished(own_attempt, event));
+            let end = Worker::new(&shared, &own_attempt).run();
+            mailbox.post(Message::Finished(own_attempt, end));
         };
 
         match spawn("worker", work) {
@@ -222,7 +228,8 @@ impl<'a> MainLoop<'a> {
                 tracing::error!(
                     "cannot start a thread for {key}: {error}; lower max_archive and max_restore"
                 );
-                self.mailbox.post(Message::Finished(Arc::clone(attempt), Event::Abandoned { key }));
+                let end = AttemptEnd::Event(Event::Abandoned { key });
+                self.mailbox.post(Message::Finished(Arc::clone(attempt), end));
             }
         }
     }
@@ -234,6 +241,7 @@ impl<'a> MainLoop<'a> {
         // While an MDT hangs, reports are skipped. The coordinator's keepalives prevent timeouts.
         let _ = self.progress.try_send(self.requests.take_progress_due(now, interval));
         let bytes = self.requests.copied_bytes();
+        let cold_restores = self.link.shim.take_deferrals();
         self.link.report(MoverReport {
             keeps_removed_copies: true,
             archived_bytes: bytes.archived,
@@ -242,6 +250,7 @@ impl<'a> MainLoop<'a> {
             checksum_failures: self.shared.checksum_failures.load(Ordering::Relaxed),
             repaired_copies: self.shared.repaired_copies.load(Ordering::Relaxed),
             unavailable: self.offer.unavailable.clone(),
+            cold_restores,
         });
     }
 

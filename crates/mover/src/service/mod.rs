@@ -103,6 +103,7 @@ fn serve(
         mount,
         archives,
         lease,
+        can_defer: false.into(),
         events: EventFifo::open(options.event_fifo.as_deref())
             .map_err(|error| format!("cannot open --event-fifo: {error}"))?,
         copies_xattrs: !options.no_xattr,

@@ -1,8 +1,8 @@
 //! Decides who learns of a failed request, and with which errno. Pure: no I/O.
 
-use coordinatool_archive::Error;
+use coordinatool_archive::{ColdCopy, Error};
 use coordinatool_hsm_protocol::action::Action;
-use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOSPC, ENOSYS};
+use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOMEDIUM, ENOSPC, ENOSYS};
 
 use crate::attempt::StopReason;
 
@@ -16,15 +16,19 @@ pub(super) struct FailureContext {
     pub has_current_copy: bool,
     /// The coordinator completes withheld requests on the MDT. The C coordinatool does not.
     pub coordinator_completes: bool,
+    /// The coordinator takes back restores whose copy is cold. Older daemons do not.
+    pub can_defer: bool,
 }
 
 /// `status` is the errno for the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FailureReport {
+pub(super) enum FailureReport<'a> {
     /// Report nothing to the MDT, because that would abort the attempt of the next mover.
     Return,
     /// Report only to the coordinator. It tries other movers, and then raises the lost-data alert.
     Withhold { status: i32 },
+    /// Give the restore back to the coordinator, which keeps it until this copy has been recalled.
+    Defer(&'a ColdCopy),
     /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with
     /// the same cookie at any moment, and a completion would then fail that delivery.
     Forgotten,
@@ -32,7 +36,7 @@ pub(super) enum FailureReport {
     ToMdt { mdt_errno: i32, status: i32 },
 }
 
-pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport {
+pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> FailureReport<'_> {
     let FailureContext { stop, lease_expired, mdt_reply, coordinator_completes, .. } = context;
 
     // Another mover may have the request by now.
@@ -52,6 +56,12 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         if error.is_missing_or_damaged() && mdt_reply == 0 {
             return FailureReport::Withhold { status };
         }
+        if let Error::Cold(copy) = error
+            && context.can_defer
+            && status != ECANCELED
+        {
+            return FailureReport::Defer(copy);
+        }
     }
 
     FailureReport::ToMdt { mdt_errno: mdt_errno(action, status, context), status }
@@ -68,6 +78,7 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
         Error::Cancelled => ECANCELED,
         Error::Missing(_) => ENOENT,
         Error::Damaged(_) => EBADMSG,
+        Error::Cold(_) => ENOMEDIUM,
         // The coordinator pauses an archive after these two errors.
         Error::Unavailable(_) => ENODEV,
         Error::Full(_) => ENOSPC,

@@ -8,11 +8,12 @@ mod retry;
 
 use std::fs::File;
 use std::io;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_hsm_protocol::recall::ColdRestore;
 use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
@@ -34,12 +35,21 @@ pub(crate) struct Shared {
     pub mount: Mount,
     pub archives: Vec<ServedArchive>,
     pub lease: Lease,
+    /// The coordinator takes back restores whose copy is cold.
+    pub can_defer: AtomicBool,
     pub events: EventFifo,
     pub copies_xattrs: bool,
     /// How long removed and replaced copies stay in the trash.
     pub trash_period: std::time::Duration,
     pub checksum_failures: AtomicU64,
     pub repaired_copies: AtomicU64,
+}
+
+/// What the coordinator must learn about the end of an attempt.
+#[derive(Debug)]
+pub(crate) enum AttemptEnd {
+    Event(Event<'static>),
+    Deferred(ColdRestore),
 }
 
 /// The MDT's reply to the report of a success.
@@ -57,20 +67,20 @@ impl<'a> Worker<'a> {
         Self { shared, attempt, mount: &shared.mount, item: &attempt.item }
     }
 
-    /// Returns the event that tells the coordinator about the result.
-    pub(crate) fn run(&self) -> Event<'static> {
+    pub(crate) fn run(&self) -> AttemptEnd {
         let ActionItem { action, fid, .. } = self.item;
-        match self.run_with_retries() {
+        let completion = match self.run_with_retries() {
             Ok(Ok(())) => {
                 tracing::info!("{action} of {fid} succeeded");
-                Event::Ended(self.complete(0))
+                self.complete(0)
             }
             Ok(Err(error)) => {
                 tracing::warn!("the MDT rejected the completed {action} of {fid}: {error}");
-                Event::Ended(MoverCompletion { unheard: true, ..self.complete(errno_of(Err(error))) })
+                MoverCompletion { unheard: true, ..self.complete(errno_of(Err(error))) }
             }
-            Err(error) => self.fail(&error),
-        }
+            Err(error) => return self.fail(&error),
+        };
+        AttemptEnd::Event(Event::Ended(completion))
     }
 
     /// Repeats the request after temporary errors, as `retry::next_step` decides, and sleeps in between. `Ok`
@@ -226,14 +236,18 @@ impl<'a> Worker<'a> {
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
-    /// Reports a failure to the MDT if that is safe, and returns the event for the coordinator.
-    fn fail(&self, error: &Error) -> Event<'static> {
+    /// Reports a failure to the MDT if that is safe, and returns what the coordinator must learn.
+    fn fail(&self, error: &Error) -> AttemptEnd {
         let ActionItem { action, fid, .. } = *self.item;
 
         // No progress report may follow the completion.
         *self.attempt.reported_bytes.lock() = None;
 
-        match failure::decide(action, error, self.failure_context()) {
+        let event = match failure::decide(action, error, self.failure_context()) {
+            FailureReport::Defer(copy) => {
+                tracing::debug!("deferring the {action} of {fid}: {error}");
+                return AttemptEnd::Deferred(self.cold_restore(copy));
+            }
             FailureReport::Return => {
                 tracing::info!(returned = %action, "returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
@@ -247,6 +261,19 @@ impl<'a> Worker<'a> {
                 Event::Ended(MoverCompletion { unheard: true, ..self.complete(libc::ENOENT) })
             }
             FailureReport::ToMdt { mdt_errno, status } => self.fail_on_mdt(error, mdt_errno, status),
+        };
+        AttemptEnd::Event(event)
+    }
+
+    fn cold_restore(&self, copy: &ColdCopy) -> ColdRestore {
+        ColdRestore {
+            cookie: self.item.cookie,
+            fid: self.item.fid,
+            destination: copy.storage.name(),
+            daily_limit_bytes: copy.storage.daily_limit_bytes(),
+            location: copy.location.clone(),
+            bytes: copy.bytes,
+            is_recalling: copy.is_recalling,
         }
     }
 
@@ -256,6 +283,11 @@ impl<'a> Worker<'a> {
             tracing::info!("{action} of {fid} was cancelled");
         } else if matches!(error, Error::Cancelled) {
             tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
+        } else if action == Action::Restore && matches!(error, Error::Cold(_)) {
+            tracing::error!(
+                "{action} of {fid} failed: {error}; a recall needs a current daemon with a client_grace_ms \
+                 above 0"
+            );
         } else {
             tracing::error!("{action} of {fid} failed: {error}");
         }
@@ -280,6 +312,7 @@ impl<'a> Worker<'a> {
             context.mdt_reply = errno_of(self.query_mdt());
             context.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
             context.coordinator_completes = self.shared.lease.is_granted();
+            context.can_defer = self.shared.can_defer.load(Ordering::Relaxed);
         }
         FailureContext { stop: self.attempt.stop_reason(), ..context }
     }

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinatool_archive::reference::References;
-use coordinatool_archive::{Error, Expected, Metadata, RestoreSources, Restored, Result};
+use coordinatool_archive::{ColdCopy, Error, Expected, Metadata, RestoreSources, Restored, Result};
 use coordinatool_destinations::file_properties::{self, LustreResult};
+use coordinatool_hsm_protocol::recall;
 use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
@@ -17,7 +18,13 @@ const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
 impl Worker<'_> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
         let started_at = self.shared.lease.clock.now().mono;
-        let volatile = self.fill_volatile().inspect_err(|error| self.count_damage(error))?;
+        let volatile = match self.fill_volatile() {
+            Err(Error::Cold(mut copy)) => {
+                self.recall_if_permitted(&mut copy)?;
+                return Err(Error::Cold(copy));
+            }
+            result => result.inspect_err(|error| self.count_damage(error))?,
+        };
         volatile.finish().or_cannot("sync the restored data")?;
         self.check_may_report_success()?;
 
@@ -28,6 +35,18 @@ impl Worker<'_> {
             let _ = self.query_mdt();
         }
         Ok(transfer::end_restore(self.mount, self.item, &volatile))
+    }
+
+    /// Starts the recall of a cold copy if the coordinator has counted it against the daily limit.
+    fn recall_if_permitted(&self, copy: &mut ColdCopy) -> Result<()> {
+        if copy.is_recalling || !recall::has_permit(self.item, &copy.location) {
+            return Ok(());
+        }
+
+        self.check_assigned()?;
+        copy.recall()?;
+        tracing::info!("started the recall of {} for {}", copy.location, self.item.fid);
+        Ok(())
     }
 
     /// Copies and verifies the data into a volatile file, a nameless Lustre file whose data the MDT later

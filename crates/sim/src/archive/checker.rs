@@ -68,6 +68,31 @@ impl World {
         }
     }
 
+    /// Checks that no destination has a warm copy that the restore should have used.
+    pub fn check_recall_is_needed(&mut self, fid: Fid) {
+        self.report.recalls += 1;
+        let Checker { tampered, without_records, archived_by_other_tools, .. } = &self.checker;
+        let has_doubts =
+            [tampered, without_records, archived_by_other_tools].iter().any(|set| set.contains(&fid));
+        if has_doubts || self.condition() != Condition::Undisturbed {
+            return;
+        }
+
+        // A restore considers one copy per destination, so a warm duplicate beside a cold copy does not
+        // count.
+        Check::WarmCopyIsPreferred.reached();
+        let file = &self.lustre.files[&fid];
+        let warm = self.responsible_destinations(fid, file).find(|&index| {
+            self.intact_copies(index, fid, &file.bytes).all(|name| !self.storages[index].is_cold(name))
+        });
+        if let Some(index) = warm {
+            self.fail(format!(
+                "file {} needs a recall, although destination {index} has a warm copy",
+                fid.oid
+            ));
+        }
+    }
+
     fn must_be_restorable(&self, fid: Fid, file: &LustreFile) -> bool {
         let Checker { tampered, without_records, archived_by_other_tools, .. } = &self.checker;
         if !archived_by_other_tools.contains(&fid) && !without_records.contains(&fid) {

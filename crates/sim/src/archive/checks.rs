@@ -8,6 +8,8 @@ crate::coverage::checks! {
     /// A restore without faults succeeds, unless the simulator has destroyed all copies or removed the
     /// evidence.
     RestoreSucceeds: Common,
+    /// A restore without faults asks for no recall while a destination has only warm copies of the file.
+    WarmCopyIsPreferred: Rare,
     /// Each destination has an intact copy of a file that is released or can be, unless the simulator has
     /// destroyed it.
     NeededCopyExists: Common,

@@ -123,6 +123,7 @@ impl Destination for Port {
     }
 
     fn read(&self, copy: &CopyInfo, target: Option<&File>, _control: &Control) -> Result<Checksum> {
+        self.refuse_if_cold(copy)?;
         let bytes = self.site.call("read a copy", |world| world.read_copy(self.index, copy))?;
         let bytes = bytes.ok_or_else(|| Error::Unavailable(format!("{} has vanished", copy.location)))?;
         let Some(bytes) = bytes.get(..copy.attributes.size as usize) else {
@@ -133,6 +134,10 @@ impl Destination for Port {
             target.write_all_at(bytes, 0).map_err(|error| Error::lustre("write the file", error))?;
         }
         Ok(Checksum::of(bytes))
+    }
+
+    fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
+        self.refuse_if_cold(copy)
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {

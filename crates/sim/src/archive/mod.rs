@@ -9,6 +9,7 @@ mod bucket;
 mod calls;
 mod checker;
 mod checks;
+mod cold;
 mod destination;
 mod directory;
 mod faults;

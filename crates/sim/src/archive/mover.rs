@@ -90,9 +90,9 @@ impl Site {
             let worker = Worker { mover, file: OpenFile { site: self, fid }, request };
             match request.task {
                 Task::Archive => worker.archive(),
-                Task::Restore => {
-                    worker.restore().inspect_err(|error| self.world().check_failed_restore(fid, error))
-                }
+                Task::Restore => worker
+                    .restore_after_recalls()
+                    .inspect_err(|error| self.world().check_failed_restore(fid, error)),
                 Task::Remove => worker.remove(),
                 Task::EmptyTrash | Task::Administer => Ok(()),
             }
@@ -205,6 +205,19 @@ impl Worker<'_> {
         report.archives += 1;
         report.repeated_archives += attempts - 1;
         Ok(())
+    }
+
+    /// Stands for all dispatches of a restore, which the daemon repeats until no recall is left to wait for.
+    fn restore_after_recalls(&self) -> Result<()> {
+        loop {
+            match self.restore() {
+                Err(Error::Cold(mut copy)) => {
+                    self.file.site.world().check_recall_is_needed(self.file.fid);
+                    copy.recall()?;
+                }
+                result => return result,
+            }
+        }
     }
 
     fn restore(&self) -> Result<()> {

@@ -20,6 +20,7 @@ report! {
     restores_from_trash: "  from the trash", true;
     repairs: "  with a repair", true;
     new_references: "  with a new reference", true;
+    recalls: "recalls from cold storage", true;
     refused_restores: "restores that failed without a fault of their own", true;
     unchecked_restores: "allowed: wrong bytes after another tool and a fault", false;
     removes: "removes", true;

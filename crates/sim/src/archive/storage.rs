@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use coordinatool_archive::{Attributes, CopyInfo, Fid, FileSystemId, Version};
+use coordinatool_archive::{Attributes, CopyInfo, Fid, FileSystemId, Readiness, Version};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -63,11 +63,16 @@ pub struct Storage {
     pub staged: Vec<(Fid, u64)>,
     /// A directory does not sync deletions, so a power loss can undo the last one.
     pub last_deleted: Contents,
+    /// Present in a bucket with cold objects, and selects them.
+    pub cold_salt: Option<usize>,
+    pub recalled: BTreeSet<String>,
 }
 
 impl Storage {
-    pub fn new(kind: Kind) -> Self {
+    pub fn new(kind: Kind, cold_salt: Option<usize>) -> Self {
         Self {
+            cold_salt,
+            recalled: BTreeSet::new(),
             kind,
             contents: Contents::default(),
             owner: None,
@@ -128,6 +133,7 @@ impl Storage {
             mtime_was_reset: false,
             has_mover_mtime_mark: self.kind == Kind::Directory && copy.has_mover_mtime_mark,
             copied_reference: copy.copied_reference,
+            readiness: if self.is_cold(name) { Readiness::Cold } else { Readiness::Online },
         })
     }
 

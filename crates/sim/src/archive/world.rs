@@ -10,10 +10,11 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Report;
 use super::calls::{Caller, LateCall};
 use super::checker::Checker;
+use super::cold::has_cold_objects;
 use super::lustre::Lustre;
 use super::mover::Mover;
 use super::scenario::Scenario;
-use super::storage::Storage;
+use super::storage::{Kind, Storage};
 use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
@@ -99,6 +100,11 @@ pub struct Site(Arc<Mutex<World>>);
 impl Site {
     pub fn new(seed: u64, lustre: LustreVersion, is_traced: bool) -> Self {
         let scenario = Scenario::new(seed, lustre);
+        let storages = scenario.destinations.iter().enumerate().map(|(index, &kind)| {
+            let is_cold = kind == Kind::Bucket && has_cold_objects(seed);
+            Storage::new(kind, if is_cold { Some(index) } else { None })
+        });
+
         Self(Arc::new(Mutex::new(World {
             rng: Rng::stream(seed, "world"),
             report: Report::default(),
@@ -110,7 +116,7 @@ impl Site {
             next_number: 0,
             lustre: Lustre::format(0),
             mdt_backup: None,
-            storages: scenario.destinations.iter().map(|kind| Storage::new(*kind)).collect(),
+            storages: storages.collect(),
             callers: Vec::new(),
             movers: Vec::new(),
             volatile_files: Vec::new(),

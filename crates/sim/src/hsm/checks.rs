@@ -45,6 +45,8 @@ crate::coverage::checks! {
     MoverLimitIsKept: Common,
     /// A mover gets no ARCHIVE for an archive that it has just reported as full.
     FullArchiveIsPaused: Rare,
+    /// All movers together recall no more from cold storage than the daily limit allows.
+    RecallLimitIsKept: Rare,
 
     /// No REMOVE is dispatched for a file that has been released for a while.
     NoRemoveOfReleasedFile: Common,

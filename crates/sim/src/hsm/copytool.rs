@@ -131,16 +131,37 @@ impl World {
         for effect in effects {
             self.shim_effect(mover, effect)?;
         }
+        self.send_deferrals(mover)?;
+
         // The copytool is blocked in recv: it accepts each available list and requests more work.
-        while let Some(list) = self.movers.get_mut(mover).and_then(|m| m.shim.as_mut()?.take_list(now)) {
-            self.begin_list(mover, &list)?;
+        while let Some(items) = self.take_items(mover)? {
+            self.begin_list(mover, items)?;
             self.shim(mover, Event::WorkWanted)?;
         }
         Ok(())
     }
 
+    /// Returns the items of the next list that a mover has received.
+    fn take_items(&mut self, mover: usize) -> Result<Option<Vec<ActionItem>>> {
+        let now = self.clock().mono;
+        let Some(shim) = &mut self.movers[mover].shim else { return Ok(None) };
+
+        // Lustre's binary format has no room for the permit of a recall, so `coordinatool-mover` does not use
+        // it.
+        if self.cold_storage.is_some() {
+            let Some(list) = shim.take_work(now) else { return Ok(None) };
+            let items = list.items.into_iter().map(|item| ActionItem { archive_id: list.archive_id, ..item });
+            return Ok(Some(items.collect()));
+        }
+
+        let Some(bytes) = shim.take_list(now) else { return Ok(None) };
+        let list = ActionList::parse(&bytes)
+            .with_context(|| format!("mover{mover} received an invalid action list"))?;
+        Ok(Some(list.items.iter().filter_map(|item| ActionItem::from_list(&list, item)).collect()))
+    }
+
     /// Carries out an effect of the state machine in a mover's library.
-    fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result {
+    pub(super) fn shim_effect(&mut self, mover: usize, effect: Effect) -> Result {
         let state = &mut self.movers[mover];
         let incarnation = state.incarnation;
         match effect {
@@ -206,11 +227,8 @@ impl World {
     }
 
     /// Starts one copytool thread for each item of an action list.
-    fn begin_list(&mut self, mover: usize, bytes: &[u8]) -> Result {
-        let list = ActionList::parse(bytes)
-            .with_context(|| format!("mover{mover} received an invalid action list"))?;
-        for item in &list.items {
-            let Some(item) = ActionItem::from_list(&list, item) else { continue };
+    fn begin_list(&mut self, mover: usize, items: Vec<ActionItem>) -> Result {
+        for item in items {
             self.note(format_args!("mover{mover}: receives {} {}", item.action, item.key()));
             self.check_archive_not_full(mover, &item)?;
             self.lose_host_after(item.key());
@@ -341,6 +359,10 @@ impl World {
                 )
                 .into());
             }
+        }
+
+        if self.defer_if_cold(mover, number, item)? {
+            return Ok(());
         }
 
         let error = match self.write_errno(mover, item) {

@@ -57,6 +57,11 @@ impl Holders {
             Message::Withheld(done) => {
                 self.release(link, key_in(done));
             }
+            Message::Report(report) => {
+                for restore in &report.cold_restores {
+                    self.release(link, short_key(restore.key()));
+                }
+            }
             _ => {}
         }
     }

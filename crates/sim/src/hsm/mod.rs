@@ -3,6 +3,7 @@
 mod archives;
 mod checker;
 mod checks;
+mod cold_copies;
 mod copytool;
 mod daemon;
 mod data_safety;
@@ -32,6 +33,7 @@ mod users;
 mod world;
 
 pub(crate) use checks::Check;
+pub use cold_copies::has_cold_copies;
 pub(crate) use copytool::{end_of, start_of};
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};

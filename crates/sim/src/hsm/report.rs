@@ -64,6 +64,8 @@ report! {
     copies_truncated: "copies that a mover found truncated", true;
     /// Errors of restores that the mover library reported to the daemon only.
     errors_withheld: "restore errors withheld from the MDT", true;
+    deferred: "restores deferred for a cold copy", true;
+    recalls: "recalls from cold storage", true;
     /// Cancels that the mover library did not acknowledge because their REMOVE had begun.
     cancels_of_running_removes: "cancels that met a running remove", false;
     /// REMOVEs that did not begin because their cancel had been acknowledged.

@@ -13,6 +13,7 @@ use lustreapi_sys::Fid;
 
 use super::Check;
 use super::archives::Archives;
+use super::cold_copies::{self, ColdStorage};
 use super::daemon::Daemon;
 use super::exclusive::BootState;
 use super::file_order::RequestOrder;
@@ -106,6 +107,8 @@ pub(super) struct World {
     pub bad_view: Option<BadView>,
     /// The files whose copy that mover has failed to read, until they are restored.
     pub missed_copies: BTreeSet<Fid>,
+    /// Present if the copies of this run are cold.
+    pub cold_storage: Option<ColdStorage>,
     /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
     /// Restores that are bound to a mover whose assignment the daemon has lost.
@@ -177,6 +180,7 @@ impl World {
             order_rng: Rng::stream(seed, "operators"),
             archives: Archives::new(seed),
             bad_view: missing_copies::generate(seed, scenario.movers.len()),
+            cold_storage: cold_copies::generate(seed, &scenario),
             scenario,
             seed,
             schedule: BTreeMap::new(),
@@ -226,6 +230,8 @@ impl World {
         if trace {
             println!("{:#?}", world.scenario);
         }
+
+        world.set_clock_before_midnight();
 
         // Start the daemon, the movers and the users.
         for (client, uuid) in [(USERS, "users"), (DAEMON, "daemon")] {

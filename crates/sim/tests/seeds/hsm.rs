@@ -24,3 +24,11 @@ fn hsm_regression_seeds_pass() {
         assert!(result.is_ok(), "{behavior}: {result:?}\nto reproduce: {}", HSM.trace_command(seed));
     }
 }
+
+#[test]
+fn hsm_seeds_with_cold_copies_pass() {
+    for seed in (0..).filter(|&seed| coordinatool_sim::hsm::has_cold_copies(seed)).take(10) {
+        let result = check_seed(seed, false, true);
+        assert!(result.is_ok(), "{result:?}\nto reproduce: {}", HSM.trace_command(seed));
+    }
+}

@@ -5,6 +5,8 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use super::cold::{ColdClass, ColdStorage, Treatment};
+
 /// The treatment of one request.
 #[derive(Debug, Clone)]
 pub enum Fault {
@@ -42,6 +44,7 @@ struct Rule {
 struct State {
     rules: Vec<Rule>,
     requests: Vec<String>,
+    cold: ColdStorage,
 }
 
 impl State {
@@ -51,6 +54,18 @@ impl State {
         let rule = self.rules.iter_mut().find(|rule| rule.remaining > 0 && matches(rule))?;
         rule.remaining -= 1;
         Some(rule.fault.clone())
+    }
+
+    /// Returns the fault for a request, and the header lines to add to the server's response. An injected
+    /// fault takes the place of the cold storage.
+    fn treat(&mut self, request_line: &str, body: &[u8]) -> (Option<Fault>, String) {
+        if let Some(fault) = self.fault_for(request_line) {
+            return (Some(fault), String::new());
+        }
+        match self.cold.treat(request_line, body) {
+            Treatment::Forward(header_lines) => (None, header_lines),
+            Treatment::Respond(fault) => (Some(fault), String::new()),
+        }
     }
 }
 
@@ -99,6 +114,23 @@ impl Proxy {
         self.state.lock().unwrap().rules.retain(|rule| rule.remaining < usize::MAX / 2);
     }
 
+    /// Moves all copies to cold storage, as a lifecycle rule does. Recalled ones become cold again.
+    pub fn make_copies_cold(&self, class: ColdClass) {
+        let cold = &mut self.state.lock().unwrap().cold;
+        cold.class = Some(class);
+        cold.expire_recalls();
+    }
+
+    /// Makes the objects readable whose recall is running.
+    pub fn finish_recalls(&self) {
+        self.state.lock().unwrap().cold.finish_recalls();
+    }
+
+    /// Returns the tier of each recall that has started.
+    pub fn recalls(&self) -> Vec<String> {
+        self.state.lock().unwrap().cold.paid_tiers.clone()
+    }
+
     /// Returns the first line of each request since the previous call.
     pub fn take_requests(&self) -> Vec<String> {
         std::mem::take(&mut self.state.lock().unwrap().requests)
@@ -115,7 +147,7 @@ impl Drop for Proxy {
 /// Serves one request. Both connections are closed after it.
 fn serve(mut client: &TcpStream, server: SocketAddr, state: &Mutex<State>) -> io::Result<()> {
     let (head, mut body) = read_request(client)?;
-    let fault = state.lock().unwrap().fault_for(head.lines().next().unwrap_or_default());
+    let (fault, header_lines) = state.lock().unwrap().treat(head.lines().next().unwrap_or_default(), &body);
     match &fault {
         Some(Fault::Respond(status, text)) => {
             let headers = format!("Connection: close\r\nContent-Length: {}", text.len());
@@ -138,6 +170,9 @@ fn serve(mut client: &TcpStream, server: SocketAddr, state: &Mutex<State>) -> io
     server.write_all(format!("{head}Connection: close\r\n\r\n").as_bytes())?;
     server.write_all(&body)?;
     let mut response = read_response(&server, head.starts_with("HEAD "))?;
+    if let Some(status_line_end) = response.iter().position(|&byte| byte == b'\n') {
+        response.splice(status_line_end + 1..status_line_end + 1, header_lines.bytes());
+    }
     match fault {
         Some(Fault::LoseResponse) => response.clear(),
         Some(Fault::CutResponse) => response.truncate(response.len() / 2),

@@ -1,5 +1,6 @@
 //! The mover state machine: its state, the handling of events, and the queries of its caller.
 
+mod deferrals;
 mod requests;
 mod session;
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, earlier};
 
+use self::deferrals::Deferrals;
 use super::config::ShimConfig;
 use super::epochs::Epochs;
 use super::event::{Effect, Event, Level};
@@ -44,6 +46,7 @@ pub struct Shim {
     logged_failures: VecDeque<String>,
     /// The reply to the latest report, until the caller takes it.
     used_archives: Option<UsedArchives>,
+    deferrals: Deferrals,
 }
 
 /// How long to collect abandoned requests before reconnecting to return them.
@@ -72,6 +75,7 @@ impl Shim {
             reconnect_at: None,
             logged_failures: VecDeque::new(),
             used_archives: None,
+            deferrals: Deferrals::default(),
         }
     }
 
@@ -196,7 +200,10 @@ impl Shim {
 
     /// Returns whether the daemon has acknowledged all completions and got back all abandoned requests.
     pub fn is_settled(&self) -> bool {
-        self.is_ready() && self.reconnect_at.is_none() && self.in_flight() + self.unacknowledged() == 0
+        self.is_ready()
+            && self.reconnect_at.is_none()
+            && self.deferrals.are_all_sent()
+            && self.in_flight() + self.unacknowledged() == 0
     }
 
     /// Returns when the lease expires. `None` means that the daemon grants no leases, so work never has to

@@ -119,6 +119,7 @@ impl Shim {
 
     pub(super) fn stop_unassigned(&mut self, key: &RequestKey, effects: &mut Vec<Effect>) {
         self.in_flight.forget_completions(key);
+        self.deferrals.forget(key);
         if self.in_flight.forget(key).is_some() {
             log(effects, Level::Warn, format!("{key} is no longer assigned to this mover; stopping it"));
             self.stopped_requests.insert(*key);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use super::{CANCEL_UNSUPPORTED, Shim, log};
+use super::{CANCEL_UNSUPPORTED, Deferrals, Shim, log};
 use crate::action::ActionItem;
 use crate::errno::EREMOTE;
 use crate::message::{Ehlo, EhloReply, Features};
@@ -17,7 +17,7 @@ use crate::shim::epochs::StaleEpoch;
 use crate::shim::event::{Effect, Level, MoverCompletion};
 use crate::shim::in_flight::MdtReport;
 use crate::shim::link::State;
-use crate::wire::client::{Failure, ReceivedList, ReplyError, ServerMessage};
+use crate::wire::client::{Failure, LeaseReply, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, client};
 
 /// Each server can fail with a different cause in every round.
@@ -81,8 +81,9 @@ impl Shim {
         client::write_ehlo(&self.ehlo(claims), &mut bytes);
         effects.push(Effect::Send { conn, bytes });
 
-        // This `ehlo` has returned the abandoned requests by not claiming them.
+        // This `ehlo` has returned the abandoned and the deferred requests by not claiming them.
         self.reconnect_at = None;
+        self.deferrals = Deferrals::default();
         let deadline = now + self.link.timeout(self.config.handshake_timeout);
         self.link.state = State::Handshake { conn, sent: now, deadline };
     }
@@ -145,7 +146,13 @@ impl Shim {
         loop {
             let message = match self.decoder.next_object() {
                 Ok(None) => return,
-                Ok(Some(object)) => client::parse_reply(object).map_err(SessionError::Reply),
+                Ok(Some(object)) => {
+                    let reply = client::parse_reply(object);
+                    if reply.as_ref().is_ok_and(answers_report) && !client::takes_cold_restores(object) {
+                        self.daemon_ignores_deferrals(now);
+                    }
+                    reply.map_err(SessionError::Reply)
+                }
                 Err(error) => Err(SessionError::Decode(error)),
             };
 
@@ -231,6 +238,10 @@ impl Shim {
 
         for key in reply.refused {
             self.stop_unassigned(&key, effects);
+        }
+        // A daemon that grants no lease gets no reports.
+        if reply.lease_ms == 0 {
+            self.daemon_ignores_deferrals(now);
         }
         Ok(())
     }
@@ -319,6 +330,11 @@ impl Shim {
             self.logged_failures.push_front(reason.to_owned());
         }
     }
+}
+
+/// A daemon that predates reports takes one for a lease renewal without a serial number.
+fn answers_report(reply: &ServerMessage) -> bool {
+    matches!(reply, ServerMessage::Report(_) | ServerMessage::Lease(Ok(LeaseReply { serial: 0, .. })))
 }
 
 fn write_completion(completion: &MoverCompletion, report: MdtReport, out: &mut Vec<u8>) {

@@ -1,6 +1,7 @@
 //! Tests of the mover state machine against a mock server that uses the daemon's encoder and decoder.
 
 mod completions;
+mod deferrals;
 mod failover;
 mod leases;
 mod properties;

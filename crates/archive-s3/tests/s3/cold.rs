@@ -1,0 +1,136 @@
+//! Objects in cold storage, which the proxy imitates.
+
+use std::os::unix::fs::FileExt;
+
+use coordinatool_archive::{ColdCopy, Error, Readiness};
+use harness::s3::{ColdClass, Fault};
+
+use super::*;
+
+#[track_caller]
+fn cold_copy<T>(result: Result<T>) -> ColdCopy {
+    match result.err() {
+        Some(Error::Cold(copy)) => *copy,
+        other => panic!("expected a cold copy, got {other:?}"),
+    }
+}
+
+fn readiness(site: &Site) -> Readiness {
+    site.destination().stat(FID).unwrap().unwrap().readiness
+}
+
+/// Starts the recall of the file's copy through a destination with these options.
+fn recall_with(site: &Site, options: &str) -> Result<()> {
+    cold_copy(open(&site.url(options)).find_restore_sources(FID, &Expected::default())).recall()
+}
+
+#[test]
+fn a_cold_object_is_restored_after_one_recall() {
+    let Some(mut site) = Site::start() else { return };
+    for (class, size) in
+        [(ColdClass::Glacier, 10), (ColdClass::DeepArchive, 100_000), (ColdClass::TieredArchive, 10)]
+    {
+        site = site.emptied();
+        site.store(FID, &content(size)).unwrap();
+        site.proxy.make_copies_cold(class);
+        assert_eq!(readiness(&site), Readiness::Cold);
+
+        let mut copy = cold_copy(site.restore(FID));
+        assert_eq!((copy.bytes, copy.is_recalling, site.proxy.recalls().len()), (size as u64, false, 0));
+        copy.recall().unwrap();
+        assert_eq!(readiness(&site), Readiness::Recalling);
+        assert!(cold_copy(site.restore(FID)).is_recalling);
+
+        // Another mover can repeat the request, while the recall runs or afterwards.
+        copy.recall().unwrap();
+        site.proxy.finish_recalls();
+        site.proxy.inject("POST restore", 1, Fault::error(403, "ObjectAlreadyInActiveTierError"));
+        copy.recall().unwrap();
+        assert_eq!(readiness(&site), Readiness::Online);
+        assert!(site.restore(FID).unwrap() == content(size));
+        assert_eq!(site.proxy.recalls(), ["Standard"]);
+    }
+}
+
+#[test]
+fn a_tier_that_is_not_available_gives_way_to_the_standard_one() {
+    let Some(site) = Site::start() else { return };
+    site.store(FID, b"data").unwrap();
+    for (class, tier) in [
+        (ColdClass::Glacier, "Expedited"),
+        (ColdClass::DeepArchive, "bulk"),
+        (ColdClass::DeepArchive, "Expedited"),
+    ] {
+        site.proxy.make_copies_cold(class);
+        recall_with(&site, &format!("&recall_tier={tier}")).unwrap();
+    }
+
+    site.proxy.make_copies_cold(ColdClass::Glacier);
+    site.proxy.inject("POST restore", 1, Fault::error(503, "GlacierExpeditedRetrievalNotAvailable"));
+    recall_with(&site, "&recall_tier=Expedited").unwrap();
+    assert_eq!(site.proxy.recalls(), ["Expedited", "Bulk", "Standard", "Standard"]);
+
+    site.proxy.make_copies_cold(ColdClass::Glacier);
+    site.proxy.inject("POST restore", 1, Fault::error(403, "AccessDenied"));
+    assert!(matches!(recall_with(&site, ""), Err(Error::Other { errno: libc::EACCES, .. })));
+}
+
+#[test]
+fn a_packed_object_is_recalled_by_its_own_length_even_without_metadata() {
+    const SIZE: u64 = 1 << 40;
+    let Some(site) = Site::start() else { return };
+    let (file, mut metadata) = source(b"");
+    file.set_len(SIZE).unwrap();
+    file.write_all_at(&content(50_000), 1 << 20).unwrap();
+    metadata.attributes.size = SIZE;
+    let version = site.archive.store(FID, &file, &metadata, &|| Ok(()), &control()).unwrap();
+    let key = &site.copies()[0];
+    let object = site.server.get(key).unwrap();
+
+    for headers in [site.server.metadata(key), Vec::new()] {
+        site.server.put(key, &object, &headers);
+        for reference in [Some(version), None] {
+            let expected = Expected { size: Some(SIZE), reference, ..Expected::default() };
+            site.proxy.make_copies_cold(ColdClass::Glacier);
+            let mut copy = cold_copy(site.archive.find_restore_sources(FID, &expected));
+            assert_eq!(copy.bytes, object.len() as u64);
+
+            copy.recall().unwrap();
+            site.proxy.finish_recalls();
+            let target = tempfile::tempfile().unwrap();
+            site.archive.find_restore_sources(FID, &expected).unwrap().restore(&target, &control()).unwrap();
+            assert_eq!(target.metadata().unwrap().len(), SIZE);
+        }
+    }
+}
+
+#[test]
+fn a_warm_second_copy_is_used_and_awaited_before_any_recall() {
+    let Some(site) = Site::start() else { return };
+    let warm_proxy = Proxy::start(site.server.address());
+    let [cold, warm] = [site.url(""), site.server.url_through(warm_proxy.address(), "warm")]
+        .map(|url| Box::new(S3::open(&url, "fs").unwrap()));
+    let site =
+        Site { archive: Archive::new(cold, Some(warm), ModelFileSystem::new(FileSystemId(1))), ..site };
+    site.archive.probe(Adopt::EvenIfEmpty).unwrap();
+    site.store(FID, b"data").unwrap();
+
+    site.proxy.make_copies_cold(ColdClass::Glacier);
+    assert_eq!(site.restore(FID).unwrap(), b"data");
+
+    warm_proxy.inject("", usize::MAX, Fault::error(301, "PermanentRedirect"));
+    assert!(matches!(site.restore(FID), Err(Error::Unavailable(_))));
+    warm_proxy.heal();
+
+    // Of two cold copies, the one whose recall is running has been paid for.
+    warm_proxy.make_copies_cold(ColdClass::Glacier);
+    let second = &site.archive.destinations()[1];
+    cold_copy(second.check_readable(&second.stat(FID).unwrap().unwrap())).recall().unwrap();
+    assert!(cold_copy(site.restore(FID)).is_recalling);
+    warm_proxy.finish_recalls();
+    assert_eq!(site.restore(FID).unwrap(), b"data");
+
+    // A missing copy and a cold one are no lost data.
+    site.server.delete(&site.server.keys("warm/fs/0x")[0]);
+    assert!(!cold_copy(site.restore(FID)).is_recalling);
+}

@@ -1,0 +1,88 @@
+//! Takes back the restores that a mover has deferred because their copies are in cold storage. The mover has
+//! reported nothing to the MDT, so readers keep waiting.
+
+use coordinatool_hsm_protocol::action::Kind;
+use coordinatool_hsm_protocol::message::Reply;
+use coordinatool_hsm_protocol::recall::ColdRestore;
+use coordinatool_hsm_protocol::report::MoverReport;
+
+use super::Coordinator;
+use crate::dispatch::movers::Peer;
+use crate::effect::Effects;
+use crate::errno::ENOMEDIUM;
+use crate::ids::{Handle, MoverId};
+use crate::outcome::Outcome;
+use crate::restore_ahead;
+use crate::table::{REDELIVERED, UNKNOWN_TO_MDT};
+use crate::views::ReportLine;
+
+impl Coordinator {
+    /// Handles a mover's statistics and its deferred restores. The reply lists the archive ids that have ever
+    /// held a copy.
+    pub(super) fn handle_report(&mut self, peer: Peer, mut report: Box<MoverReport>, effects: &mut Effects) {
+        for copy in std::mem::take(&mut report.cold_restores) {
+            self.restore_deferred(peer.mover, copy, effects);
+        }
+
+        self.dispatch.movers.set_report(peer.mover, report);
+        effects.reply(peer.conn, Reply::Report(self.archive_usage.used()));
+    }
+
+    /// Frees the mover's slot, and lets the restore wait for its recall. It fails instead if it needs a
+    /// recall that it can never get. Does nothing unless `mover` is running this restore.
+    fn restore_deferred(&mut self, mover: MoverId, copy: ColdRestore, effects: &mut Effects) {
+        let Some(handle) = self.cx.table.find_running(copy.cookie, copy.fid, mover) else { return };
+        let request = self.cx.table.at(handle);
+        if request.kind != Kind::Restore || request.key() != copy.key() {
+            return;
+        }
+
+        if self.dispatch.movers.cancel_of(handle).is_some() {
+            return self.complete_cancelled_running(handle, effects);
+        }
+        // Pay for no recall while the MDT may have forgotten the request, or another mover may be running it.
+        if request.has(UNKNOWN_TO_MDT)
+            || self.mdt.taken_cookie(handle).is_some()
+            || self.must_hold_for_claims(handle)
+        {
+            return self.requeue(handle, effects);
+        }
+
+        if !copy.is_recalling && restore_ahead::is_speculative(&self.cx.table.item(handle)) {
+            tracing::debug!(key = %copy.key(), "not restoring a file ahead: its copy is in cold storage");
+            return self.fail_cold_restore(handle, effects);
+        }
+        if !copy.is_recalling && copy.bytes > copy.daily_limit_bytes {
+            tracing::error!(
+                key = %copy.key(),
+                "cannot recall {}: its {} bytes exceed the whole daily limit of {} bytes; raise recall_limit \
+                 in the movers' destination",
+                copy.location, copy.bytes, copy.daily_limit_bytes
+            );
+            self.mdt.add_to_failed(&mut self.cx, handle, ENOMEDIUM, effects);
+            return self.fail_cold_restore(handle, effects);
+        }
+
+        // The next attempt also serves a second delivery of the request.
+        self.cx.table.clear_flags(handle, REDELIVERED);
+        self.take_from_mover(handle);
+        self.dispatch.recompute_class(&mut self.cx, handle);
+        self.delete_stored_assignment(handle, effects);
+        self.write_report_line(handle, ReportLine::Queued, effects);
+
+        let fid = copy.fid;
+        self.dispatch.await_recall(&mut self.cx, handle, copy);
+        self.dispatch.requeue_file_waiters(&mut self.cx, fid);
+    }
+
+    /// Fails a running restore at its MDT. The mover is not at fault.
+    fn fail_cold_restore(&mut self, handle: Handle, effects: &mut Effects) {
+        let item = self.cx.table.item(handle);
+        self.write_report_line(handle, ReportLine::Done(item.dfid, ENOMEDIUM), effects);
+        self.mdt.fail_at_mdt(&self.cx, item, ENOMEDIUM, effects);
+
+        self.take_from_mover(handle);
+        self.views.set_outcome(handle, Outcome::Dropped, ENOMEDIUM);
+        self.remove_request(handle, effects);
+    }
+}

@@ -1,0 +1,236 @@
+//! Keeps restores waiting while their copies are recalled from cold storage, and permits those recalls.
+//!
+//! The coordinator cannot see an archive. It sets such a restore aside like one that has reached a limit, and
+//! dispatches it from time to time as a *check*. The mover then either restores the file or defers the
+//! request again. None of this is stored, except for the budget: after a restart, the first check finds the
+//! rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::recall::ColdRestore;
+
+use super::enqueue::QueuePosition;
+use super::recall_budget::{Day, RecallBudget};
+use super::{Dispatch, DispatchTimer, QueuesView};
+use crate::collections::Deadlines;
+use crate::context::{Context, SLICE_SIZE};
+use crate::effect::Effects;
+use crate::ids::Handle;
+use crate::recalls::{RecallStage, RecallSummary, RecallWait};
+
+/// The next check comes after this fraction of the time that the request has waited so far. Recalls take
+/// anything from a minute to two days, and each check costs a few requests to the archive.
+const CHECK_DELAY_DIVISOR: u32 = 4;
+const MIN_CHECK_DELAY: Duration = Duration::from_secs(2);
+const MAX_CHECK_DELAY: Duration = Duration::from_secs(15 * 60);
+
+/// The cold copy of one restore.
+#[derive(Debug)]
+struct Recall {
+    /// The latest report of a mover.
+    copy: ColdRestore,
+    stage: RecallStage,
+    /// When the present wait began: that for the limit, or that for the recall.
+    since: Mono,
+    /// The day whose limit includes this recall. The permit is valid only on that day.
+    permitted_on: Option<Day>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Recalls {
+    /// The restores that have been deferred, also while they are being checked.
+    by_request: BTreeMap<Handle, Recall>,
+    /// The next check of each restore that is set aside.
+    checks: Deadlines<Handle>,
+    /// The restores in [`RecallStage::OverLimit`] as (timestamp, handle), oldest first.
+    over_limit: BTreeSet<(i64, Handle)>,
+    budget: RecallBudget,
+    permitted: u64,
+    permitted_bytes: u64,
+}
+
+impl Recalls {
+    fn set_stage(&mut self, cx: &Context, handle: Handle, stage: RecallStage) {
+        let Some(recall) = self.by_request.get_mut(&handle) else { return };
+        let was_over_limit = std::mem::replace(&mut recall.stage, stage) == RecallStage::OverLimit;
+
+        let position = (cx.table.at(handle).timestamp, handle);
+        if stage == RecallStage::OverLimit {
+            self.over_limit.insert(position);
+        } else if was_over_limit {
+            self.over_limit.remove(&position);
+            recall.since = cx.now.mono;
+        }
+    }
+
+    /// Counts the recall of a request against today's limit, if there is room. Returns whether there was.
+    fn permit(&mut self, cx: &Context, handle: Handle) -> bool {
+        let Some(recall) = self.by_request.get_mut(&handle) else { return false };
+        let ColdRestore { destination, location, bytes, daily_limit_bytes, .. } = &recall.copy;
+        let Some(day) = self.budget.charge(destination, *bytes, *daily_limit_bytes) else { return false };
+
+        tracing::info!(key = %recall.copy.key(), location, bytes, "permitting a recall from cold storage");
+        self.permitted += 1;
+        self.permitted_bytes = self.permitted_bytes.saturating_add(*bytes);
+        recall.permitted_on = Some(day);
+        recall.since = cx.now.mono;
+        self.set_stage(cx, handle, RecallStage::Starting);
+        true
+    }
+}
+
+impl Dispatch {
+    /// Takes a detached restore whose copy a mover has found cold. The restore is queued at once if it gets a
+    /// permit for the recall, and otherwise set aside until its next check.
+    pub(crate) fn await_recall(&mut self, cx: &mut Context, handle: Handle, copy: ColdRestore) {
+        self.begin_recall_day_if_due(cx);
+
+        let is_recalling = copy.is_recalling;
+        let mut recall =
+            Recall { copy, stage: RecallStage::Starting, since: cx.now.mono, permitted_on: None };
+        if let Some(earlier) = self.recalls.by_request.remove(&handle) {
+            recall.stage = earlier.stage;
+            // The mover has chosen another copy if the first one has turned out to be damaged.
+            if earlier.copy.location == recall.copy.location {
+                recall.since = earlier.since;
+                recall.permitted_on = earlier.permitted_on;
+            }
+        }
+        self.recalls.by_request.insert(handle, recall);
+
+        let stage = if is_recalling {
+            RecallStage::Running
+        } else if self.recall_permit(cx, handle).is_some() || cx.store_full {
+            // The permit is still valid, or a new one could not be stored.
+            RecallStage::Starting
+        } else if self.recalls.permit(cx, handle) {
+            return self.enqueue(cx, handle, QueuePosition::Front);
+        } else {
+            RecallStage::OverLimit
+        };
+        self.recalls.set_stage(cx, handle, stage);
+
+        let waited = cx.now.mono.since(self.recalls.by_request[&handle].since);
+        let delay = (waited / CHECK_DELAY_DIVISOR).clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY);
+        self.set_aside_for_recall(cx, handle);
+        self.recalls.checks.set(handle, cx.now.mono + delay);
+        self.arm_recall_timer();
+    }
+
+    /// Returns the location of the copy that a mover may recall for this request now.
+    pub(crate) fn recall_permit(&self, cx: &Context, handle: Handle) -> Option<&str> {
+        let recall = self.recalls.by_request.get(&handle)?;
+        let is_valid = recall.permitted_on == Some(self.recalls.budget.day_at(cx.now.wall));
+        is_valid.then_some(recall.copy.location.as_str())
+    }
+
+    /// Gives a new day's limit to the oldest restores first. Otherwise small copies could keep a large one
+    /// waiting forever. The restores beyond one slice get their permits at their next checks.
+    fn begin_recall_day_if_due(&mut self, cx: &mut Context) {
+        if cx.store_full || !self.recalls.budget.advance(cx.now.wall) {
+            return;
+        }
+
+        let oldest: Vec<_> = self.recalls.over_limit.iter().take(SLICE_SIZE).copied().collect();
+        for (_, handle) in oldest {
+            if self.recalls.permit(cx, handle) && self.recalls.checks.is_set(&handle) {
+                self.queue_recall_check(cx, handle);
+            }
+        }
+    }
+
+    /// Queues one slice of the restores whose check is due.
+    pub(super) fn queue_due_recall_checks(&mut self, cx: &mut Context) {
+        self.begin_recall_day_if_due(cx);
+
+        for _ in 0..SLICE_SIZE {
+            let Some(handle) = self.recalls.checks.pop(cx.now.mono) else { break };
+            self.queue_recall_check(cx, handle);
+        }
+
+        // A deadline just after now continues in a separate step, so that other events are not delayed.
+        let next = self.recalls.checks.next().map(|at| at.max(Mono(cx.now.mono.0 + 1)));
+        self.timers.arm(DispatchTimer::Recalls, next);
+    }
+
+    fn queue_recall_check(&mut self, cx: &mut Context, handle: Handle) {
+        self.take_out(cx, handle);
+        self.enqueue(cx, handle, QueuePosition::ByAge);
+    }
+
+    /// Drops the next check of a restore that is no longer set aside.
+    pub(super) fn cancel_recall_check(&mut self, handle: Handle) {
+        self.recalls.checks.clear(&handle);
+        self.arm_recall_timer();
+    }
+
+    fn arm_recall_timer(&mut self) {
+        self.timers.arm(DispatchTimer::Recalls, self.recalls.checks.next());
+    }
+
+    /// Forgets the cold copy of a request that is about to leave the table.
+    pub(crate) fn forget_recall(&mut self, cx: &Context, handle: Handle) {
+        if self.recalls.by_request.remove(&handle).is_some() {
+            self.recalls.over_limit.remove(&(cx.table.at(handle).timestamp, handle));
+        }
+    }
+
+    pub(crate) fn persist_recall_budget(&mut self, effects: &mut Effects) {
+        self.recalls.budget.persist(effects);
+    }
+
+    /// Loads the store record of the budget. Returns `false` for any other record.
+    pub(crate) fn recover_recall_budget(&mut self, name: &str, value: &str) -> bool {
+        self.recalls.budget.recover(name, value)
+    }
+
+    /// Checks that a request has a timer exactly while it is set aside for a recall, and that the oldest
+    /// restores over the limit can be found.
+    pub(super) fn check_recall(&self, cx: &Context, handle: Handle, is_set_aside: bool) {
+        let request = cx.table.at(handle);
+        let recall = self.recalls.by_request.get(&handle);
+        assert_eq!(is_set_aside, self.recalls.checks.is_set(&handle), "the next check of {}", request.key());
+        assert!(!is_set_aside || (recall.is_some() && self.timers.is_set(&DispatchTimer::Recalls)));
+        assert!(recall.is_none_or(|recall| recall.copy.key() == request.key()));
+        assert_eq!(
+            recall.is_some_and(|recall| recall.stage == RecallStage::OverLimit),
+            self.recalls.over_limit.contains(&(request.timestamp, handle))
+        );
+    }
+}
+
+impl QueuesView<'_> {
+    /// Returns `None` unless the request is set aside for a recall.
+    pub(crate) fn recall_wait(&self, cx: &Context, handle: Handle) -> Option<RecallWait> {
+        let Recalls { by_request, checks, budget, .. } = &self.dispatch.recalls;
+        let Recall { copy, stage, .. } = by_request.get(&handle)?;
+        let used = budget.used_bytes(cx.now.wall).find(|(name, _)| *name == copy.destination);
+
+        Some(RecallWait {
+            stage: *stage,
+            location: copy.location.clone(),
+            bytes: copy.bytes,
+            daily_limit_bytes: copy.daily_limit_bytes,
+            used_bytes: used.map_or(0, |(_, bytes)| bytes),
+            next_day_at: budget.next_day_at(cx.now.wall),
+            next_check_at: cx.now.wall_at(checks.at(&handle)?),
+        })
+    }
+
+    pub(crate) fn recall_summary(&self, now: Wall) -> RecallSummary {
+        let recalls = &self.dispatch.recalls;
+        RecallSummary {
+            recalling: (recalls.by_request.len() - recalls.over_limit.len()) as u64,
+            over_limit: recalls.over_limit.len() as u64,
+            permitted: recalls.permitted,
+            permitted_bytes: recalls.permitted_bytes,
+            used_bytes: recalls
+                .budget
+                .used_bytes(now)
+                .map(|(name, bytes)| (name.to_owned(), bytes))
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Gives restores whose copy is cold back to the daemon, without a reconnect.
+//!
+//! A deferral needs no acknowledgment. If its connection breaks, the next `ehlo` does not claim the request,
+//! which gives it back too. An older daemon ignores a deferral, which its reply to the report shows. The
+//! mover then reconnects.
+
+use coordinatool_base::time::Mono;
+
+use super::{RECONNECT_DELAY, Shim};
+use crate::action::RequestKey;
+use crate::recall::ColdRestore;
+
+/// The deferrals since the last `ehlo`.
+#[derive(Debug, Default)]
+pub(super) struct Deferrals {
+    unsent: Vec<ColdRestore>,
+    has_sent_any: bool,
+    are_ignored_by_daemon: bool,
+}
+
+impl Deferrals {
+    /// Drops the deferral of a request that the daemon has taken away, because it would otherwise apply to
+    /// the next attempt.
+    pub(super) fn forget(&mut self, key: &RequestKey) {
+        self.unsent.retain(|restore| restore.key() != *key);
+    }
+
+    pub(super) fn are_all_sent(&self) -> bool {
+        self.unsent.is_empty()
+    }
+}
+
+impl Shim {
+    /// Returns whether the daemon takes deferred restores back, as far as the mover knows.
+    pub fn can_defer(&self) -> bool {
+        self.lease.until().is_some() && !self.deferrals.are_ignored_by_daemon
+    }
+
+    /// Ends the attempt at a restore whose copy is cold. The caller must send a report with
+    /// [`Self::take_deferrals`] as soon as [`Self::has_deferrals_to_send`] is true.
+    pub fn defer(&mut self, now: Mono, restore: ColdRestore) {
+        if !self.can_defer() {
+            return self.return_to_daemon(now, restore.key());
+        }
+        if self.in_flight.forget(&restore.key()).is_some() {
+            self.deferrals.unsent.push(restore);
+        }
+    }
+
+    pub fn has_deferrals_to_send(&self) -> bool {
+        self.is_ready() && !self.deferrals.are_all_sent()
+    }
+
+    /// Returns the `cold_restores` of the next report.
+    pub fn take_deferrals(&mut self) -> Vec<ColdRestore> {
+        if !self.has_deferrals_to_send() {
+            return Vec::new();
+        }
+        self.deferrals.has_sent_any = true;
+        std::mem::take(&mut self.deferrals.unsent)
+    }
+
+    /// Handles the evidence that this connection's daemon ignores deferrals. The requests that it still
+    /// counts as running are given back by a reconnect.
+    pub(super) fn daemon_ignores_deferrals(&mut self, now: Mono) {
+        let ignored = Deferrals { are_ignored_by_daemon: true, ..Deferrals::default() };
+        let earlier = std::mem::replace(&mut self.deferrals, ignored);
+        if earlier.has_sent_any || !earlier.are_all_sent() {
+            self.reconnect_at = self.reconnect_at.or(Some(now + RECONNECT_DELAY));
+        }
+    }
+}
