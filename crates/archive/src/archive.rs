@@ -212,7 +212,7 @@ impl Archive {
         emptied.deleted > 0
     }
 
-    /// Finds the copies to restore from. Fails if none can be right.
+    /// Finds the copies to restore from. Fails if none can be right, or if all that can are cold.
     pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
         let search = || match self.origin_in_use(fid, expected)? {
             Some(origin) => self.find_sources_of_origin(&origin),

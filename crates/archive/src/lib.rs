@@ -10,6 +10,7 @@
 mod archive;
 mod catalog_files;
 mod checksum;
+mod cold;
 mod control;
 mod copy;
 mod destination;
@@ -34,6 +35,7 @@ mod trash;
 pub use archive::{Archive, Depth, Finding};
 pub use catalog_files::{CatalogFiles, MAX_CATALOG_FILE_BYTES, check_catalog_name};
 pub use checksum::{Checksum, InvalidChecksum, RangeHasher};
+pub use cold::{ColdCopy, ColdStorage, Readiness};
 pub use control::{Control, Limits, Reservation};
 pub use copy::{
     Attributes, CopyInfo, Expected, Generation, InvalidGeneration, InvalidStamp, Metadata, Stamp, Version,

@@ -231,6 +231,11 @@ impl Destination for ReadOnly {
         self.inner.read(copy, target, control)
     }
 
+    /// The recall that a cold copy then needs changes neither the object nor its key.
+    fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
+        self.inner.check_readable(copy)
+    }
+
     fn remove(&self, _fid: Fid) -> Result<bool> {
         self.reject()
     }

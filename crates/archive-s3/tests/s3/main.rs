@@ -4,6 +4,7 @@
 mod access;
 mod buckets;
 mod catalog_files;
+mod cold;
 mod evidence;
 mod faults;
 mod objects;

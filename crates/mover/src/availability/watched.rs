@@ -95,6 +95,10 @@ impl Destination for Watched {
         self.call(|inner| inner.read(copy, target, control))
     }
 
+    fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
+        self.call(|inner| inner.check_readable(copy))
+    }
+
     fn xattrs(&self, copy: &CopyInfo) -> Result<Vec<(OsString, Vec<u8>)>> {
         self.call(|inner| inner.xattrs(copy))
     }
