@@ -267,7 +267,10 @@ fn commands_follow_two_real_daemons() {
     };
     let events = spawn("events", "hsm events --json");
     let mut drain = spawn("drain", "mover drain m1 --wait");
-    bed.wait("the stream shows the drain", || has_event(&events, |event| event["what"] == "drained"));
+    // The drain can precede the subscription. Its event is then not replayed, but its alert is.
+    bed.wait("the stream shows the drain", || {
+        has_event(&events, |event| event["alert"]["kind"] == "drained")
+    });
     group.process(1).freeze();
     assert_run(&ctool(empty, &format!("mover list --server {second},{first} {alice}")), 0, &["m1"]);
     bed.wait("the stream follows the new daemon", || {
