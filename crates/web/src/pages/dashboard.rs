@@ -67,7 +67,7 @@ fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup 
     html! {
         div.system {
             h2 { (link("/fs", name)) }
-            div { (health(view, name, &checks)) }
+            div { (health(view, name, targets, &checks)) }
             dl {
                 (fact("Space used", space(targets)))
                 (fact("Read", sum(targets, "read")))
@@ -113,10 +113,10 @@ pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
 }
 
 /// Renders the severity and the number of a file system's open incidents. It is called healthy only if it has
-/// none, and every check that is set up has current data.
-fn health(view: &View<'_>, name: &str, checks: &[Check]) -> Markup {
+/// none, no target is stopped, and every check that is set up has current data.
+fn health(view: &View<'_>, name: &str, targets: &[&Target], checks: &[Check]) -> Markup {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
-    let Some(worst) = open.first() else { return state_without_incident(view.site, checks) };
+    let Some(worst) = open.first() else { return state_without_incident(view.site, targets, checks) };
 
     // Planned and then muted incidents are sorted last, so the first one describes all.
     let list_page = Url::new("/incidents").with("only", name);
@@ -131,11 +131,15 @@ fn health(view: &View<'_>, name: &str, checks: &[Check]) -> Markup {
     }
 }
 
-fn state_without_incident(site: &Site, checks: &[Check]) -> Markup {
+fn state_without_incident(site: &Site, targets: &[&Target], checks: &[Check]) -> Markup {
+    // An operator's stop raises no alert, but clients wait for the target all the same.
+    let stopped = targets.iter().filter(|target| site.is_stopped_deliberately(target)).count();
     let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
     let has_checked = checks.iter().any(|check| matches!(check.state, CheckState::Checked));
     if !site.is_complete() {
         badge("plain", "waiting for data")
+    } else if stopped > 0 {
+        badge("warning", format!("{stopped} of {} targets stopped", targets.len()))
     } else if !has_checked {
         badge("warning", "unknown")
     } else if has_unknown {

@@ -89,8 +89,10 @@ impl Site {
 
     fn gap_in_targets(&self, targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
         gap_in_source(servers, "targets").or_else(|| gap_in_source(servers, "host")).or_else(|| {
-            let mut unknown = targets.iter().filter(|target| target.state == MountState::Unknown);
-            let target = unknown.find(|target| !self.is_stopped_deliberately(target))?;
+            // A target that a manager has started has no alert for being unmounted. Its recovery and space
+            // are unknown until the observer on its new server reports it.
+            let mut unreported = targets.iter().filter(|target| target.state != MountState::Mounted);
+            let target = unreported.find(|target| !self.is_stopped_deliberately(target))?;
             Some(format!("no observer reports {}", target.name()))
         })
     }

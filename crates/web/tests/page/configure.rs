@@ -113,6 +113,7 @@ fn a_deliberate_stop_raises_no_alert_and_is_not_a_failover() {
     let alerts = pair.page.wait_for_text("/alerts", "is not mounted; it was last mounted");
     assert!(alerts.contains("other-OST0000") && !alerts.contains("name=fs-"), "{alerts}");
     pair.page.wait_for_text("/target?name=fs-OST0000", r#"<span class="badge plain">stopped"#);
+    pair.page.wait_for_text("/", "2 of 2 targets stopped");
 
     // The OST starts on its home host, h1.
     pair.cluster.run_client("fs start fs --no-hsm");
