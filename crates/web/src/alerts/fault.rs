@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     Kernel,
     /// A disk, path, array or pool is degraded or has failed.
     Storage,
+    /// The kernel has logged I/O errors for a device that a target uses.
+    IoErrors,
     Network,
     /// Lustre has switched a target to read-only, or reports it as unhealthy.
     TargetFailed,
@@ -113,8 +115,9 @@ impl Fault {
             ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
             Kernel => &[(Kernel, Server)],
             Storage => &[(Storage, Target)],
+            IoErrors => &[(Storage, Target), (IoErrors, Target)],
             Network => &[(Network, Server)],
-            TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
+            TargetFailed => &[(Storage, Target), (IoErrors, Target), (TargetFailed, Server)],
             ServerUnhealthy => &[(Kernel, Server), (TargetFailed, Server)],
 
             // The availability and the speed of targets.
@@ -122,6 +125,7 @@ impl Fault {
                 (DoubleMount, Target),
                 (ServerDown, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (HostState, Server),
                 (TargetDown, Target),
                 (TargetDown, Server),
@@ -135,12 +139,14 @@ impl Fault {
                 (Network, Server),
                 (Kernel, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (Network, FileSystem),
                 (TargetUnreachable, Server),
             ],
-            FileSystemSlow => &[(Storage, Target), (JobStorm, Target)],
+            FileSystemSlow => &[(Storage, Target), (IoErrors, Target), (JobStorm, Target)],
             TargetStalled | TargetSlow => &[
                 (Storage, Target),
+                (IoErrors, Target),
                 (TargetFailed, Target),
                 (Kernel, Target),
                 (Network, Server),
@@ -154,6 +160,7 @@ impl Fault {
             ServerOverloaded | HungThreads => &[
                 (Kernel, Server),
                 (Storage, Server),
+                (IoErrors, Server),
                 (TargetStalled, Server),
                 (JobStorm, Server),
                 (TargetSlow, Server),
@@ -177,6 +184,7 @@ impl Fault {
             TargetAvoided => &[
                 (ServerDown, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (TargetFailed, Target),
                 (TargetDown, Target),
                 (Recovery, Target),
@@ -198,6 +206,7 @@ impl Fault {
                 (TargetUnreachable, Target),
                 (TargetFailed, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (Kernel, Target),
                 (TargetStalled, Target),
                 (TargetSlow, Target),
@@ -260,9 +269,9 @@ impl Fault {
             DoubleMount => Impact::DataAtRisk,
             TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
             | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
-            ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions | Kernel
-            | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded | ProbeSlow
-            | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
+            ServerDown | Storage | IoErrors | Network | JobStorm | TargetSlow | TargetFull | Evictions
+            | Kernel | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded
+            | ProbeSlow | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
             | TargetImbalance | RuleBlocked | PolicyOther | Other => Impact::Indirect,

@@ -35,7 +35,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) -> bool {
     match fault.kind {
         // A passive path or the disk of another server's target can reject reads by design.
-        Kind::DiskError => !targets_of(site, name, fault).is_empty() && !is_known_faulty(site, name, fault),
+        Kind::DiskError => !targets_of(site, name, fault).is_empty(),
         // A client's programs hang because of a target, which has its own alert.
         Kind::HungThreads => {
             let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
@@ -43,13 +43,6 @@ fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) ->
         }
         _ => true,
     }
-}
-
-/// Returns whether the device of a message already has an alert as a faulty component. That alert says more,
-/// so it should be the cause of the incident.
-fn is_known_faulty(site: &Site, server: &str, fault: &KernelFault) -> bool {
-    let Some(device) = &fault.device else { return false };
-    site.storage_faults().any(|node| node.server == server && node.component().id == *device)
 }
 
 /// An MDT's threads wait for an OST or another MDT that is failing over.
@@ -175,7 +168,7 @@ fn describe(kind: Kind) -> Description {
             "Check the adapter, its firmware and its link.",
         ),
         Kind::DiskError => (
-            Fault::Storage,
+            Fault::IoErrors,
             Warning,
             "io errors",
             "the kernel reports I/O errors",

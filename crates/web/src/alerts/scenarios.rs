@@ -263,7 +263,16 @@ fn each_fault_is_one_incident_within_90_seconds() {
             "s2",
             Critical,
         ),
-        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::Storage, "s2", Warning),
+        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::IoErrors, "s2", Warning),
+        (
+            |facts| {
+                log(facts, "s2", "disk_error", Some("vdb"));
+                fail_probe(facts, 2, "write");
+            },
+            Fault::IoErrors,
+            "s2",
+            Critical,
+        ),
         (|facts| log(facts, "s1", "hung_threads", None), Fault::HungThreads, "s1", Warning),
         (|facts| log(facts, "s1", "a_future_kind", None), Fault::Kernel, "s1", Warning),
         (
@@ -288,6 +297,21 @@ fn each_fault_is_one_incident_within_90_seconds() {
         assert_eq!(simulation.run(90, change), [(*kind, (*subject).to_owned(), *severity)], "case {number}");
         assert_eq!(simulation.run(150, |_| {}), [], "after case {number}");
     }
+}
+
+#[test]
+fn a_failed_disk_is_the_cause_of_the_io_errors_that_were_logged_before() {
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| {
+        log(facts, "s2", "disk_error", Some("vdb"));
+        facts["s2"]["kernel"]["faults"][0]["age_seconds"] = json!(60);
+        facts["s2"]["storage"]["components"][2]["state"] = json!("failed");
+    });
+
+    let groups = group(rules::find(&simulation.site));
+    let kinds: Vec<Vec<_>> =
+        groups.iter().map(|group| group.iter().map(|alert| alert.kind).collect()).collect();
+    assert_eq!(kinds, [[Fault::Storage, Fault::IoErrors]]);
 }
 
 #[test]

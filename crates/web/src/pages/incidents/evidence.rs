@@ -41,6 +41,11 @@ fn can_be_caused_by_jobs(fault: Fault) -> bool {
     matches!(fault, Fault::JobStorm | Fault::TargetSlow | Fault::FileSystemSlow | Fault::TargetFull)
 }
 
+fn can_involve_disks(fault: Fault) -> bool {
+    use Fault::*;
+    matches!(fault, Storage | IoErrors | TargetFailed | TargetStalled | TargetSlow)
+}
+
 /// Returns a URL whose parameters select the time around an incident. The range of the current URL is kept if
 /// it overlaps the incident, so that dragging in a chart zooms in.
 fn time_range(view: &View<'_>, record: &IncidentRecord) -> Url {
@@ -63,11 +68,9 @@ fn current_state(view: &View<'_>, record: &IncidentRecord, target: Option<&Targe
         (fault, _) if fault.is_of_policy_engine() => pages::data::rules_and_runs(view, &record.cause.subject),
         _ if record.cause.subsystem == Subsystem::Hsm => hsm::queues_and_movers(view, &record.cause.subject),
         (_, None) | (Fault::JobStorm, _) => Markup::default(),
-        (Fault::Storage | Fault::TargetFailed | Fault::TargetStalled | Fault::TargetSlow, Some(target)) => {
-            html! {
-                (target_health::comparison(view, target)) (storage::of_target(view, target))
-            }
-        }
+        (fault, Some(target)) if can_involve_disks(fault) => html! {
+            (target_health::comparison(view, target)) (storage::of_target(view, target))
+        },
         (Fault::ChangelogBacklog, Some(target)) => target_health::changelog(view, target),
         (_, Some(_)) => {
             let known = record.targets.iter().filter_map(|name| view.site.targets.get(name));
@@ -91,7 +94,11 @@ fn widgets(record: &IncidentRecord, target: Option<&Target>) -> Vec<Url> {
             (ObjectKind::Ost, Fault::TargetFull | Fault::TargetImbalance) => ("space", "write"),
             (
                 ObjectKind::Ost,
-                Fault::TargetSlow | Fault::FileSystemSlow | Fault::ProbeSlow | Fault::Storage,
+                Fault::TargetSlow
+                | Fault::FileSystemSlow
+                | Fault::ProbeSlow
+                | Fault::Storage
+                | Fault::IoErrors,
             ) => ("latency", "bandwidth"),
             (ObjectKind::Ost, _) => ("requests", "bandwidth"),
             (_, Fault::TargetFull | Fault::ChangelogBacklog) => ("mdt_space", "inodes"),
