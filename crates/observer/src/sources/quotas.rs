@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::formats::quota::records;
@@ -25,10 +26,36 @@ struct Table {
     are_files_enforced: Option<bool>,
     space_limits: Option<Limits>,
     file_limits: Option<Limits>,
+    /// The OST pools that have a limit.
+    pools: Vec<Pool>,
+}
+
+/// The space limits of an OST pool. The quota master does not have the usage in a pool.
+#[derive(Debug, Serialize)]
+struct Pool {
+    name: String,
+    limits: Limits,
+    /// The KiB that the quota master has granted to the pool's OSTs, by id.
+    granted: Vec<(u64, u64)>,
+}
+
+impl Pool {
+    /// Parses a pool's `glb-*` file. Returns `None` if it sets no limit, because every pool has a record for
+    /// each id that writes to its OSTs (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
+    fn parse(name: &str, text: &str) -> Option<Self> {
+        let limits = records(text, LIMIT_FIELDS);
+        if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {
+            return None;
+        }
+
+        let granted = records(text, ["granted"]).into_iter().map(|(id, [kilobytes])| (id, kilobytes));
+        Some(Self { name: name.to_owned(), limits, granted: granted.collect() })
+    }
 }
 
 /// Each id with its soft limit, its hard limit and Lustre's `time` field.
 type Limits = Vec<(u64, [u64; 3])>;
+const LIMIT_FIELDS: [&str; 3] = ["soft", "hard", "time"];
 
 impl Quotas {
     fn table(&mut self, device: &str, kind: &'static str) -> Option<&mut Table> {
@@ -67,19 +94,21 @@ impl Quotas {
         *is_enforced.get_or_insert(false) |= letters.chars().any(|letter| kind.starts_with(letter));
     }
 
-    /// Adds a `glb-*` file from a `directory` of the quota master. The limits of OST pools are ignored.
+    /// Adds a `glb-*` file from a `directory` of the quota master: `dt-0x0` for space on all targets,
+    /// `md-0x0` for files, or `dt-POOL` (`qmt_pool_alloc`, lustre/quota/qmt_pool.c).
     pub(crate) fn add_limits(&mut self, master: &str, directory: &str, kind: &'static str, text: &str) {
         let Some(table) = self.table(master, kind) else { return };
         // The file was unreadable, so the limits stay unknown.
         if text.is_empty() {
             return;
         }
-        let limits = match directory {
-            "dt-0x0" => &mut table.space_limits,
-            "md-0x0" => &mut table.file_limits,
-            _ => return,
-        };
-        *limits = Some(records(text, ["soft", "hard", "time"]));
+
+        match directory.split_once('-') {
+            Some(("dt", "0x0")) => table.space_limits = Some(records(text, LIMIT_FIELDS)),
+            Some(("md", "0x0")) => table.file_limits = Some(records(text, LIMIT_FIELDS)),
+            Some(("dt", pool)) => table.pools.extend(Pool::parse(pool, text)),
+            _ => {}
+        }
     }
 
     pub(crate) fn into_json(self) -> Value {
@@ -98,6 +127,7 @@ impl Quotas {
                 "are_files_enforced": table.are_files_enforced,
                 "space_limits": table.space_limits,
                 "file_limits": table.file_limits,
+                "pools": table.pools,
             })
         });
         Value::from_iter([("quotas", tables.collect::<Value>())])
@@ -107,6 +137,23 @@ impl Quotas {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_pools_with_a_limit_are_reported() {
+        let mut quotas = Quotas::default();
+        for (directory, hard) in [("dt-0x0", 9000), ("dt-fast-ssd", 2048), ("dt-unlimited", 0)] {
+            let text = format!(
+                "global_index_copy:\n- id:      7\n  limits:  {{ hard: {hard}, soft: 0, granted: 1024, \
+                 time: 0 }}\n"
+            );
+            quotas.add_limits("a-QMT0000", directory, "user", &text);
+        }
+
+        let table = &quotas.into_json()["quotas"][0];
+        let pool = json!({"name": "fast-ssd", "limits": [[7, [0, 2048, 0]]], "granted": [[7, 1024]]});
+        assert_eq!(table["pools"], json!([pool]));
+        assert_eq!(table["space_limits"], json!([[7, [0, 9000, 0]]]));
+    }
 
     #[test]
     fn enforcement_is_read_for_each_type() {

@@ -126,15 +126,23 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
         let owner =
             if *kind == "user" { site.names.label(&ActorKind::User.actor(id.0)) } else { id.0.to_string() };
         let limit = match resource {
-            QuotaResource::Space => "space",
-            QuotaResource::Files => "file",
+            QuotaResource::Space => "space limit".to_owned(),
+            QuotaResource::Files => "file limit".to_owned(),
+            QuotaResource::SpaceInPool(pool) => format!("space limit of the OST pool {pool}"),
         };
-        format!("{kind} {owner} has reached the {limit} limit")
+        format!("{kind} {owner} has reached the {limit}")
     });
     let text = format!("quota exceeded: {}", abbreviated_list(descriptions));
 
-    // `lfs quota` selects the type with `-u`, `-g` or `-p`.
-    let command = format!("lfs quota -h -{} {} MOUNT", kind.get(..1)?, owners.first()?.0.0);
+    // `lfs quota` selects the type with `-u`, `-g` or `-p`. It ignores the name in `--pool=NAME` (`lfs_quota`,
+    // lustre/utils/lfs.c).
+    let (id, resource) = owners.first()?;
+    let pool_option = match resource {
+        QuotaResource::SpaceInPool(pool) => format!(" --pool {pool}"),
+        QuotaResource::Space | QuotaResource::Files => String::new(),
+    };
+    let command = format!("lfs quota -h -{} {}{pool_option} MOUNT", kind.get(..1)?, id.0);
+
     let advice = "Writes of these owners fail with \"Disk quota exceeded\". Let them delete files, or raise \
                   the limit with lfs setquota. For details, run on a Lustre client:";
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/quotas")

@@ -176,6 +176,15 @@ fn set_quota(facts: &mut Value, used_kilobytes: u64, is_enforced: bool) {
         "space_limits": [[7, [50_000, 100_000, 0]]], "file_limits": []}]);
 }
 
+/// The user 7 has no limit in the file system, and the default limit in the pool `flash`.
+fn set_pool_quota(facts: &mut Value, granted_kilobytes: u64, is_enforced: bool) {
+    set_quota(facts, granted_kilobytes, is_enforced);
+    let table = &mut facts["s1"]["usage"]["quotas"][0];
+    table["space_limits"] = json!([]);
+    table["pools"] = json!([{"name": "flash", "granted": [[0, 900_000], [7, granted_kilobytes]],
+        "limits": [[0, [0, 100_000, 604_800]], [7, [0, 0, 1_u64 << 48]]]}]);
+}
+
 #[test]
 fn each_fault_is_one_incident_within_90_seconds() {
     // Each case is a change to the healthy readings, and the kind, subject and severity of its incident.
@@ -290,6 +299,7 @@ fn each_fault_is_one_incident_within_90_seconds() {
         (|facts| facts["s1"]["targets"]["mgs_of"] = json!([]), Fault::MgsDown, "a", Warning),
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
+        (|facts| set_pool_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
     ];
 
     for (number, (change, kind, subject, severity)) in cases.iter().enumerate() {
@@ -329,6 +339,8 @@ fn harmless_states_raise_nothing() {
         |facts| set_routes(facts, &["up"]),
         |facts| set_quota(facts, 60_000, true),
         |facts| set_quota(facts, 200_000, false),
+        |facts| set_pool_quota(facts, 90_000, true),
+        |facts| set_pool_quota(facts, 200_000, false),
         |facts| target(facts, 2)["available_kilobytes"] = json!(35),
     ];
     for (number, change) in cases.iter().enumerate() {

@@ -9,7 +9,7 @@ use super::parts::{DASH, badge, selector_links};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::metrics::ObjectKind;
-use crate::site::quotas::{Account, Quota, QuotaState, Summary, summarize};
+use crate::site::quotas::{Account, PoolAccount, Quota, QuotaId, QuotaState, Summary, summarize};
 use crate::site::target::split_name;
 use crate::time::{now, span};
 use crate::units::Unit;
@@ -26,6 +26,8 @@ const COLUMNS: [&str; 9] = [
     "#Soft file limit",
     "#Hard file limit",
 ];
+const POOL_COLUMNS: [&str; 7] =
+    ["Owner", "Pool", "State", "Quota used", "#Granted space", "#Soft space limit", "#Hard space limit"];
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let file_systems = view.site.file_systems();
@@ -44,6 +46,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         }
         (gaps(&summary, targets.len()))
         (table(view, &summary, kind, title))
+        @if !summary.pool_accounts.is_empty() { (pool_table(view, &summary.pool_accounts, kind)) }
         p.note {
             "Usage is read once a minute. To change a limit, run " code { "lfs setquota" }
             " on a Lustre client."
@@ -67,15 +70,16 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
 
     view.table(title, &COLUMNS).render(
         accounts,
-        |account| owner(view, kind, account),
+        |account| owner(view, kind, account.id),
         |account| {
             let state = if summary.are_limits_known {
-                state(account, now)
+                let (state, resource) = worst_state(account, now);
+                state_badge(state, resource)
             } else {
                 html! { (DASH) }
             };
             let mut cells = vec![
-                Cell::header(owner(view, kind, account)),
+                Cell::header(owner(view, kind, account.id)),
                 Cell::plain(state),
                 Cell::usage(fullest_share(account)),
             ];
@@ -88,6 +92,34 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
             cells
         },
     )
+}
+
+/// Renders the limits in OST pools, in the same order as [`table`].
+fn pool_table(view: &View<'_>, accounts: &[PoolAccount], kind: &str) -> Markup {
+    let now = now();
+    let mut accounts: Vec<_> = accounts.iter().collect();
+    accounts.sort_by_key(|PoolAccount { space, .. }| {
+        Reverse((space.state(now) > QuotaState::WithinLimits, space.used))
+    });
+
+    let table = view.table("Limits in OST pools", &POOL_COLUMNS).render(
+        accounts,
+        |account| format!("{} {}", owner(view, kind, account.id), account.pool),
+        |account| {
+            let mut cells = vec![
+                Cell::header(owner(view, kind, account.id)),
+                Cell::unbroken(&account.pool),
+                Cell::plain(state_badge(account.space.state(now), "space")),
+                Cell::usage(account.space.share()),
+            ];
+            cells.extend(space_cells(account.space));
+            cells
+        },
+    );
+    html! {
+        (table)
+        p.note { "The granted space includes what the pool's OSTs have reserved for future writes." }
+    }
 }
 
 /// Returns the used share of the limit that the owner is closest to, on space or on files.
@@ -103,8 +135,8 @@ fn file_cells(files: Quota) -> [Cell; 3] {
     usage_and_limits(files).map(|value| Cell::optional_quantity(Unit::Count, value))
 }
 
-fn owner(view: &View<'_>, kind: &str, account: &Account) -> String {
-    let id = account.id.0.to_string();
+fn owner(view: &View<'_>, kind: &str, id: QuotaId) -> String {
+    let id = id.0.to_string();
     if kind == "user" { view.site.names.label(&ActorKind::User.actor(&id)) } else { id }
 }
 
@@ -139,8 +171,8 @@ fn worst_state(account: &Account, now: u64) -> (QuotaState, &'static str) {
     (account.space.state(now), "space").max((account.files.state(now), "file"))
 }
 
-fn state(account: &Account, now: u64) -> Markup {
-    let (state, resource) = worst_state(account, now);
+/// `resource` is `space` or `file`.
+fn state_badge(state: QuotaState, resource: &str) -> Markup {
     match state {
         QuotaState::Unlimited => badge("plain", "no limit"),
         QuotaState::WithinLimits => badge("ok", "within limits"),

@@ -40,6 +40,30 @@ struct Table {
     /// The soft limit, the hard limit and the `time` field.
     space_limits: Option<Vec<(QuotaId, [u64; 3])>>,
     file_limits: Option<Vec<(QuotaId, [u64; 3])>>,
+    /// The OST pools that have a limit. Only the quota master reports them.
+    pools: Vec<PoolTable>,
+}
+
+#[derive(Debug, Deserialize)]
+struct PoolTable {
+    name: String,
+    /// Like [`Table::space_limits`].
+    limits: Vec<(QuotaId, [u64; 3])>,
+    /// The KiB that the quota master has granted to the pool's OSTs.
+    granted: Vec<(QuotaId, u64)>,
+}
+
+impl PoolTable {
+    /// Returns the ids that have a limit in this pool.
+    fn accounts(&self) -> impl Iterator<Item = PoolAccount> {
+        let limits = self.limits.iter().copied().collect();
+        let all = self.granted.iter().map(move |&(id, kilobytes)| PoolAccount {
+            pool: self.name.clone(),
+            id,
+            space: Quota::new(id, kilobytes, &limits),
+        });
+        all.filter(|account| account.space.share().is_some())
+    }
 }
 
 /// The usage and limits of one id, in KiB or in files.
@@ -110,11 +134,23 @@ pub(crate) struct Account {
     pub files: Quota,
 }
 
+/// The space quota of one id in an OST pool.
+#[derive(Debug)]
+pub(crate) struct PoolAccount {
+    /// The name without that of the file system.
+    pub pool: String,
+    pub id: QuotaId,
+    /// `used` is the space granted to the pool's OSTs, which includes their reserves. Lustre compares the same
+    /// value with the limits (`qmt_space_exhausted`, lustre/quota/qmt_internal.h).
+    pub space: Quota,
+}
+
 /// The quotas of one file system and quota type.
 #[derive(Debug)]
 pub(crate) struct Summary {
     /// The ids that own data.
     pub accounts: Vec<Account>,
+    pub pool_accounts: Vec<PoolAccount>,
     /// The targets that the usage includes.
     pub targets: Vec<String>,
     /// Whether an observer has omitted the smallest ids.
@@ -149,16 +185,22 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
     });
     Summary {
         accounts: accounts.collect(),
+        pool_accounts: of_master
+            .iter()
+            .flat_map(|table| &table.pools)
+            .flat_map(PoolTable::accounts)
+            .collect(),
         targets: tables.iter().flat_map(|table| &table.targets).cloned().collect(),
         is_truncated: tables.iter().any(|table| table.truncated),
         are_limits_known: of_master.is_some(),
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum QuotaResource {
     Space,
     Files,
+    SpaceInPool(String),
 }
 
 /// The owners of one file system and quota type whose writes Lustre rejects.
@@ -196,12 +238,13 @@ pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
 impl Table {
     fn has_limits(&self) -> bool {
         let mut limits = self.space_limits.iter().chain(&self.file_limits).flatten();
-        limits.any(|(_, [soft, hard, _])| *soft > 0 || *hard > 0)
+        !self.pools.is_empty() || limits.any(|(_, [soft, hard, _])| *soft > 0 || *hard > 0)
     }
 }
 
 /// Returns the users, groups or projects (`kind`) whose writes fail because of a quota, each with the limit
-/// that it has reached. An owner who has reached both limits is listed only for space.
+/// that it has reached. An owner who has reached the limits for both space and files is listed only for
+/// space. The limits of OST pools come last.
 fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(QuotaId, QuotaResource)> {
     /// Each OST holds back at least 1 MiB of an owner's quota (`qpi_least_qunit`, lustre/quota/qmt_pool.c),
     /// so writes can fail before the usage has reached the limit.
@@ -225,7 +268,19 @@ fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(
             owners.push((id, QuotaResource::Files));
         }
     }
+
+    for PoolAccount { pool, id, space } in summary.pool_accounts {
+        let unusable_kilobytes = UNUSABLE_KILOBYTES_PER_TARGET * ost_count(site, file_system, &pool);
+        if is_space_enforced && space.is_exhausted(unusable_kilobytes, now) {
+            owners.push((id, QuotaResource::SpaceInPool(pool)));
+        }
+    }
     owners
+}
+
+/// Returns the number of OSTs in a pool, or 1 if no MDT has reported the pool yet.
+fn ost_count(site: &Site, file_system: &str, pool: &str) -> u64 {
+    site.health.pools.get(&format!("{file_system}.{pool}")).map_or(1, |osts| osts.len() as u64)
 }
 
 /// Returns each server's table for a file system and quota type, unless it is outdated.

@@ -49,6 +49,18 @@ fn the_states_that_lustre_reports_are_shown_on_their_targets() {
 }
 
 #[test]
+fn an_exhausted_pool_quota_is_shown_and_raises_an_alert() {
+    let limits =
+        "global_index_copy:\n- id: 1041\n  limits: { hard: 20480, soft: 0, granted: 20480, time: 0 }";
+    let (_observer, page) = start(&[
+        ("qmt/project-QMT0000/dt-flash/glb-usr", limits),
+        ("osd-ldiskfs/project-OST0000/quota_slave/info", "quota enabled:  u"),
+    ]);
+    page.wait_for_all("/quotas", &[">flash<", "hard space limit reached"]);
+    page.wait_for_text("/alerts.csv", "lfs quota -h -u 1041 --pool flash MOUNT");
+}
+
+#[test]
 fn unreadable_values_make_sums_partial() {
     let (_observer, page) = start(&[
         ("osd-ldiskfs/project-OST0001/kbytesavail", "n/a"),

@@ -48,7 +48,7 @@ pub struct Health {
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
     pub(crate) probes: probe::ProbeChecks,
     pub(crate) queues: queues::QueueChecks,
-    pools: Pools,
+    pub(crate) pools: Pools,
 }
 
 impl Health {
