@@ -19,6 +19,7 @@ use crate::auth::Role::{self, Administrator, Operator};
 use crate::collect::Apis;
 use crate::disk_choice::DiskChoice;
 use crate::rule_preview;
+use crate::site::daemon::HsmFile;
 use crate::site::{Site, manager};
 use crate::url::Url;
 
@@ -477,6 +478,14 @@ impl Action {
             Rule => format!("rule {} of {}", self.name, self.system_name),
             _ => self.name.clone(),
         }
+    }
+
+    /// Returns the file if the action applies to the HSM requests of one.
+    pub(crate) fn file(&self) -> Option<HsmFile> {
+        if !matches!(self.scope, Failed | Request) {
+            return None;
+        }
+        Some(HsmFile::new(&self.system_name, self.name.parse().ok()?))
     }
 
     /// Returns the URL of the page that shows the affected object.

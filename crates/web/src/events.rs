@@ -7,11 +7,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use coordinatool_hsm_api::DeadLetter;
 use coordinatool_hsm_text::errno;
 use serde::{Deserialize, Serialize};
 
 use crate::files;
 use crate::site::Site;
+use crate::site::daemon::HsmFile;
 use crate::time::seconds;
 
 /// Number of events to keep. The file grows to twice this number before it is rewritten.
@@ -58,11 +60,22 @@ pub(crate) struct Event {
     pub text: String,
     /// The user who caused the event. Empty for automatic events.
     pub by: String,
+    /// The file, if the event is about an HSM request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<HsmFile>,
 }
 
 impl Event {
     pub(crate) fn new(at: u64, subsystem: Subsystem, subject: &str, what: &str, text: String) -> Self {
-        Self { at, subsystem, subject: subject.to_owned(), what: what.to_owned(), text, by: String::new() }
+        Self {
+            at,
+            subsystem,
+            subject: subject.to_owned(),
+            what: what.to_owned(),
+            text,
+            by: String::new(),
+            file: None,
+        }
     }
 
     pub(crate) fn by(self, user: &str) -> Self {
@@ -81,14 +94,19 @@ pub(crate) fn all(own: &Events, site: &Site) -> Vec<Arc<Event>> {
         let user = if event.is_by_manager() { "" } else { &event.by };
         Event::new(seconds(event.at), Subsystem::Ha, &event.object, &event.event, parts.join(": ")).by(user)
     });
-    let of_daemons = site.daemons.values().flat_map(|daemon| &*daemon.failed).map(|failed| {
-        let text = format!("{} on {}: {}", failed.action, failed.mover, errno(failed.errno));
-        Event::new(seconds(failed.failed), Subsystem::Hsm, &failed.fid.to_string(), "failed", text)
+    let of_daemons = site.hsm().flat_map(|(address, status)| {
+        site.daemons[address].failed.iter().map(|failed| failure_event(&status.fsname, failed))
     });
     let mut all: Vec<_> = of_managers.chain(of_daemons).map(Arc::new).chain(own.iter().cloned()).collect();
     all.sort_by_key(|event| event.at);
     all.reverse();
     all
+}
+
+fn failure_event(file_system: &str, failed: &DeadLetter) -> Event {
+    let text = format!("{} on {}: {}", failed.action, failed.mover, errno(failed.errno));
+    let event = Event::new(seconds(failed.failed), Subsystem::Hsm, &failed.fid.to_string(), "failed", text);
+    Event { file: Some(HsmFile::new(file_system, failed.fid)), ..event }
 }
 
 /// The web UI's own events, and the file that stores them.

@@ -2,6 +2,7 @@
 //! requests.
 
 use std::io::{self, ErrorKind};
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect};
@@ -17,10 +18,13 @@ use crate::auth::digest;
 use crate::events::{Event, Subsystem};
 use crate::pages::action::Preview;
 use crate::pages::{self, requests};
+use crate::rule_preview;
+use crate::site::daemon::HsmFile;
 use crate::time::now;
 use crate::url::Url;
-use crate::{file_names, rule_preview};
 
+/// These pages have no live updates, so they wait until the daemon's lookup has ended or timed out.
+const MAX_WAIT_FOR_PATHS: Duration = Duration::from_secs(10);
 const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the \
      coordinator on the HSM page.";
 
@@ -93,12 +97,14 @@ async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Pre
     Ok(Preview { consequences: [hsm_effects, effects, rule_amount].concat(), fingerprint })
 }
 
-async fn show(request: UserRequest, problem: Option<String>) -> HandlerResult {
+async fn show(mut request: UserRequest, problem: Option<String>) -> HandlerResult {
     let action = action_from_url(&request)?;
     let preview = build_preview(&request, &action).await;
     if request.user.is_script() {
         return Ok(envelope(preview.map(|preview| preview.consequences)));
     }
+
+    request.look_up_files(action.file().as_slice(), MAX_WAIT_FOR_PATHS).await;
 
     let code = if problem.is_some() { StatusCode::CONFLICT } else { StatusCode::OK };
     let form = request.form.clone();
@@ -160,7 +166,7 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
 fn record_event(request: &UserRequest, action: &Action, reason: &str) {
     let text = format!("{} {reason}", action.value).trim().to_owned();
     let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
-    request.app.state.add_events([event.by(&request.user.name)]);
+    request.app.state.add_events([Event { file: action.file(), ..event.by(&request.user.name) }]);
 }
 
 /// Checks that the action still has the previewed effects, because the form may have been open for hours.
@@ -187,7 +193,7 @@ async fn check_preview_is_current(
 /// Handles `GET /requests?name=FS`, which lists HSM requests. With `fid`, it shows the requests of one file
 /// and why they are queued.
 pub(crate) async fn requests(request: UserRequest) -> HandlerResult {
-    let daemon = request.snapshot.site.hsm().find(|(_, status)| status.fsname == request.url.get("name"));
+    let daemon = request.snapshot.site.hsm_of(request.url.get("name"));
     let (address, _) = daemon.ok_or_else(ErrorPage::not_found)?;
     let address = address.to_owned();
 
@@ -198,7 +204,7 @@ pub(crate) async fn requests(request: UserRequest) -> HandlerResult {
     }
 }
 
-async fn request_list(request: UserRequest, daemon_address: &str) -> HandlerResult {
+async fn request_list(mut request: UserRequest, daemon_address: &str) -> HandlerResult {
     let mut daemon = request.app.apis.connection(daemon_address)?;
     let query = Url::new("/api/v1/hsm/requests")
         .with_parameters_from(&["action", "archive_id", "mover"], &request.url)
@@ -207,17 +213,18 @@ async fn request_list(request: UserRequest, daemon_address: &str) -> HandlerResu
     list.sort_by_key(|listed| listed.queued);
 
     let visible = request.with_view(|view| requests::visible_files(view, &list));
-    let names = file_names::look_up(&mut daemon, &request.user, &visible).await;
-    static_page(request, move |view, _| Some(requests::list(view, &list, &names))).await
+    request.look_up_files(&visible, MAX_WAIT_FOR_PATHS).await;
+    static_page(request, move |view, _| Some(requests::list(view, &list))).await
 }
 
-async fn file_status(request: UserRequest, daemon_address: String) -> HandlerResult {
+async fn file_status(mut request: UserRequest, daemon_address: String) -> HandlerResult {
     let mut daemon = request.app.apis.connection(&daemon_address)?;
     let query = Url::new("/api/v1/hsm/explain").with("fid", request.url.get("fid").trim());
     let report: FileReport = daemon.get(&query.to_string()).await.map_err(daemon_error_page)?;
 
-    let names = file_names::look_up(&mut daemon, &request.user, &[report.fid]).await;
-    static_page(request, move |view, _| Some(requests::file(view, &daemon_address, &report, &names))).await
+    let file = HsmFile::new(request.url.get("name"), report.fid);
+    request.look_up_files(&[file], MAX_WAIT_FOR_PATHS).await;
+    static_page(request, move |view, _| Some(requests::file(view, &daemon_address, &report))).await
 }
 
 fn daemon_error_page(error: io::Error) -> ErrorPage {

@@ -16,7 +16,9 @@ use super::listen::Peer;
 use super::{App, ErrorPage, HandlerResult};
 use crate::auth::{Account, LoginMethod, Role, User, digest};
 use crate::collect::{QueryReply, Snapshot};
+use crate::file_names::FileNames;
 use crate::pages::View;
+use crate::site::daemon::HsmFile;
 use crate::time::now;
 use crate::url::Url;
 
@@ -105,6 +107,8 @@ pub(crate) struct UserRequest {
     pub snapshot: Arc<Snapshot>,
     /// The manager's replies to the queries that this page needs.
     pub replies: Vec<QueryReply>,
+    /// The result of [`Self::look_up_files`].
+    file_names: FileNames,
 }
 
 impl FromRequest<Arc<App>> for UserRequest {
@@ -133,6 +137,7 @@ impl FromRequest<Arc<App>> for UserRequest {
             form,
             snapshot: app.state.snapshot(),
             replies: Vec::new(),
+            file_names: FileNames::default(),
         })
     }
 }
@@ -164,6 +169,15 @@ impl UserRequest {
         }
     }
 
+    /// Provides the page with the paths and owners of `files`, as far as they are found within `max_wait`.
+    pub(crate) async fn look_up_files(&mut self, files: &[HsmFile], max_wait: Duration) {
+        let connect = |file_system: &str| match self.snapshot.site.hsm_of(file_system) {
+            Some((address, _)) => self.app.apis.connection(address),
+            None => Err(io::Error::other(format!("no HSM daemon of {file_system} has responded"))),
+        };
+        self.file_names = self.app.file_names.look_up(files, &self.user, max_wait, connect).await;
+    }
+
     /// Runs `work` on the blocking thread pool, with a [`View`] of the data that pages are rendered from.
     pub(crate) async fn respond_blocking(
         self,
@@ -190,6 +204,7 @@ impl UserRequest {
             url: &self.url,
             role: self.user.role,
             replies: &self.replies,
+            file_names: &self.file_names,
         })
     }
 }

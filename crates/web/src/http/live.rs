@@ -17,11 +17,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::guard::{UserRequest, header};
-use super::{App, ErrorPage, HandlerResult};
+use super::{App, ErrorPage, HandlerResult, run_blocking};
 use crate::auth::{Role, User};
 use crate::collect::{Query, QueryReply, RenderReason};
 use crate::history::SLOT_SECONDS;
 use crate::pages::{Page, View, layout};
+use crate::site::daemon::HsmFile;
 use crate::url::Url;
 
 const REVISION_HEADER: &str = "coordinatool-shown";
@@ -34,6 +35,8 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(25);
 const UPDATE_LIFETIME: Duration = Duration::from_secs(SLOT_SECONDS);
 /// How often a page checks for expired replies to its manager queries, or for new log lines.
 const REPLY_CHECK_INTERVAL: Duration = Duration::from_millis(350);
+/// An unavailable MDT must not delay a live page. Paths that are found later appear with the next update.
+const MAX_WAIT_FOR_PATHS: Duration = Duration::from_millis(500);
 
 /// Renders a page. Returns `None` if the object in the URL does not exist.
 pub(crate) type RenderFn = fn(&View<'_>) -> Option<Page>;
@@ -41,19 +44,45 @@ pub(crate) type RenderFn = fn(&View<'_>) -> Option<Page>;
 /// Returns the manager queries that the page at a URL needs.
 pub(crate) type QueriesFn = fn(&Url) -> Vec<Query>;
 
-/// Responds with the full page, or with a live update if the request has a revision.
-pub(crate) async fn page(request: UserRequest, queries_for: QueriesFn, render: RenderFn) -> HandlerResult {
+/// Returns the files whose paths and owners a page shows.
+pub(crate) type FilesFn = fn(&View<'_>) -> Vec<HsmFile>;
+
+/// Responds with the full page, or with a live update if the request has a revision. An update has no content
+/// if the page does not change in time.
+pub(crate) async fn page(
+    mut request: UserRequest,
+    queries_for: QueriesFn,
+    files_in: Option<FilesFn>,
+    render: RenderFn,
+) -> HandlerResult {
     let queries = queries_for(&request.url);
-    match header(&request.headers, REVISION_HEADER).parse() {
-        Ok(shown_revision) => update(request, &queries, render, shown_revision).await,
-        Err(_) => full_page(request, &queries, render).await,
+    let shown_revision = header(&request.headers, REVISION_HEADER).parse().ok();
+    if let Some(shown_revision) = shown_revision {
+        if !wait_for_update(&mut request, &queries, shown_revision).await {
+            return Ok(StatusCode::NO_CONTENT.into_response());
+        }
+    } else {
+        request.replies = replies(&request, &queries, RenderReason::Visit).await;
     }
+
+    if let Some(files_in) = files_in {
+        request = with_file_names(request, files_in).await?;
+    }
+    if shown_revision.is_some() { update(request, render).await } else { full_page(request, render).await }
+}
+
+async fn with_file_names(request: UserRequest, files_in: FilesFn) -> Result<UserRequest, ErrorPage> {
+    // Finding the visible rows can sort thousands.
+    let permits = request.app.rendering_permits.clone();
+    let (files, mut request) =
+        run_blocking(permits, move || Ok((request.with_view(files_in), request))).await?;
+    request.look_up_files(&files, MAX_WAIT_FOR_PATHS).await;
+    Ok(request)
 }
 
 /// A full page is not compressed. It contains both the CSRF token and text from the URL, so its compressed
 /// length could reveal the token (BREACH).
-async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn) -> HandlerResult {
-    request.replies = replies(&request, queries, RenderReason::Visit).await;
+async fn full_page(request: UserRequest, render: RenderFn) -> HandlerResult {
     request
         .respond_blocking(move |request, view| {
             // Read the revision first, because log lines can arrive during rendering.
@@ -64,27 +93,20 @@ async fn full_page(mut request: UserRequest, queries: &[Query], render: RenderFn
         .await
 }
 
-/// Responds with the new content as soon as it differs from `shown_revision`, or with no content if it does
-/// not change in time.
-///
-/// The browser chooses the time, up to `MAX_WAIT_SECONDS`. The content is shared by all users with the same
-/// role. It is always compressed, because only `live.js` asks for it and it contains no CSRF token.
-async fn update(
-    mut request: UserRequest,
-    queries: &[Query],
-    render: RenderFn,
-    shown_revision: u64,
-) -> HandlerResult {
+/// Waits until the page differs from `shown_revision`, and returns whether it does. The browser chooses the
+/// time limit, up to `MAX_WAIT_SECONDS`.
+async fn wait_for_update(request: &mut UserRequest, queries: &[Query], shown_revision: u64) -> bool {
     let wait_seconds = header(&request.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(wait_seconds);
 
     // The deadline ends the waiting. The timeout also covers a query to a manager that hangs.
-    let change = wait_for_change(&mut request, queries, shown_revision, deadline);
-    let has_changed = timeout(UPDATE_TIMEOUT, change).await.unwrap_or(false);
-    if !has_changed {
-        return Ok(StatusCode::NO_CONTENT.into_response());
-    }
+    let change = wait_for_change(request, queries, shown_revision, deadline);
+    timeout(UPDATE_TIMEOUT, change).await.unwrap_or(false)
+}
 
+/// Responds with the new content, which is shared by all users with the same role. It is always compressed,
+/// because only `live.js` asks for it and it contains no CSRF token.
+async fn update(request: UserRequest, render: RenderFn) -> HandlerResult {
     let revision = revision(&request);
     request
         .respond_blocking(move |request, view| {

@@ -37,6 +37,7 @@ use crate::cache::Cache;
 use crate::collect::{Apis, QueryCache, SharedState};
 use crate::config::Config;
 use crate::dashboards::Dashboards;
+use crate::file_names::FileNameCache;
 use crate::history::History;
 use crate::pages::configure::{draft, file_systems, new_file_system, parameters, servers, volumes};
 use crate::url::Url;
@@ -53,6 +54,7 @@ pub(crate) struct App {
     history: Arc<History>,
     apis: Apis,
     query_cache: Arc<QueryCache>,
+    file_names: FileNameCache,
     accounts: Accounts,
     has_proxy: bool,
     proxy_role: Option<Role>,
@@ -95,6 +97,7 @@ impl App {
             history,
             apis,
             query_cache: Arc::default(),
+            file_names: FileNameCache::default(),
             accounts,
             has_proxy: config.proxy_socket.is_some(),
             proxy_role: config.proxy_role,
@@ -110,12 +113,13 @@ impl App {
         })
     }
 
-    /// Frees outdated charts and updates until the process exits, also while no page is open.
+    /// Frees outdated charts, updates and file names until the process exits, also while no page is open.
     async fn clean_caches(self: Arc<Self>) {
         loop {
             tokio::time::sleep(CACHE_CLEANING_INTERVAL).await;
             self.charts.remove_expired(Instant::now());
             self.updates.remove_expired(Instant::now());
+            self.file_names.remove_expired(Instant::now());
         }
     }
 }
@@ -157,7 +161,7 @@ fn status_routes() -> Router<Arc<App>> {
         .route("/incident", live_page(pages::incidents::one))
         .route("/alerts", live_page(pages::alerts::page))
         .route("/logs", live_page(pages::logs::page))
-        .route("/events", live_page(pages::events::page))
+        .route("/events", page_with_files(pages::events::visible_files, pages::events::page))
 }
 
 /// The pages of file systems, servers and services.
@@ -169,7 +173,7 @@ fn system_routes() -> Router<Arc<App>> {
         .route("/server", live_page(pages::servers::one))
         .route("/storage", live_page(pages::storage::page))
         .route("/data", live_page(pages::data::page))
-        .route("/hsm", live_page(pages::hsm::page))
+        .route("/hsm", page_with_files(pages::hsm::visible_files, pages::hsm::page))
         .route("/requests", get(action::requests))
         .route("/ha", live_page(pages::ha::page))
         .route("/commands", live_page(pages::commands::all))
@@ -219,14 +223,19 @@ fn live_page(render: live::RenderFn) -> MethodRouter<Arc<App>> {
 
 /// Like [`live_page`], for a page that needs replies from a manager.
 fn queried_page(queries: live::QueriesFn, render: live::RenderFn) -> MethodRouter<Arc<App>> {
-    get(move |request| live::page(request, queries, render))
+    get(move |request| live::page(request, queries, None, render))
+}
+
+/// Like [`live_page`], for a page that shows the files of HSM requests.
+fn page_with_files(files: live::FilesFn, render: live::RenderFn) -> MethodRouter<Arc<App>> {
+    get(move |request| live::page(request, |_| Vec::new(), Some(files), render))
 }
 
 /// Drafts require a higher role, because each new name is a separate query that opens all devices on all
 /// servers.
 async fn draft_page(request: guard::UserRequest) -> HandlerResult {
     request.require(draft::REQUIRED_ROLE)?;
-    live::page(request, draft::queries, draft::page).await
+    live::page(request, draft::queries, None, draft::page).await
 }
 
 async fn new_file_system_form(request: guard::UserRequest) -> HandlerResult {

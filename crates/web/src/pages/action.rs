@@ -34,6 +34,7 @@ pub(crate) fn page(
     let fields = html! {
         div.card.stack {
             @if let Some(problem) = problem { p.critical role="alert" { (problem) } }
+            @if let Some(file) = action.file() { (view.path_and_owner(&file)) (view.missing_names_note()) }
             p { (message(action.verb.description)) }
             (options(view, action))
             @match preview {

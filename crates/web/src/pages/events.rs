@@ -6,8 +6,10 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{badge, selector_links};
+use super::table::Table;
 use super::{Page, View};
 use crate::events::{self, Event, Subsystem};
+use crate::site::daemon::HsmFile;
 use crate::time::{self, RANGE_PARAMETERS};
 
 /// Returns the events that match the filters in the URL, newest first.
@@ -49,8 +51,20 @@ fn span_choice(view: &View<'_>) -> Markup {
     selector_links(&view.url.without(RANGE_PARAMETERS), "span", chosen, spans)
 }
 
+fn table<'a>(view: &'a View<'a>) -> Table<'a> {
+    view.table("Latest events", &["Time", "Subsystem", "Object", "Event", "User"])
+}
+
+/// Returns the files of the HSM requests that [`page`] shows.
+pub(crate) fn visible_files(view: &View<'_>) -> Vec<HsmFile> {
+    if view.site.daemons.is_empty() {
+        return Vec::new();
+    }
+    let visible = table(view).visible_rows(filtered(view), text, |event| event_cells(view, event));
+    visible.rows.iter().filter_map(|event| event.file.clone()).collect()
+}
+
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
-    let table = view.table("Latest events", &["Time", "Subsystem", "Object", "Event", "User"]);
     let content = html! {
         div.row {
             (subsystem_choice(view))
@@ -58,12 +72,13 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
             (view.range_form())
             a.button.end href=(view.url.at("/events.csv")) { "Export as CSV" }
         }
-        (table.render(filtered(view), text, |event| event_cells(event)))
+        (table(view).render(filtered(view), text, |event| event_cells(view, event)))
+        (view.missing_names_note())
     };
     Some(Page::new("Events", content))
 }
 
-fn event_cells(event: &Event) -> Vec<Cell> {
+fn event_cells(view: &View<'_>, event: &Event) -> Vec<Cell> {
     let tone = match event.what.as_str() {
         "critical" | "lost" | "failed" | "frozen" | "gave_up" | "disk_in_use" | "fence_failed" => "critical",
         "warning" | "fencing" | "fence" | "evicted" | "quarantined" | "away" => "warning",
@@ -73,7 +88,10 @@ fn event_cells(event: &Event) -> Vec<Cell> {
     vec![
         Cell::time(event.at),
         Cell::plain(event.subsystem.label()),
-        Cell::header(&event.subject),
+        Cell::header(html! {
+            (event.subject)
+            @if let Some(file) = &event.file { (view.path_and_owner(file)) }
+        }),
         Cell::text(html! { (badge(tone, &event.what)) (event.text) }),
         Cell::unbroken(&event.by),
     ]

@@ -6,12 +6,13 @@ use maud::{Markup, html};
 
 use super::cell::Cell;
 use super::parts::{DASH, badge, fact, get_form, list, or_dash, selector_links, stale_warning};
+use super::table::Table;
 use super::{Page, View};
 use crate::actions::{self, ActionScope};
 use crate::auth::Role;
 use crate::events::Subsystem;
 use crate::natural_order::NaturalKey;
-use crate::site::daemon::oldest;
+use crate::site::daemon::{HsmFile, oldest};
 use crate::time::{format_time, seconds, span};
 use crate::units::{Unit, bytes};
 use crate::url::Url;
@@ -25,6 +26,7 @@ const MOVER_COLUMNS: [&str; 11] = [
     "Mover", "State", "Archive ids", "#Running", "#Queued for this mover", "#Limit", "#Completed", "#Failed",
     "#Throughput", "#Checksum failures", "",
 ];
+const FAILED_COLUMNS: [&str; 7] = ["File", "Action", "Error", "Mover", "Hint", "Time", ""];
 
 /// The context for rendering the tables of one daemon.
 struct Hsm<'a> {
@@ -39,14 +41,13 @@ struct Hsm<'a> {
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let alerts =
         view.alerts_about(|alert| alert.subsystem == Subsystem::Hsm && !alert.kind.is_of_policy_engine());
-    let chosen = view.site.hsm().find(|(_, status)| status.fsname == view.url.get("name"));
-    let Some((address, status)) = chosen.or(view.site.hsm().next()) else {
+    let Some(hsm) = Hsm::of_url(view) else {
         return Some(Page::new("HSM", html! { (alerts) (no_daemon_note()) }));
     };
 
+    let status = hsm.status;
     let name = &status.fsname;
-    let daemon = &view.site.daemons[address];
-    let hsm = Hsm { view, address, status, requests_page: Url::of("/requests", name) };
+    let daemon = &view.site.daemons[hsm.address];
     let content = html! {
         (alerts)
         (hsm.toolbar())
@@ -58,6 +59,20 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         (view.widgets(name, &["hsm_queue&chart=area", "hsm_ended", "hsm_oldest", "hsm_bytes"]))
     };
     Some(Page::new(format!("HSM of {name}"), content))
+}
+
+/// Returns the files of the failed requests that [`page`] shows.
+pub(crate) fn visible_files(view: &View<'_>) -> Vec<HsmFile> {
+    let Some(hsm) = Hsm::of_url(view) else { return Vec::new() };
+    let newest_first = view.site.daemons[hsm.address].failed.iter().rev();
+    let visible = hsm
+        .failed_table()
+        .visible_rows(newest_first, failed_search_text, |failed| hsm.failed_request_cells(failed));
+    visible.rows.iter().map(|failed| hsm.file_of(failed)).collect()
+}
+
+fn failed_search_text(DeadLetter { fid, action, mover, errno: error, data, .. }: &&DeadLetter) -> String {
+    format!("{fid} {action} {mover} {} {}", errno(*error), data.text)
 }
 
 fn no_daemon_note() -> Markup {
@@ -84,8 +99,8 @@ fn totals(status: &ApiStatus) -> Markup {
 /// Renders the queues and movers of a file system's daemon.
 pub(crate) fn queues_and_movers(view: &View<'_>, name: &str) -> Markup {
     html! {
-        @if let Some((address, status)) = view.site.hsm().find(|(_, status)| status.fsname == name) {
-            @let hsm = Hsm { view, address, status, requests_page: Url::of("/requests", name) };
+        @if let Some((address, status)) = view.site.hsm_of(name) {
+            @let hsm = Hsm::new(view, address, status);
             (hsm.queues()) (hsm.movers())
         }
     }
@@ -104,7 +119,17 @@ fn mdt_name(index: Option<u32>) -> String {
     index.map_or("unknown".to_owned(), |index| format!("MDT{index:04x}"))
 }
 
-impl Hsm<'_> {
+impl<'a> Hsm<'a> {
+    fn new(view: &'a View<'a>, address: &'a str, status: &'a ApiStatus) -> Self {
+        Self { view, address, status, requests_page: Url::of("/requests", &status.fsname) }
+    }
+
+    /// Selects the daemon of the file system in the URL, or else the first one.
+    fn of_url(view: &'a View<'a>) -> Option<Self> {
+        let (address, status) = view.site.hsm_of(view.url.get("name")).or(view.site.hsm().next())?;
+        Some(Self::new(view, address, status))
+    }
+
     /// Renders the choice of the file system, the FID lookup and the daemon's actions.
     fn toolbar(&self) -> Markup {
         let name = &self.status.fsname;
@@ -270,22 +295,26 @@ impl Hsm<'_> {
         ]
     }
 
+    fn failed_table(&self) -> Table<'a> {
+        self.view.table("Failed requests", &FAILED_COLUMNS).with_short_pages()
+    }
+
+    fn file_of(&self, failed: &DeadLetter) -> HsmFile {
+        HsmFile::new(&self.status.fsname, failed.fid)
+    }
+
     /// Renders the failed requests, newest first.
     fn failed(&self, all: &[DeadLetter]) -> Markup {
-        let columns = ["File", "Action", "Error", "Mover", "Hint", "Time", ""];
-        let table = self.view.table("Failed requests", &columns).with_short_pages().render(
-            all.iter().rev(),
-            |DeadLetter { fid, action, mover, errno: error, data, .. }| {
-                format!("{fid} {action} {mover} {} {}", errno(*error), data.text)
-            },
-            |failed| self.failed_request_cells(failed),
-        );
+        let table = self
+            .failed_table()
+            .render(all.iter().rev(), failed_search_text, |failed| self.failed_request_cells(failed));
 
         // There are no buttons if the user's role permits neither verb.
         let buttons_for_all =
             self.view.action_buttons(self.address, ActionScope::Failed, "all", &["retry", "forget"]);
         html! {
             (table)
+            (self.view.missing_names_note())
             p.row {
                 @if all.len() > 1 && !buttons_for_all.0.is_empty() {
                     span.note.end { "All " (all.len()) " failed requests: " } (buttons_for_all)
@@ -303,7 +332,10 @@ impl Hsm<'_> {
             @if let Some(at) = failed.retry { div.note { "Automatic retry at " (format_time(seconds(at))) } }
         };
         vec![
-            Cell::header(html! { a href=(self.requests_page.with("fid", failed.fid)) { (failed.fid) } }),
+            Cell::header(html! {
+                a href=(self.requests_page.with("fid", failed.fid)) { (failed.fid) }
+                (self.view.path_and_owner(&self.file_of(failed)))
+            }),
             Cell::plain(failed.action.to_lowercase()),
             Cell::text(error),
             Cell::unbroken(&failed.mover),

@@ -11,6 +11,7 @@ pub(crate) mod dashboard;
 pub(crate) mod data;
 pub(crate) mod events;
 mod failovers;
+mod file_names;
 pub(crate) mod file_system;
 pub(crate) mod ha;
 pub(crate) mod heat;
@@ -45,6 +46,7 @@ use crate::cache::Cache;
 use crate::collect::{Query, QueryError, QueryReply};
 use crate::dashboards::Dashboards;
 use crate::events::Events;
+use crate::file_names::FileNames;
 use crate::history::{Grid, History};
 use crate::incidents::Incidents;
 use crate::logs::Logs;
@@ -72,6 +74,8 @@ pub(crate) struct View<'a> {
     pub role: Role,
     /// The manager's replies to the queries of this page.
     pub replies: &'a [QueryReply],
+    /// The paths and owners of the files on this page.
+    pub file_names: &'a FileNames,
 }
 
 impl View<'_> {

@@ -2,10 +2,24 @@
 
 use std::sync::Arc;
 
-use coordinatool_hsm_api::{ApiStatus, DeadLetter, Mover};
+use coordinatool_hsm_api::{ApiStatus, DeadLetter, FidText, Mover};
+use serde::{Deserialize, Serialize};
 
 use super::ConnectionState;
 use crate::metrics::ObjectKind;
+
+/// The file of an HSM request. The same FID can exist in several file systems.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct HsmFile {
+    pub file_system: String,
+    pub fid: FidText,
+}
+
+impl HsmFile {
+    pub(crate) fn new(file_system: &str, fid: FidText) -> Self {
+        Self { file_system: file_system.to_owned(), fid }
+    }
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Daemon {

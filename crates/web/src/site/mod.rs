@@ -175,6 +175,11 @@ impl Site {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
     }
 
+    /// Returns the address and latest status of the HSM daemon of a file system.
+    pub(crate) fn hsm_of(&self, file_system: &str) -> Option<(&str, &ApiStatus)> {
+        self.hsm().find(|(_, status)| status.fsname == file_system)
+    }
+
     /// Returns the address and latest status of each HA manager.
     pub(crate) fn clusters(&self) -> impl Iterator<Item = (&str, &DetailedStatus)> {
         self.managers.iter().filter_map(|(at, manager)| Some((at.as_str(), manager.status.as_deref()?)))

@@ -66,6 +66,11 @@ fn every_action_is_accepted_within_the_configured_role() {
         let for_viewer =
             page.request(&format!("/requests?name=testfs0&fid={fid}"), &["--oauth2-bearer", &viewer]);
         assert!(for_viewer.contains("File too large") && !for_viewer.contains("<samp>"), "{for_viewer}");
+        for path in ["/hsm?name=testfs0", "/events?part=HSM"] {
+            page.wait_for_text(path, "</samp>, owner ");
+            let for_viewer = page.request(path, &["--oauth2-bearer", &viewer]);
+            assert!(for_viewer.contains("File too large") && !for_viewer.contains("<samp>"), "{for_viewer}");
+        }
         page.wait_for_text("/requests?name=testfs0&action=ARCHIVE&archive_id=1", "tag=climate");
         // The daemon is configured with `web operate`, so it rejects admin actions.
         assert_contains(
