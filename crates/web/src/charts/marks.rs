@@ -52,7 +52,12 @@ fn can_show_in(record: &IncidentRecord, metrics: &MetricSet) -> bool {
             cause.server.as_ref().is_some_and(|server| is_same_host(server, &cause.subject))
         }
         kind @ (ObjectKind::Mdt | ObjectKind::Ost) => {
-            let is_about_space = matches!(cause.fault, Fault::TargetFull | Fault::ChangelogBacklog);
+            let is_about_space = match cause.fault {
+                Fault::TargetFull | Fault::TargetImbalance | Fault::ChangelogBacklog => true,
+                // The charts of targets do not show single owners.
+                Fault::QuotaExceeded => return false,
+                _ => false,
+            };
             let is_chart_of_space = metrics.members().iter().any(|metric| metric.is_fill_level);
             is_about_space == is_chart_of_space && involves_target_of(kind, record)
         }
@@ -100,6 +105,8 @@ mod tests {
         for (subject, fault, place, expected) in [
             ("a-OST0000", Fault::TargetStalled, "x/a-OST0000", "bandwidth"),
             ("a-OST0000", Fault::TargetFull, "x/a-OST0000", "space"),
+            ("a-OST0000", Fault::TargetImbalance, "x/a-OST0000", "space"),
+            ("a", Fault::QuotaExceeded, "x/", ""),
             ("a-MDT0000", Fault::JobStorm, "x/a-MDT0000", "operations"),
             ("x", Fault::ServerDown, "x/a-MDT0000", "operations cpu"),
             ("a", Fault::Evictions, "x/", "bandwidth operations"),
