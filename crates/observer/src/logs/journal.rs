@@ -176,7 +176,7 @@ impl Reader {
         }
 
         if self.cursor.replace(entry.cursor).is_none() {
-            self.logs.set_problem(self.stream, None);
+            self.logs.set_readable(self.stream);
         }
     }
 }
@@ -219,6 +219,19 @@ case "$*" in
     *_BOOT_ID=b*) entry 1 'LustreError: 7:0:(a.c:1:f()) LBUG' ;;
 esac
 "#;
+
+    #[test]
+    fn only_a_journal_that_could_be_read_earlier_is_a_failure_of_the_source() {
+        let logs = Logs::empty();
+        logs.set_problem(Stream::Kernel, Some("no journal".to_owned()));
+        let report = logs.fault_report();
+        assert!(report["unavailable"].is_string() && report["problems"].is_null(), "{report}");
+
+        logs.set_readable(Stream::Kernel);
+        logs.set_problem(Stream::Kernel, Some("killed".to_owned()));
+        let report = logs.fault_report();
+        assert!(report["unavailable"].is_null() && report["problems"][0].is_string(), "{report}");
+    }
 
     #[tokio::test]
     async fn a_permanent_fault_before_the_backlog_is_found() {

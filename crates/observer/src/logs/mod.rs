@@ -39,6 +39,8 @@ struct Collected {
     buffer: Buffer,
     faults: Faults,
     problems: BTreeMap<Stream, String>,
+    /// The journal has delivered a kernel message since the observer started.
+    has_kernel_log: bool,
 }
 
 #[derive(Serialize)]
@@ -61,8 +63,12 @@ impl Logs {
     }
 
     fn empty() -> Self {
-        let collected =
-            Collected { buffer: Buffer::new(now_us()), faults: Faults::default(), problems: BTreeMap::new() };
+        let collected = Collected {
+            buffer: Buffer::new(now_us()),
+            faults: Faults::default(),
+            problems: BTreeMap::new(),
+            has_kernel_log: false,
+        };
         Self(watch::Sender::new(collected))
     }
 
@@ -95,13 +101,27 @@ impl Logs {
         }
     }
 
-    /// A host without a journal is not a failure of the source, so the reason is not among its `problems`.
+    /// A host without a journal is `unavailable`, which is not a failure of the source. A journal that could be
+    /// read earlier is among the `problems`, because the administrator relies on its alerts.
     fn fault_report(&self) -> serde_json::Value {
         let collected = self.0.borrow();
-        json!({
-            "faults": collected.faults.current(now_us() / MICROS_PER_SECOND),
-            "unavailable": collected.problems.get(&Stream::Kernel),
-        })
+        let problem = collected.problems.get(&Stream::Kernel);
+        let faults = collected.faults.current(now_us() / MICROS_PER_SECOND);
+        match problem {
+            Some(problem) if collected.has_kernel_log => {
+                json!({"faults": faults, "unavailable": null, "problems": [problem]})
+            }
+            _ => json!({"faults": faults, "unavailable": problem}),
+        }
+    }
+
+    /// Records that the journal has delivered the first entry of a stream.
+    fn set_readable(&self, stream: Stream) {
+        self.set_problem(stream, None);
+        self.0.send_if_modified(|collected| {
+            collected.has_kernel_log |= stream == Stream::Kernel;
+            false
+        });
     }
 
     fn add_fault(&self, fault: Fault, time_us: u64) {

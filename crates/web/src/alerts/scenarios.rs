@@ -496,6 +496,7 @@ fn missing_data_is_unknown_or_not_set_up() {
     let cases: &[(Change, CheckKind, bool)] = &[
         (|facts| target(facts, 2)["operations"] = Value::Null, CheckKind::Speed, true),
         (|facts| facts["s2"]["network"]["problems"] = json!(["denied"]), CheckKind::Network, true),
+        (|facts| facts["s2"]["kernel"]["problems"] = json!(["killed"]), CheckKind::Kernel, true),
         (|facts| fail_probe(facts, 2, "create"), CheckKind::Probe, true),
         (|facts| facts["c"]["probe"]["targets"] = json!([]), CheckKind::Probe, true),
         (|facts| facts["c"] = json!({"network": {}}), CheckKind::Probe, false),
