@@ -101,8 +101,8 @@ impl Logs {
         }
     }
 
-    /// A host without a journal is `unavailable`, which is not a failure of the source. A journal that could be
-    /// read earlier is among the `problems`, because the administrator relies on its alerts.
+    /// A host without a journal is `unavailable`, which is not a failure of the source. A journal that could
+    /// be read earlier is among the `problems`, because the administrator relies on its alerts.
     fn fault_report(&self) -> serde_json::Value {
         let collected = self.0.borrow();
         let problem = collected.problems.get(&Stream::Kernel);

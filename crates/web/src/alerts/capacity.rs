@@ -134,8 +134,8 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     });
     let text = format!("quota exceeded: {}", abbreviated_list(descriptions));
 
-    // `lfs quota` selects the type with `-u`, `-g` or `-p`. It ignores the name in `--pool=NAME` (`lfs_quota`,
-    // lustre/utils/lfs.c).
+    // `lfs quota` selects the type with `-u`, `-g` or `-p`. It ignores the name in `--pool=NAME`
+    // (`lfs_quota`, lustre/utils/lfs.c).
     let (id, resource) = owners.first()?;
     let pool_option = match resource {
         QuotaResource::SpaceInPool(pool) => format!(" --pool {pool}"),

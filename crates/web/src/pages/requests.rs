@@ -1,7 +1,7 @@
 //! Pages for individual HSM requests, which are fetched from the daemon on demand.
 
 use coordinatool_hsm_api::{FileReport, Request};
-use maud::{Markup, html};
+use maud::html;
 
 use super::cell::Cell;
 use super::parts::or_dash;

@@ -140,8 +140,8 @@ pub(crate) struct PoolAccount {
     /// The name without that of the file system.
     pub pool: String,
     pub id: QuotaId,
-    /// `used` is the space granted to the pool's OSTs, which includes their reserves. Lustre compares the same
-    /// value with the limits (`qmt_space_exhausted`, lustre/quota/qmt_internal.h).
+    /// `used` is the space granted to the pool's OSTs, which includes their reserves. Lustre compares the
+    /// same value with the limits (`qmt_space_exhausted`, lustre/quota/qmt_internal.h).
     pub space: Quota,
 }
 

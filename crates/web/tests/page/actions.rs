@@ -67,7 +67,7 @@ fn every_action_is_accepted_within_the_configured_role() {
             page.request(&format!("/requests?name=testfs0&fid={fid}"), &["--oauth2-bearer", &viewer]);
         assert!(for_viewer.contains("File too large") && !for_viewer.contains("<samp>"), "{for_viewer}");
         for path in ["/hsm?name=testfs0", "/events?part=HSM"] {
-            page.wait_for_text(path, "</samp>, owner ");
+            assert_contains(&page.wait_for_text(path, "<samp>"), &["</samp>, owner "]);
             let for_viewer = page.request(path, &["--oauth2-bearer", &viewer]);
             assert!(for_viewer.contains("File too large") && !for_viewer.contains("<samp>"), "{for_viewer}");
         }

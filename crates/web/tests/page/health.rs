@@ -56,8 +56,8 @@ fn an_exhausted_pool_quota_is_shown_and_raises_an_alert() {
         ("qmt/project-QMT0000/dt-flash/glb-usr", limits),
         ("osd-ldiskfs/project-OST0000/quota_slave/info", "quota enabled:  u"),
     ]);
-    page.wait_for_all("/quotas", &[">flash<", "hard space limit reached"]);
-    page.wait_for_text("/alerts.csv", "lfs quota -h -u 1041 --pool flash MOUNT");
+    page.wait_for_all("/api/v1/site", &["\"quota_exceeded\"", "lfs quota -h -u 1041 --pool flash MOUNT"]);
+    assert_contains(between(&page.get("/quotas"), ">flash<", "</tr>"), &["badge critical", ">20 MiB<"]);
 }
 
 #[test]
