@@ -176,6 +176,15 @@ fn set_quota(facts: &mut Value, used_kilobytes: u64, is_enforced: bool) {
         "space_limits": [[7, [50_000, 100_000, 0]]], "file_limits": []}]);
 }
 
+/// The user 7 has no limit in the file system, and the default limit in the pool `flash`.
+fn set_pool_quota(facts: &mut Value, granted_kilobytes: u64, is_enforced: bool) {
+    set_quota(facts, granted_kilobytes, is_enforced);
+    let table = &mut facts["s1"]["usage"]["quotas"][0];
+    table["space_limits"] = json!([]);
+    table["pools"] = json!([{"name": "flash", "granted": [[0, 900_000], [7, granted_kilobytes]],
+        "limits": [[0, [0, 100_000, 604_800]], [7, [0, 0, 1_u64 << 48]]]}]);
+}
+
 #[test]
 fn each_fault_is_one_incident_within_90_seconds() {
     // Each case is a change to the healthy readings, and the kind, subject and severity of its incident.
@@ -263,7 +272,16 @@ fn each_fault_is_one_incident_within_90_seconds() {
             "s2",
             Critical,
         ),
-        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::Storage, "s2", Warning),
+        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::IoErrors, "s2", Warning),
+        (
+            |facts| {
+                log(facts, "s2", "disk_error", Some("vdb"));
+                fail_probe(facts, 2, "write");
+            },
+            Fault::IoErrors,
+            "s2",
+            Critical,
+        ),
         (|facts| log(facts, "s1", "hung_threads", None), Fault::HungThreads, "s1", Warning),
         (|facts| log(facts, "s1", "a_future_kind", None), Fault::Kernel, "s1", Warning),
         (
@@ -281,6 +299,7 @@ fn each_fault_is_one_incident_within_90_seconds() {
         (|facts| facts["s1"]["targets"]["mgs_of"] = json!([]), Fault::MgsDown, "a", Warning),
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
+        (|facts| set_pool_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
     ];
 
     for (number, (change, kind, subject, severity)) in cases.iter().enumerate() {
@@ -288,6 +307,21 @@ fn each_fault_is_one_incident_within_90_seconds() {
         assert_eq!(simulation.run(90, change), [(*kind, (*subject).to_owned(), *severity)], "case {number}");
         assert_eq!(simulation.run(150, |_| {}), [], "after case {number}");
     }
+}
+
+#[test]
+fn a_failed_disk_is_the_cause_of_the_io_errors_that_were_logged_before() {
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| {
+        log(facts, "s2", "disk_error", Some("vdb"));
+        facts["s2"]["kernel"]["faults"][0]["age_seconds"] = json!(60);
+        facts["s2"]["storage"]["components"][2]["state"] = json!("failed");
+    });
+
+    let groups = group(rules::find(&simulation.site));
+    let kinds: Vec<Vec<_>> =
+        groups.iter().map(|group| group.iter().map(|alert| alert.kind).collect()).collect();
+    assert_eq!(kinds, [[Fault::Storage, Fault::IoErrors]]);
 }
 
 #[test]
@@ -305,6 +339,8 @@ fn harmless_states_raise_nothing() {
         |facts| set_routes(facts, &["up"]),
         |facts| set_quota(facts, 60_000, true),
         |facts| set_quota(facts, 200_000, false),
+        |facts| set_pool_quota(facts, 90_000, true),
+        |facts| set_pool_quota(facts, 200_000, false),
         |facts| target(facts, 2)["available_kilobytes"] = json!(35),
     ];
     for (number, change) in cases.iter().enumerate() {
@@ -461,6 +497,7 @@ fn missing_data_is_unknown_or_not_set_up() {
         (|facts| target(facts, 2)["operations"] = Value::Null, CheckKind::Speed, true),
         (|facts| facts["s2"]["targets"]["targets"] = json!([]), CheckKind::Targets, true),
         (|facts| facts["s2"]["network"]["problems"] = json!(["denied"]), CheckKind::Network, true),
+        (|facts| facts["s2"]["kernel"]["problems"] = json!(["killed"]), CheckKind::Kernel, true),
         (|facts| fail_probe(facts, 2, "create"), CheckKind::Probe, true),
         (|facts| facts["c"]["probe"]["targets"] = json!([]), CheckKind::Probe, true),
         (|facts| facts["c"] = json!({"network": {}}), CheckKind::Probe, false),
