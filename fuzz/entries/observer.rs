@@ -3,7 +3,8 @@
 
 use coordinatool_observer::component::Component;
 use coordinatool_observer::formats::{
-    block_stat, changelog, histogram, job_id, job_stats, multipath, network, quota, recovery, stats, zpool,
+    block_stat, changelog, histogram, job_id, job_stats, multipath, network, nrs, quota, recovery, stats,
+    zpool,
 };
 use coordinatool_observer::logs::entry::{Entry, MAX_TEXT_BYTES, Stream};
 use coordinatool_observer::metrics::{Family, Metrics};
@@ -64,6 +65,13 @@ pub fn statistics(data: &[u8]) {
     for (name, number) in network::numbers(&text) {
         add(&[("name", name)], number);
     }
+    for route in network::routes(&text) {
+        add(&[("gateway", &route.gateway)], 1);
+    }
+    if let Some([sent, _]) = network::tcp_segments(&text) {
+        add(&[("name", "sent")], sent);
+    }
+    add(&[("name", "active")], nrs::requests(&text).active);
     recovery::Recovery::parse(&text).measure("ost", &text, &mut Metrics::default());
 
     let written = metrics.text();

@@ -7,6 +7,7 @@ pub mod job_id;
 pub mod job_stats;
 pub mod multipath;
 pub mod network;
+pub mod nrs;
 pub mod quota;
 pub mod recovery;
 pub mod stats;

@@ -1,4 +1,5 @@
-//! Parses the output of `lnetctl`. The YAML has a fixed layout, so it is read line by line.
+//! Parses the output of `lnetctl`, and the kernel's TCP counters. The YAML of `lnetctl` has a fixed layout,
+//! so it is read line by line.
 
 use std::collections::BTreeMap;
 
@@ -95,9 +96,25 @@ fn number(line: &str) -> Option<(&str, u64)> {
     Some((name.trim(), value.trim().parse().ok()?))
 }
 
+/// Returns the TCP segments that the host has sent and those that it has sent again, from `/proc/net/snmp`.
+/// Each protocol has a line of names and a line of values.
+pub fn tcp_segments(snmp: &str) -> Option<[u64; 2]> {
+    let mut lines = snmp.lines().filter(|line| line.starts_with("Tcp:"));
+    let names = lines.next()?.split_ascii_whitespace();
+    let counters: BTreeMap<_, _> = names.zip(lines.next()?.split_ascii_whitespace()).collect();
+    Some([counters.get("OutSegs")?.parse().ok()?, counters.get("RetransSegs")?.parse().ok()?])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parses_tcp_counters() {
+        let text = "Udp: InErrors\nUdp: 3\nTcp: MaxConn InSegs OutSegs RetransSegs\nTcp: -1 20035 53579 4\n";
+        assert_eq!(tcp_segments(text), Some([53579, 4]));
+        assert_eq!(tcp_segments("Tcp: OutSegs RetransSegs\nTcp: 1"), None);
+    }
 
     #[test]
     fn parses_interfaces() {

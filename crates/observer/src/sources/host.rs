@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::formats::stats;
+use crate::formats::{nrs, stats};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
@@ -88,6 +88,7 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
         "version": version,
         "health": health,
         "queue_waits": queue_waits,
+        "rate_limited": rate_limited_services(parameters),
         "load": proc_file(root, "loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
         "cpu_ticks": cpu_ticks(&proc_file(root, "stat")),
         "memory_used": memory_used(&proc_file(root, "meminfo")),
@@ -122,6 +123,25 @@ fn read_services(parameters: &Parameters, metrics: &mut Metrics) -> BTreeMap<&'s
         }
     }
     queue_waits
+}
+
+/// Returns the services in which an NRS policy is holding requests back. Requests also queue up in such a
+/// policy if no thread is free, so most threads must be idle.
+fn rate_limited_services(parameters: &Parameters) -> Vec<&'static str> {
+    let mut services = Vec::new();
+    for directory in SERVICES.iter().filter_map(|(path, _)| path.strip_suffix("/stats")) {
+        let requests =
+            nrs::requests(&parameters.text(&format!("{directory}/nrs_policies")).unwrap_or_default());
+        if requests.queued_by_limit == 0 {
+            continue;
+        }
+
+        let threads = parameters.number(&format!("{directory}/threads_started")).unwrap_or(0);
+        if requests.active < threads / 2 {
+            services.extend(directory.rsplit('/').next());
+        }
+    }
+    services
 }
 
 fn add_lock_service_metrics(parameters: &Parameters, metrics: &mut Metrics) {
@@ -221,6 +241,20 @@ mod tests {
             let found = health(&Parameters::below(root.path()), &mut metrics);
             assert_eq!(found, Some(json!({ "state": state, "unhealthy_targets": unhealthy })));
             assert!(metrics.text().ends_with(series), "{sysfs}");
+        }
+    }
+
+    #[test]
+    fn a_service_is_rate_limited_only_while_its_threads_are_idle() {
+        for (queued, active, expected) in [(3, 0, vec!["mdt"]), (3, 6, vec![]), (0, 0, vec![])] {
+            let root = tempfile::tempdir().unwrap();
+            let service = root.path().join("sys/fs/lustre/mds/MDS/mdt");
+            let policies = format!("  - name: tbf uid\n    queued: {queued}\n    active: {active}\n");
+            fs::create_dir_all(&service).unwrap();
+            fs::write(service.join("nrs_policies"), policies).unwrap();
+            fs::write(service.join("threads_started"), "6\n").unwrap();
+
+            assert_eq!(rate_limited_services(&Parameters::below(root.path())), expected);
         }
     }
 

@@ -1,13 +1,14 @@
 //! The `network` source: LNet interfaces, routes and statistics from `lnetctl`, and lost connections to
 //! targets.
 
+use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
 use super::command::{is_installed, output_of};
 use super::connections;
-use crate::formats::network::{Interface, Route, interfaces, numbers, routes};
+use crate::formats::network::{Interface, Route, interfaces, numbers, routes, tcp_segments};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
@@ -44,7 +45,20 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     }
 
     add_global_metrics(parameters, metrics);
-    json!({ "interfaces": interfaces, "routes": read_routes(parameters), "disconnected": disconnected })
+    json!({
+        "interfaces": interfaces,
+        "routes": read_routes(parameters),
+        "disconnected": disconnected,
+        "tcp_segments": read_tcp_segments(root, &interfaces),
+    })
+}
+
+/// The counters cover all TCP traffic of the host, so they say nothing about an LNet that does not use TCP.
+fn read_tcp_segments(root: &Path, interfaces: &[Interface]) -> Option<[u64; 2]> {
+    if !interfaces.iter().any(|interface| interface.nid.contains("@tcp")) {
+        return None;
+    }
+    tcp_segments(&fs::read_to_string(root.join("proc/net/snmp")).ok()?)
 }
 
 fn read_routes(parameters: &Parameters) -> Vec<Route> {

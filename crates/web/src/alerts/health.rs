@@ -20,6 +20,8 @@ use crate::units::Unit;
 
 /// A slow target with this many times the requests of its peers is probably overloaded and not faulty.
 const OVERLOAD_FACTOR: f64 = 3.0;
+/// Disks that take less than this many times their usual latency are not the cause of a slow target.
+const USUAL_DISK_FACTOR: f64 = 2.0;
 /// The number of uncleared changelog records that raises an alert, for an active and for an idle consumer.
 const ACTIVE_BACKLOG_RECORDS: u64 = 10_000_000;
 const IDLE_BACKLOG_RECORDS: u64 = 1_000_000;
@@ -35,6 +37,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     }
     found.extend(eviction_storms(site));
     found.extend(lnet_errors(site));
+    found.extend(packet_loss(site));
     found
 }
 
@@ -89,18 +92,37 @@ fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.queues.iter().filter_map(|((name, service), check)| {
         let (period, wait) = check.overload()?;
         let server = site.servers.get(name)?;
-        let text = format!("server is overloaded: requests wait {} for a thread of {service}", latency(wait));
-        let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate \
-                      limit can also be the cause. On that server, run:";
-        let alert = AlertSubject::server(name)
-            .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
+        let alert =
+            if check.is_rate_limited { rate_limit(name, service) } else { overload(name, service, wait) };
+        let alert = alert
             .with_since(period.from)
-            .with_advice(advice)
-            .with_command(format!("lctl get_param '*.*.{service}.threads_*' '*.*.{service}.nrs_policies'"))
             .with_targets(server.targets.keys().map(String::as_str))
             .with_file_systems(server.file_systems());
         Some(alert)
     })
+}
+
+fn overload(server: &str, service: &str, wait_microseconds: f64) -> Alert {
+    let wait = latency(wait_microseconds);
+    let text = format!("server is overloaded: requests wait {wait} for a thread of {service}");
+    let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate limit \
+                  can also be the cause. On that server, run:";
+    AlertSubject::server(server)
+        .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
+        .with_advice(advice)
+        .with_command(format!("lctl get_param '*.*.{service}.threads_*' '*.*.{service}.nrs_policies'"))
+}
+
+/// It has its own key, so that a site that limits rates on purpose can mute it and still see an overload.
+fn rate_limit(server: &str, service: &str) -> Alert {
+    let text =
+        format!("an NRS policy delays requests to the service {service}, although its threads are idle");
+    let advice = "The users or jobs that the policy limits are slow. If this is intended, mute the alert. To \
+                  list the policies and their rules, run on that server:";
+    AlertSubject::server(server)
+        .alert(Fault::ServerOverloaded, Warning, &format!("rate limit {service}"), text)
+        .with_advice(advice)
+        .with_command(format!("lctl get_param '*.*.{service}.nrs_policies' '*.*.{service}.nrs_tbf_rule'"))
 }
 
 /// Returns the alerts for the states that Lustre itself reports.
@@ -160,6 +182,17 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
         text += &format!("; it usually takes {}", latency(usual));
     }
 
+    // Lustre times a read until the client has the data, and a request also waits for locks and for the CPU.
+    if measure != Measure::Disk && are_disks_as_usual(health) {
+        let advice = format!(
+            "Programs that use this target are delayed. Its disks are as fast as usual, so check the top \
+             jobs on its page, and the network and the CPU of its server. On {}, run:",
+            target.server
+        );
+        let alert = target_alert(target, Fault::TargetSlow, Warning, "slow", text);
+        return alert.with_advice(advice).with_command("journalctl -k");
+    }
+
     // The load tells an overloaded target from a faulty one, but only if its peers are busy too.
     let load_factor = if comparison.peers.is_some() { load_relative_to_peers(target, health) } else { None };
     let next_step = match load_factor {
@@ -179,6 +212,11 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
 
     let command = if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
+}
+
+fn are_disks_as_usual(health: &TargetHealth) -> bool {
+    let Some(disks) = health.latency(Measure::Disk).current() else { return false };
+    disks.usual.is_some_and(|usual| disks.latency < usual * USUAL_DISK_FACTOR)
 }
 
 fn latency(microseconds: f64) -> String {
@@ -328,6 +366,24 @@ fn lnet_errors(site: &Site) -> impl Iterator<Item = Alert> {
             .with_advice("Check the cable and the switch port. On that server, run:")
             .with_command("lnetctl net show -v 4")
             .with_file_systems(site.servers.get(server)?.file_systems());
+        Some(alert)
+    })
+}
+
+fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
+    site.health.packet_loss.iter().filter_map(|(host, check)| {
+        let (period, share) = check.loss()?;
+        let percent = share * 100.0;
+        let text = format!("the network loses packets: this host repeats {percent:.0} % of its TCP segments");
+        let advice = "Transfers from this host are slow. Check its cable, its switch port and the MTU. If \
+                      several hosts have this alert, check the switch and the host that they send to. On \
+                      this host, run:";
+        let alert = AlertSubject::server(host)
+            .alert(Fault::Network, Warning, "packet loss", text)
+            .with_since(period.from)
+            .with_advice(advice)
+            .with_command("ss -ti '( sport = :988 or dport = :988 )'")
+            .with_file_systems(site.servers.get(host)?.file_systems());
         Some(alert)
     })
 }

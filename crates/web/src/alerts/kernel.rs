@@ -99,12 +99,20 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
         text += &format!("; {label}: {}", abbreviated_list(targets.iter().map(ToString::to_string)));
     }
 
+    // A client learns only that it was evicted. The target logs why.
+    let mut hosts_with_messages = BTreeSet::from([name]);
+    if kind == Kind::Evicted {
+        let servers = targets.iter().filter_map(|target| Some(site.targets.get(*target)?.server.as_str()));
+        hosts_with_messages.extend(servers.filter(|server| !server.is_empty()));
+    }
+    let hosts = abbreviated_list(hosts_with_messages.iter().map(ToString::to_string));
+
     let age = faults.iter().map(|fault| fault.age_seconds).max().unwrap_or(0);
     let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
     AlertSubject::server(name)
         .alert(alert_kind, severity, rule, text)
         .with_since(server.read_at("kernel").saturating_sub(age))
-        .with_advice(format!("{advice} To read the messages, run on {name}:"))
+        .with_advice(format!("{advice} To read the messages, run on {hosts}:"))
         .with_command("journalctl -k -p warning")
         .with_file_systems(file_systems)
         .with_targets(targets)

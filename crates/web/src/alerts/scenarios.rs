@@ -296,6 +296,24 @@ fn each_fault_is_one_incident_within_90_seconds() {
             MDT,
             Critical,
         ),
+        (
+            |facts| {
+                facts["s1"]["host"]["queue_waits"]["mdt+"] = json!([5000, 9_000_000]);
+                facts["s1"]["host"]["rate_limited"] = json!(["mdt"]);
+            },
+            Fault::ServerOverloaded,
+            "s1",
+            Warning,
+        ),
+        (
+            |facts| {
+                facts["s2"]["network"]["tcp_segments+"] = json!([1000, 150]);
+                target(facts, 2)["operations"]["read+"] = json!([10, 12_000_000]);
+            },
+            Fault::Network,
+            "s2",
+            Warning,
+        ),
         (|facts| facts["s1"]["targets"]["mgs_of"] = json!([]), Fault::MgsDown, "a", Warning),
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
@@ -335,6 +353,8 @@ fn harmless_states_raise_nothing() {
             facts["s2"]["disks"]["pools"][OST1]["syncing_txg+"] = json!(1);
         },
         |facts| log(facts, "s2", "disk_error", Some("sr0")),
+        |facts| facts["s2"]["network"]["tcp_segments+"] = json!([100_000, 900]),
+        |facts| facts["s2"]["network"]["tcp_segments+"] = json!([20, 10]),
         |facts| log(facts, "c", "hung_threads", None),
         |facts| set_routes(facts, &["up"]),
         |facts| set_quota(facts, 60_000, true),

@@ -362,7 +362,7 @@ fn what_to_check(step: ProbeStep) -> &'static str {
         }
         _ => {
             "The target replies to status requests, so check its disks, its free space and its service \
-             threads. On the target's server, run:"
+             threads. If the network drops only large packets, check the MTU. On the target's server, run:"
         }
     }
 }

@@ -248,7 +248,10 @@ mod tests {
             (vec![not_set_up()], false),
             (vec![], false),
         ] {
-            assert_eq!(state_without_incident(&Site::default(), &checks).0.contains("badge ok"), is_green);
+            assert_eq!(
+                state_without_incident(&Site::default(), &[], &checks).0.contains("badge ok"),
+                is_green
+            );
         }
         assert_eq!(checks_summary(&[unknown(), unknown()]).0.matches("&lt;oss1&gt; hangs").count(), 1);
     }

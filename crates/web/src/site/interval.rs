@@ -275,6 +275,8 @@ pub(crate) struct QueueWait {
     pub service: String,
     pub period: Period,
     pub mean_microseconds: f64,
+    /// An NRS policy was holding requests back at the end of the period.
+    pub is_rate_limited: bool,
 }
 
 impl QueueWait {
@@ -286,8 +288,33 @@ impl QueueWait {
                 requests: requests.checked_sub(*old_requests)? as f64,
                 microseconds: microseconds.checked_sub(*old_microseconds)? as f64,
             };
-            Some(Self { service: service.clone(), period, mean_microseconds: timing.significant_mean()? })
+            Some(Self {
+                service: service.clone(),
+                period,
+                mean_microseconds: timing.significant_mean()?,
+                is_rate_limited: now.rate_limited.contains(service),
+            })
         });
         waits.collect()
+    }
+}
+
+/// The TCP segments that a host has sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TcpSegments {
+    pub period: Period,
+    pub sent: u64,
+    pub repeated: u64,
+}
+
+impl TcpSegments {
+    pub(crate) fn between(before: &report::Network, now: &report::Network, period: Period) -> Option<Self> {
+        let [old_sent, old_repeated] = before.tcp_segments?;
+        let [sent, repeated] = now.tcp_segments?;
+        Some(Self {
+            period,
+            sent: sent.checked_sub(old_sent)?,
+            repeated: repeated.checked_sub(old_repeated)?,
+        })
     }
 }

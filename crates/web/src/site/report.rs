@@ -42,6 +42,9 @@ pub(crate) struct Host {
     /// For each RPC service, its requests and the microseconds for which they have waited for a thread.
     #[serde(default)]
     pub queue_waits: BTreeMap<String, [u64; 2]>,
+    /// The services in which an NRS policy was holding requests back, although threads were idle.
+    #[serde(default)]
+    pub rate_limited: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -198,6 +201,8 @@ pub(crate) struct Network {
     pub routes: Vec<Route>,
     /// The host's connections to targets that cannot carry requests.
     pub disconnected: Vec<Connection>,
+    /// The segments sent, and those sent again. Only a host whose LNet uses TCP reports them.
+    pub tcp_segments: Option<[u64; 2]>,
 }
 
 #[derive(Debug, Deserialize)]

@@ -7,7 +7,7 @@ use serde_json::from_str;
 
 use super::ConnectionState;
 use super::activity::Activity;
-use super::interval::{Disks, Period, QueueWait};
+use super::interval::{Disks, Period, QueueWait, TcpSegments};
 use super::quotas::Quotas;
 use super::report::{
     self, ConnectionOwner, Host, Kernel, Network, Pacemaker, Pools, Probe, Problems, Report, Restriction,
@@ -48,6 +48,7 @@ pub struct Server {
     pub(crate) jobs: Arc<Activity>,
     pub(crate) clients: Arc<Activity>,
     pub(crate) network: Arc<Network>,
+    pub(crate) tcp_segments: Option<TcpSegments>,
     /// By target name.
     pub(crate) lost_connections: Arc<BTreeMap<String, LostConnection>>,
     pub(crate) storage: Arc<Storage>,
@@ -78,6 +79,13 @@ struct ReadingTime {
     at: u64,
     /// `None` after a gap in the readings or a reboot, across which no rates are computed.
     seconds_since_previous: Option<f64>,
+}
+
+impl ReadingTime {
+    /// Returns the period since the previous reading, if rates can be computed across it.
+    fn period(self) -> Option<Period> {
+        Some(Period { from: self.at.saturating_sub(self.seconds_since_previous? as u64), to: self.at })
+    }
 }
 
 /// The status of one observer source.
@@ -213,11 +221,8 @@ impl Server {
 
     fn store_host(&mut self, host: Host, time: ReadingTime) {
         self.cpu = cpu_usage(&self.host, &host);
-        self.queue_waits = match time.seconds_since_previous {
-            Some(seconds) => {
-                let period = Period { from: time.at.saturating_sub(seconds as u64), to: time.at };
-                QueueWait::between(&self.host, &host, period).into()
-            }
+        self.queue_waits = match time.period() {
+            Some(period) => QueueWait::between(&self.host, &host, period).into(),
             None => Arc::default(),
         };
         self.host = host;
@@ -245,6 +250,8 @@ impl Server {
             );
         }
         self.lost_connections = lost.into();
+        self.tcp_segments =
+            time.period().and_then(|period| TcpSegments::between(&self.network, &network, period));
         self.network = network.into();
     }
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod burst;
 mod episode;
+mod packet_loss;
 pub(crate) mod peers;
 pub(crate) mod probe;
 pub(crate) mod queues;
@@ -46,6 +47,7 @@ pub struct Health {
     pub(crate) reported_states: BTreeMap<String, ReportedStates>,
     /// By server name and NID.
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
+    pub(crate) packet_loss: packet_loss::LossChecks,
     pub(crate) probes: probe::ProbeChecks,
     pub(crate) queues: queues::QueueChecks,
     pub(crate) pools: Pools,
@@ -73,6 +75,7 @@ impl Health {
         self.targets.values_mut().filter(|target| target.seen_at != now).for_each(TargetHealth::restart);
 
         self.count_lnet_errors(servers, now);
+        packet_loss::assess(&mut self.packet_loss, servers, now);
         probe::assess(&mut self.probes, servers, now);
         queues::assess(&mut self.queues, servers, now);
     }

@@ -15,6 +15,8 @@ const MAX_DATA_WAIT_MICROSECONDS: f64 = 10e6;
 pub(crate) struct QueueCheck {
     episode: Episode,
     last_long_wait_microseconds: f64,
+    /// In the last interval with long waits, the cause was an NRS policy and not a lack of threads.
+    pub is_rate_limited: bool,
 }
 
 impl QueueCheck {
@@ -32,12 +34,14 @@ pub(super) fn assess(checks: &mut QueueChecks, servers: &Servers, now: u64) {
         for wait in server.queue_waits.iter() {
             let serves_data = wait.service.starts_with("ost") || wait.service == "mdt_io";
             let limit = if serves_data { MAX_DATA_WAIT_MICROSECONDS } else { MAX_METADATA_WAIT_MICROSECONDS };
-            let is_long = wait.mean_microseconds >= limit;
+            // A rate limit for one user or job hardly changes the mean of all requests.
+            let is_long = wait.mean_microseconds >= limit || wait.is_rate_limited;
 
             let check = checks.entry((name.clone(), wait.service.clone())).or_default();
             check.episode.observe(wait.period, is_long);
             if is_long {
                 check.last_long_wait_microseconds = wait.mean_microseconds;
+                check.is_rate_limited = wait.is_rate_limited;
             }
         }
     }
