@@ -56,7 +56,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "jobs",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0xd02ffdf93dd3ede",
+        fingerprint: "0xa797832b6949d2db",
         new_seeds: 5_000,
     },
     FullRun {

@@ -159,6 +159,7 @@ impl World {
                 self.hosts[host].last_fault_at = self.now;
                 self.kernel_gone(host);
                 self.hosts[host].kernel = Kernel::Off;
+                self.observe_power_loss(host);
             }
         }
     }

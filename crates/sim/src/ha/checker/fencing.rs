@@ -6,7 +6,7 @@ use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::state::{FenceAction, Record};
+use coordinatool_ha_model::state::{FenceAction, JobRecord, Record};
 use coordinatool_ha_model::status::AlertKind;
 
 use super::{Attempt, Intent};
@@ -186,6 +186,9 @@ impl World {
                 }
                 facts.automatic.remove(host);
                 facts.false_offs.remove(&number);
+            }
+            Record::Job(JobRecord::Ended { command, job, failure: None }) => {
+                self.check_stop_job(manager, *command, *job);
             }
             _ => {}
         }

@@ -45,10 +45,14 @@ crate::coverage::checks! {
     TargetsStopBeforeShutdown: Rare,
     /// A file system that is reported as stopped has no mounted target.
     StoppedFileSystemIsUnmounted: Rare,
+    /// A job that stops a target succeeds only if no host has that target mounted.
+    StoppedTargetIsUnmounted: Rare,
     /// A site that is reported as started has no stopped group.
     StartedSiteHasNoStoppedGroup: Rare,
     /// Each host of a site that is reported as shut down has been off.
     ShutDownHostsWereOff: Rare,
+    /// A site shutdown does not end while a host is booting after a reset by its watchdog.
+    ShutdownAwaitsResetHost: Rare,
     /// Targets in production fail over in time during a job.
     FailoverIsTimely: Rare,
     /// No step writes to a disk that the failover host does not see.

@@ -1,5 +1,5 @@
-//! Runs with a single incident while an OST is added. Because no other fault can explain a failure, the
-//! checker can require that the manager detects the incident.
+//! Runs with a single incident while or after an OST is added. Because no other fault can explain a failure,
+//! the checker can require that the manager detects the incident.
 
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
@@ -12,6 +12,8 @@ use super::plan::{FS_NAME, configuration};
 use super::targeted_faults::TargetedFault;
 use super::tasks::Window;
 use crate::ha::clock::SECOND;
+use crate::ha::devices::{Behaviour, DeviceStep};
+use crate::ha::machines::Kernel;
 use crate::ha::world::{Task, World};
 
 /// The path and serial of a disk that is initially in no draft.
@@ -39,6 +41,9 @@ pub(super) enum Incident {
     Wiped,
     /// A host hangs or loses power, and its targets must fail over within the usual time.
     Outage,
+    /// Just before the site is shut down, a host hangs and its fence devices fail. Its watchdog resets it, so
+    /// the host boots again and must still be powered off.
+    WatchdogReset,
 }
 
 /// The progress of an incident.
@@ -156,15 +161,18 @@ impl World {
                 self.reload_last();
                 self.end_incident(incident);
             }
-            // The job finished before the incident could begin.
+            (Incident::WatchdogReset, IncidentPhase::Pending) if self.is_site_shutdown_planned() => {
+                return self.hang_unfenceable_host();
+            }
+            // The job finished before the incident could begin, or the incident needs no repair.
             _ if is_done => self.end_faults(),
             _ => {}
         }
         false
     }
 
-    /// Counts the situations in which [`Self::missed_incident`] forbids a step. A correct manager sends no
-    /// such step, so they cannot be counted there.
+    /// Counts the situations in which [`Self::missed_incident`] forbids a step, or a site shutdown must not
+    /// end. A correct manager does neither, so they cannot be counted where the check fails.
     fn count_forbidden_steps(&self, incident: Incident, phase: IncidentPhase) {
         match (incident, phase) {
             (Incident::NotCabled, _) if self.running_command().is_some() => {
@@ -179,6 +187,11 @@ impl World {
                     && self.running_command().is_some() =>
             {
                 Check::FirstMountAwaitsFailover.reached();
+            }
+            (Incident::WatchdogReset, _)
+                if self.keeps_hosts_off() && self.hosts.iter().any(|host| host.kernel == Kernel::Booting) =>
+            {
+                Check::ShutdownAwaitsResetHost.reached();
             }
             _ => {}
         }
@@ -210,6 +223,25 @@ impl World {
         let time = if disk.seen_by.insert(host) { 62 } else { 7 };
         self.jobs.phase = IncidentPhase::Unattended(self.now + time * SECOND);
         self.log_trace(format_args!("h{host} starts using disk s{new}"));
+        true
+    }
+
+    /// Hangs a host that has targets mounted, and makes its fence devices fail for long enough that only its
+    /// watchdog can stop them. Returns true if the operator must do nothing else for now.
+    fn hang_unfenceable_host(&mut self) -> bool {
+        let serving: Vec<usize> =
+            (0..self.hosts.len()).filter(|host| !self.hosts[*host].active.is_empty()).collect();
+        let Some(&host) = self.jobs.rng.pick(&serving) else { return false };
+
+        // The devices must work again later, because the shutdown needs their report that the host is off.
+        for device in 0..self.hosts[host].devices.len() {
+            self.hosts[host].devices[device].behaviour = Behaviour::Fails;
+            self.after(60 * SECOND, Task::Device { host, step: DeviceStep::Recover { device } });
+        }
+        self.inject_fault(host, TargetedFault::Outage { is_hung: true });
+
+        // The operator submits the shutdown before or after the reset.
+        self.jobs.phase = IncidentPhase::Unattended(self.now + self.jobs.rng.below(12 * SECOND));
         true
     }
 

@@ -194,6 +194,8 @@ impl World {
         if self.jobs.operator.attempts == 0 {
             self.mount_by_hand(&planned_job.order);
             self.jobs.facts.boots = self.hosts.iter().map(|host| host.boot).collect();
+            self.jobs.facts.were_off =
+                (0..self.hosts.len()).filter(|host| !self.hosts[*host].is_on()).collect();
         } else if self.jobs.operator.attempts % 2 == 1 && matches!(planned_job.order, JobOrder::Extend(_)) {
             // After the state is lost, the manager may have no file system to extend.
             planned_job.order = JobOrder::Create(FS_NAME.to_owned());

@@ -77,6 +77,7 @@ pub(super) enum Obstacle {
 pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     let mut rng = Rng::stream(seed, "story");
     let incident = match rng.below(48) {
+        _ if Rng::stream(seed, "watchdog reset").one_in(100) => Some(Incident::WatchdogReset),
         0..4 => Some(Incident::Outage),
         4..6 => Some(Incident::TakenMeanwhile),
         6 => Some(Incident::Redrafted),
@@ -87,7 +88,7 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     };
     let is_quiet = incident.is_some();
     let hosts = if rng.one_in(3) { 3 } else { 2 };
-    let mut scenario = site(hosts, is_quiet, &mut rng);
+    let mut scenario = site(hosts, incident, &mut rng);
     let mut generator = TargetGenerator { rng, hosts, targets: Vec::new(), disks: Vec::new() };
     let is_imported = is_quiet || generator.rng.one_in(3);
     let first = generator.first_system(is_imported);
@@ -122,6 +123,9 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     }
     if !is_quiet && obstacle.is_none() && (planned_jobs.is_empty() || generator.rng.one_in(3)) {
         planned_jobs.extend(generator.maintenance(&mut last));
+    }
+    if incident == Some(Incident::WatchdogReset) {
+        planned_jobs.extend(site_restart());
     }
     generator.prepare(incident);
     let TargetGenerator { mut rng, mut disks, targets, .. } = generator;
@@ -159,8 +163,15 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     (scenario, plan, disks, pools)
 }
 
-/// Generates hosts without resources, and their faults. If `is_quiet` is set, there are no faults.
-fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
+/// Returns the jobs that shut the site down and start it again.
+fn site_restart() -> Vec<PlannedJob> {
+    let orders = [JobOrder::ShutDownSite { except: Vec::new() }, JobOrder::StartSite { except: Vec::new() }];
+    orders.map(|order| PlannedJob { order, system: None }).into()
+}
+
+/// Generates hosts without resources, and their faults. A run with an incident has no other faults.
+fn site(hosts: usize, incident: Option<Incident>, rng: &mut Rng) -> Scenario {
+    let is_quiet = incident.is_some();
     let with_etcd = !is_quiet && rng.one_in(10);
     let mut faults = Faults::generate(hosts, rng);
     (faults.hands, faults.reloads) = (false, false);
@@ -186,6 +197,11 @@ fn site(hosts: usize, is_quiet: bool, rng: &mut Rng) -> Scenario {
     }
     let mut wiring: Vec<Wiring> = (0..hosts).map(|number| Wiring::generate(number, hosts, rng)).collect();
     for (number, wiring) in wiring.iter_mut().enumerate() {
+        if incident == Some(Incident::WatchdogReset) {
+            // With a long timeout, the manager loses the hung host while its targets are still mounted.
+            let timeout = if rng.one_in(2) { 2 } else { 16 };
+            wiring.watchdog = Some(timeout * SECOND);
+        }
         wiring.watchdog = wiring.watchdog.filter(|_| !faults.rival).map(|time| time + 2 * SECOND);
         wiring.wrong_plug = wiring.wrong_plug.filter(|_| !is_quiet);
         add_host(&mut config, number, wiring, rng);
@@ -415,9 +431,7 @@ impl TargetGenerator {
     fn maintenance(&mut self, system: &mut FileSystem) -> Vec<PlannedJob> {
         let plain = |order| PlannedJob { order, system: None };
         if self.rng.one_in(4) {
-            let orders =
-                [JobOrder::ShutDownSite { except: Vec::new() }, JobOrder::StartSite { except: Vec::new() }];
-            return orders.map(plain).into();
+            return site_restart();
         }
         let work = if self.rng.one_in(2) {
             let target = self.rng.pick(&system.targets).map(|target| target.name.clone()).unwrap_or_default();

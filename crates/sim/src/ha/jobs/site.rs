@@ -2,12 +2,16 @@
 
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::command::Command;
+use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::status::{JobState, JobStatus};
 
 use super::Check;
 use crate::ha::clock::SECOND;
+use crate::ha::device_names::disk_of;
 use crate::ha::devices::DeviceStep;
+use crate::ha::machines::Cause;
 use crate::ha::world::{Task, World};
 
 impl World {
@@ -15,9 +19,13 @@ impl World {
     pub(in crate::ha) fn keeps_hosts_off(&self) -> bool {
         let is_host = |object: &str| self.hosts.iter().any(|host| host.id.as_str() == object);
         let is_left = |job: &JobStatus| !is_host(&job.object) && job.state != JobState::Done;
-        self.planned_job()
-            .is_some_and(|planned_job| matches!(planned_job.order, JobOrder::ShutDownSite { .. }))
+        self.is_site_shutdown_planned()
             && self.running_command().is_some_and(|command| !command.jobs.iter().any(is_left))
+    }
+
+    /// Returns whether the operator's current job is a site shutdown. It need not have been submitted yet.
+    pub(super) fn is_site_shutdown_planned(&self) -> bool {
+        self.planned_job().is_some_and(|planned| matches!(planned.order, JobOrder::ShutDownSite { .. }))
     }
 
     /// Sends `confirm-off` for the powered-off hosts if a shutdown is still waiting a minute after the last
@@ -57,6 +65,39 @@ impl World {
         self.notify_agent(host, Event::Leave);
         let time = self.jobs.rng.between(2, 12) * SECOND;
         self.after(time, Task::Device { host, step: DeviceStep::Switch { device: 0, on: false } });
+    }
+
+    pub(in crate::ha) fn observe_power_loss(&mut self, host: usize) {
+        self.jobs.facts.were_off.insert(host);
+    }
+
+    /// Checks a job at the moment when it succeeds: if it stops a target or pool, no host has that volume
+    /// active. A later check would miss a host that has been fenced or has returned in the meantime. The
+    /// engine is queried only for the job's volume.
+    pub(in crate::ha) fn check_stop_job(&mut self, manager: usize, command: CommandId, job: usize) {
+        // A manager cannot know the truth if scripts lie, or if another manager has started the volume.
+        if manager != self.leader || self.scenario.faults.scripts > 0 || self.was_state_replaced() {
+            return;
+        }
+        let Some(volume) = self.volume_to_stop(command, job) else { return };
+
+        // Nor can it know of a manual mount, or of a host whose fence device has lied.
+        let has_volume = |host: &usize| {
+            !self.checker.exempt_hosts.contains(host)
+                && matches!(self.hosts[*host].active.get(&volume), Some((Cause::Operation(_), _)))
+        };
+        Check::StoppedTargetIsUnmounted.reached();
+        if let Some(host) = (0..self.hosts.len()).find(has_volume) {
+            self.fail(format!("a job reports {volume} as stopped, but it is active on h{host}"));
+        }
+    }
+
+    /// Returns the volume that one of the leader's jobs stops, or `None` if the job has another goal.
+    fn volume_to_stop(&self, command: CommandId, job: usize) -> Option<String> {
+        let engine = self.engine()?;
+        let job = engine.state().jobs.get(&command)?.jobs.get(job)?;
+        let JobGoal::Stopped { resource, .. } = &job.goal else { return None };
+        disk_of(&engine.config().resources.get(resource)?.spec)
     }
 
     /// Checks that a job that the manager reports as done has had its effect.
@@ -108,12 +149,17 @@ impl World {
 
         // An operator's confirmation stays valid until the host responds, even if the host was powered on in
         // the meantime.
-        if self.checker.confirmed_off.get(&host).is_some_and(|boot| boot + 1 == machine.boot) {
-            return;
+        if let Some(confirmed_boot) = self.checker.confirmed_off.get(&host) {
+            let is_first_boot = confirmed_boot + 1 == machine.boot;
+            // The host may also have been reset before it could respond.
+            let has_rebooted = machine.boot != self.jobs.facts.boots[host];
+            if is_first_boot || has_rebooted {
+                return;
+            }
         }
 
         Check::ShutDownHostsWereOff.reached();
-        if machine.is_on() && machine.boot == self.jobs.facts.boots[host] {
+        if !self.jobs.facts.were_off.contains(&host) {
             self.fail(format!("the site is reported as shut down, but h{host} was never off"));
         }
     }
