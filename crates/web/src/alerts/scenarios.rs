@@ -8,6 +8,7 @@ use super::Severity::{Critical, Warning};
 use super::{Fault, Severity, rules};
 use crate::incidents::group;
 use crate::site::checks::{CheckKind, CheckState};
+use crate::site::slowdowns::SlowOperation;
 use crate::site::{ConnectionState, Site, quotas};
 
 const MDT: &str = "a-MDT0000";
@@ -368,6 +369,29 @@ fn harmless_states_raise_nothing() {
         for _ in 0..20 {
             assert_eq!(simulation.run(10, change), [], "case {number}");
         }
+    }
+}
+
+#[test]
+fn a_target_that_load_slows_down_is_named_without_an_alert() {
+    let cases: &[(Change, Option<SlowOperation>)] = &[
+        (|facts| set_ost_load(facts, 5000, 100), Some(SlowOperation::Read)),
+        (|facts| set_probe_time(facts, 2, "write_seconds", 1.3), Some(SlowOperation::ProbeWrite)),
+        (|facts| set_probe_time(facts, 2, "request_seconds", 0.2), Some(SlowOperation::ProbeRequest)),
+        // Much slower than usual, but still too fast to be noticed.
+        (|facts| set_ost_load(facts, 5000, 30), None),
+        (|facts| set_probe_time(facts, 2, "write_seconds", 0.8), None),
+    ];
+
+    for (number, (change, expected)) in cases.iter().enumerate() {
+        let mut simulation = Simulation::new();
+        simulation.run(600, |_| {});
+        assert_eq!(simulation.run(60, change), [], "case {number}");
+        let slowdown = simulation.site.slowdowns("a").into_iter().find(|slowdown| slowdown.target == OST1);
+        assert_eq!(slowdown.map(|slowdown| slowdown.operation), *expected, "case {number}");
+
+        simulation.run(60, |_| {});
+        assert_eq!(simulation.site.slowdowns("a"), [], "after case {number}");
     }
 }
 

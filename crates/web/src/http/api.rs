@@ -19,6 +19,7 @@ use crate::collect::Snapshot;
 use crate::incidents::{Incident, IncidentId};
 use crate::planned::ScheduledWork;
 use crate::site::checks::Check;
+use crate::site::slowdowns::Slowdown;
 use crate::site::target::{MountState, Target};
 use crate::time::now;
 
@@ -78,6 +79,8 @@ struct IncidentStatus<'a> {
 struct FileSystemStatus<'a> {
     name: &'a str,
     checks: Vec<Check>,
+    /// The targets that are much slower than usual, but raise no alert. The worst comes first.
+    slowdowns: Vec<Slowdown>,
 }
 
 /// An MDT or OST.
@@ -99,7 +102,11 @@ impl<'a> SiteStatus<'a> {
             alerts,
             incidents: incidents.open.iter().map(IncidentStatus::new).collect(),
             file_systems: file_systems
-                .map(|name| FileSystemStatus { name, checks: site.checks(name) })
+                .map(|name| FileSystemStatus {
+                    name,
+                    checks: site.checks(name),
+                    slowdowns: site.slowdowns(name),
+                })
                 .collect(),
             planned_work: schedule.not_ended(now()).collect(),
             targets: site.targets.values().map(|target| TargetStatus::new(target)).collect(),

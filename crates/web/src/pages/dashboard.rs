@@ -12,7 +12,9 @@ use crate::auth::{Role, User};
 use crate::metrics::ObjectKind;
 use crate::site::Site;
 use crate::site::checks::{Check, CheckState};
+use crate::site::slowdowns::Slowdown;
 use crate::site::target::Target;
+use crate::units::Unit;
 use crate::url::Url;
 use crate::widget::Widget;
 
@@ -64,10 +66,11 @@ fn file_systems(view: &View<'_>) -> Markup {
 
 fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
     let checks = view.site.checks(name);
+    let slowdowns = view.site.slowdowns(name);
     html! {
         div.system {
             h2 { (link("/fs", name)) }
-            div { (health(view, name, targets, &checks)) }
+            div { (health(view, name, targets, &checks, &slowdowns)) }
             dl {
                 (fact("Space used", space(targets)))
                 (fact("Read", sum(targets, "read")))
@@ -80,7 +83,25 @@ fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup 
                     }
                 }
             }
+            (slowdowns_summary(&slowdowns))
             (checks_summary(&checks))
+        }
+    }
+}
+
+/// Renders the worst of the `slowdowns`, which must be the first.
+pub(crate) fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
+    let Some((worst, others)) = slowdowns.split_first() else { return html! {} };
+    let time = |seconds: f64| Unit::Microseconds.show((seconds * 1e6) as f32);
+
+    html! {
+        div.checks {
+            p {
+                span.warning { "Slower than usual: " } (link("/target", &worst.target)) " on " (worst.server)
+                @if !others.is_empty() { ", and " (others.len()) " more" }
+                ". It takes " (time(worst.seconds)) " for " (worst.operation.noun())
+                ", and usually " (time(worst.usual_seconds)) ". Its page shows the top jobs."
+            }
         }
     }
 }
@@ -113,10 +134,18 @@ pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
 }
 
 /// Renders the severity and the number of a file system's open incidents. It is called healthy only if it has
-/// none, no target is stopped, and every check that is set up has current data.
-fn health(view: &View<'_>, name: &str, targets: &[&Target], checks: &[Check]) -> Markup {
+/// none, no target is stopped or slower than usual, and every check that is set up has current data.
+fn health(
+    view: &View<'_>,
+    name: &str,
+    targets: &[&Target],
+    checks: &[Check],
+    slowdowns: &[Slowdown],
+) -> Markup {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
-    let Some(worst) = open.first() else { return state_without_incident(view.site, targets, checks) };
+    let Some(worst) = open.first() else {
+        return state_without_incident(view.site, targets, checks, slowdowns);
+    };
 
     // Planned and then muted incidents are sorted last, so the first one describes all.
     let list_page = Url::new("/incidents").with("only", name);
@@ -131,7 +160,12 @@ fn health(view: &View<'_>, name: &str, targets: &[&Target], checks: &[Check]) ->
     }
 }
 
-fn state_without_incident(site: &Site, targets: &[&Target], checks: &[Check]) -> Markup {
+fn state_without_incident(
+    site: &Site,
+    targets: &[&Target],
+    checks: &[Check],
+    slowdowns: &[Slowdown],
+) -> Markup {
     // An operator's stop raises no alert, but clients wait for the target all the same.
     let stopped = targets.iter().filter(|target| site.is_stopped_deliberately(target)).count();
     let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
@@ -142,6 +176,8 @@ fn state_without_incident(site: &Site, targets: &[&Target], checks: &[Check]) ->
         badge("warning", format!("{stopped} of {} targets stopped", targets.len()))
     } else if !has_checked {
         badge("warning", "unknown")
+    } else if !slowdowns.is_empty() {
+        badge("warning", "slower than usual")
     } else if has_unknown {
         badge("warning", "partly unknown")
     } else {
@@ -248,10 +284,8 @@ mod tests {
             (vec![not_set_up()], false),
             (vec![], false),
         ] {
-            assert_eq!(
-                state_without_incident(&Site::default(), &[], &checks).0.contains("badge ok"),
-                is_green
-            );
+            let state = state_without_incident(&Site::default(), &[], &checks, &[]);
+            assert_eq!(state.0.contains("badge ok"), is_green);
         }
         assert_eq!(checks_summary(&[unknown(), unknown()]).0.matches("&lt;oss1&gt; hangs").count(), 1);
     }

@@ -12,6 +12,7 @@ pub(crate) mod policy;
 pub(crate) mod quotas;
 pub(crate) mod report;
 mod server;
+pub(crate) mod slowdowns;
 pub(crate) mod storage;
 pub(crate) mod storms;
 pub(crate) mod target;

@@ -49,6 +49,8 @@ pub struct Health {
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
     pub(crate) packet_loss: packet_loss::LossChecks,
     pub(crate) probes: probe::ProbeChecks,
+    /// By target name.
+    pub(crate) probe_slowdowns: BTreeMap<String, probe::SlowProbe>,
     pub(crate) queues: queues::QueueChecks,
     pub(crate) pools: Pools,
 }
@@ -77,6 +79,7 @@ impl Health {
         self.count_lnet_errors(servers, now);
         packet_loss::assess(&mut self.packet_loss, servers, now);
         probe::assess(&mut self.probes, servers, now);
+        self.probe_slowdowns = probe::slowdowns(&self.probes);
         queues::assess(&mut self.queues, servers, now);
     }
 

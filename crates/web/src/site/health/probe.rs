@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::Servers;
 use super::episode::Episode;
 use super::slow::UsualLatency;
+use crate::metrics::ObjectKind;
 use crate::site::interval::Period;
 use crate::site::report::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
 use crate::site::target::{Target, split_name};
@@ -31,6 +32,8 @@ struct Limits {
 const QUIET_LIMITS: Limits = Limits { request: 0.5, open: 3.0, write: 3.0 };
 /// On ZFS, a synchronous write waits for up to two commits of all data that the pool has buffered.
 const BUSY_LIMITS: Limits = Limits { request: 1.5, open: 15.0, write: 15.0 };
+/// From these times, users notice that a step takes longer than usual. This raises no alert.
+const SLOWDOWN_LIMITS: Limits = Limits { request: 0.1, open: 0.5, write: 1.0 };
 
 /// The evidence from one slow attempt.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +63,8 @@ pub(crate) struct ProbeCheck {
     usual_write: UsualLatency,
     episode: Episode,
     last_slow: Option<SlowProbe>,
+    slowdown: Episode,
+    last_slowdown: Option<SlowProbe>,
     failures: Option<RecentFailures>,
 }
 
@@ -84,6 +89,7 @@ impl ProbeCheck {
 
     fn observe_timing(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
         self.episode.expire(now);
+        self.slowdown.expire(now);
         // A failure has its own alert. It neither confirms nor ends an episode.
         let Some(timing) = result.timing else { return };
         // Reports are more frequent than attempts, and each attempt must count only once.
@@ -97,6 +103,11 @@ impl ProbeCheck {
         let from =
             to.saturating_sub((timing.request_seconds + timing.open_seconds + timing.write_seconds) as u64);
         self.episode.observe(Period { from, to }, slow.is_some());
+
+        let slowdown =
+            self.find_slow_step(timing, SLOWDOWN_LIMITS).filter(|step| step.usual_seconds.is_some());
+        self.slowdown.observe(Period { from, to }, slowdown.is_some());
+        self.last_slowdown = slowdown.or(self.last_slowdown);
 
         // A slow attempt must not raise the usual times, or a lasting fault would become normal.
         if slow.is_some() {
@@ -174,6 +185,20 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
             checks.insert(key, check);
         }
     }
+}
+
+/// Returns the latest evidence for each target whose probe takes much longer than usual on some client.
+pub(super) fn slowdowns(checks: &ProbeChecks) -> BTreeMap<String, SlowProbe> {
+    let mut found = BTreeMap::new();
+    for ((_, target), check) in checks {
+        let Some(probe) = check.slowdown.confirmed().and(check.last_slowdown) else { continue };
+        // Opening the file on an OST involves only the MDTs.
+        let is_ost = split_name(target).is_some_and(|(kind, _)| kind == ObjectKind::Ost);
+        if !(is_ost && probe.step == ProbeStep::Open) {
+            found.insert(target.clone(), probe);
+        }
+    }
+    found
 }
 
 fn is_busy(target: &Target) -> bool {

@@ -149,6 +149,9 @@ pub(crate) struct LatencyCheck {
     last_checked: Option<Period>,
     last_slow: Option<Comparison>,
     episode: Episode,
+    /// The intervals that were much slower than usual, whatever the peers and the load were.
+    slowdown: Episode,
+    last_slowdown: Option<Comparison>,
     usual: UsualLatency,
     recent: Option<Recent>,
 }
@@ -158,6 +161,7 @@ impl LatencyCheck {
     /// median latency of its peers.
     pub(crate) fn observe(&mut self, sample: Option<Sample>, peers: Option<f64>, now: u64) {
         self.episode.expire(now);
+        self.slowdown.expire(now);
         let Some(sample) = sample else {
             self.current = None;
             return;
@@ -179,6 +183,8 @@ impl LatencyCheck {
             has_load_fallen: self.recent.is_some_and(|recent| recent.shows_fallen_load(sample)),
         };
         self.current = Some(comparison);
+        self.observe_slowdown(sample.period, comparison);
+
         // Clients that wait for a slow target often leave its peers idle. Keep using their last latency.
         if self.episode != Episode::Healthy {
             comparison.peers = peers.or(self.last_slow.and_then(|last| last.peers));
@@ -197,6 +203,18 @@ impl LatencyCheck {
         }
     }
 
+    /// Unlike a slow interval, a slowdown enters the history, so that a lasting load becomes usual.
+    fn observe_slowdown(&mut self, period: Period, comparison: Comparison) {
+        let factor = if self.slowdown.confirmed().is_some() { CLEAR_FACTOR } else { 1.0 };
+        let threshold = comparison.usual.map(|usual| (usual * HISTORY_FACTOR).max(MIN_SLOW_MICROSECONDS));
+        let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold * factor);
+
+        self.slowdown.observe(period, is_slower);
+        if is_slower {
+            self.last_slowdown = Some(comparison);
+        }
+    }
+
     fn add_to_history(&mut self, sample: Sample) {
         self.usual.add(sample.latency);
         if let Some(load) = sample.load {
@@ -205,9 +223,10 @@ impl LatencyCheck {
         }
     }
 
-    /// Ends the episode but keeps the history.
+    /// Ends the episodes but keeps the history.
     pub(crate) fn restart(&mut self) {
         self.episode = Episode::Healthy;
+        self.slowdown = Episode::Healthy;
     }
 
     pub(crate) fn current(&self) -> Option<Comparison> {
@@ -216,6 +235,11 @@ impl LatencyCheck {
 
     pub(crate) fn usual(&self) -> Option<f64> {
         self.usual.get()
+    }
+
+    /// Returns the latest evidence if the target is much slower than usual.
+    pub(crate) fn slowdown(&self) -> Option<Comparison> {
+        self.slowdown.confirmed().and(self.last_slowdown)
     }
 
     /// Returns the onset and the latest evidence if the target is slow.
