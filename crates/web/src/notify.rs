@@ -25,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new incident is announced after this time. Every observer is polled once more by then, so symptoms on
 /// different servers have usually been joined under their cause.
 const ANNOUNCEMENT_DELAY_SECONDS: u64 = SLOT_SECONDS;
+/// An incident is reported as resolved after this time. It can continue after a gap of one reading, as
+/// between the start of a target and the first report of its recovery.
+const RESOLUTION_DELAY_SECONDS: u64 = 2 * SLOT_SECONDS;
 
 /// Reads the receivers from the file that `notify` in web.conf names.
 pub(crate) fn read_receivers(config: &Config) -> io::Result<Vec<Arc<Notify>>> {
@@ -123,6 +126,8 @@ struct Announcement {
     incidents: BTreeSet<IncidentId>,
     /// The [`Alert::incident_key`] of each alert in these incidents.
     alert_keys: BTreeSet<String>,
+    /// Since when none of its incidents has been open.
+    ended_at: Option<u64>,
 }
 
 /// Decides which incidents the receivers know about.
@@ -136,7 +141,7 @@ struct Announcer {
 
 impl Announcer {
     fn update(&mut self, open: &[Incident], now: u64) {
-        self.follow_incidents(open);
+        self.follow_incidents(open, now);
 
         let waiting_before = std::mem::take(&mut self.waiting_since);
         for incident in open {
@@ -165,9 +170,10 @@ impl Announcer {
         self.announcements.push(announcement);
     }
 
-    /// Links each announcement to the incidents that have its alerts now, and drops it if there are none. It
-    /// stays if its incident was silenced, because dropping it reports the incident as resolved.
-    fn follow_incidents(&mut self, open: &[Incident]) {
+    /// Links each announcement to the incidents that have its alerts now, and drops it if there have been
+    /// none for a while. It stays if its incident was silenced, because dropping it reports the incident as
+    /// resolved.
+    fn follow_incidents(&mut self, open: &[Incident], now: u64) {
         let by_id: BTreeMap<_, _> = open.iter().map(|incident| (incident.record.id, incident)).collect();
         let mut ids_by_alert = HashMap::new();
         for incident in open {
@@ -179,6 +185,10 @@ impl Announcer {
             announcement
                 .incidents
                 .extend(announcement.alert_keys.iter().filter_map(|key| ids_by_alert.get(key)));
+            if !announcement.incidents.iter().any(|id| by_id.contains_key(id)) {
+                return now.abs_diff(*announcement.ended_at.get_or_insert(now)) < RESOLUTION_DELAY_SECONDS;
+            }
+            announcement.ended_at = None;
             announcement.incidents.retain(|id| by_id.contains_key(id));
 
             let incidents = announcement.incidents.iter().map(|id| by_id[id]);
@@ -236,6 +246,7 @@ impl Announcement {
             is_critical: Urgency::of(incident) != Urgency::Warning,
             incidents: [record.id].into(),
             alert_keys: alerts.iter().map(|alert| alert.incident_key.clone()).collect(),
+            ended_at: None,
         }
     }
 }
@@ -269,6 +280,7 @@ fn extras(Incident { record, alerts }: &Incident, main: &Alert, web_url: Option<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alerts::AlertSubject;
     use crate::alerts::Severity::{Critical, Warning};
     use crate::incidents::tests::{alert, muted};
     use crate::incidents::{IncidentJournal, group};
@@ -355,6 +367,24 @@ mod tests {
         let stuck = alert("stuck", Fault::TargetDown, Critical, "x/0");
         notifier.after(60, &[&down(Warning), &recovery, &stuck]);
         assert_ne!(notifier.announcer.announcements[0].alert.id, announced.id, "it has got worse again");
+    }
+
+    #[test]
+    fn the_recovery_after_an_outage_is_not_announced_again() {
+        let down = alert("0", Fault::TargetDown, Critical, "x/0");
+        let recovery = |target: &str| {
+            let alert = AlertSubject::target(target).alert(Fault::Recovery, Warning, "recovery", "text");
+            alert.with_targets([target])
+        };
+
+        for (target, announcements) in [("0", "0"), ("1", "0 1")] {
+            let mut notifier = Notifier::default();
+            notifier.after(60, &[&down]);
+            assert_eq!(notifier.after(3, &[]), "0");
+            assert_eq!(notifier.after(10, &[&recovery(target)]), announcements);
+            assert_eq!(notifier.after(60, &[&recovery(target)]), target);
+            assert_eq!(notifier.after(60, &[]), "");
+        }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Severity::{Critical, Warning};
+use super::kernel::was_during_failover;
 use super::{Alert, AlertSubject, Fault, abbreviated_list, outage};
 use crate::site::report::{Interface, Route, pool_of};
 use crate::site::storage::{LINUX_SOURCE, PLUGIN_PREFIX};
@@ -27,7 +28,7 @@ fn of_server(site: &Site, name: &str, server: &Server) -> Vec<Alert> {
     let about = AlertSubject::server(name);
     let mut found = Vec::new();
     found.extend(failed_health_check(&about, server));
-    found.extend(source_problems(&about, server));
+    found.extend(source_problems(site, &about, server));
     for interface in server.network.interfaces.iter().filter(|interface| interface.status == "down") {
         found.push(interface_down(&about, interface));
     }
@@ -48,11 +49,15 @@ fn failed_health_check(about: &AlertSubject<'_>, server: &Server) -> Option<Aler
 }
 
 /// Returns the alerts for the observer's sources that have no new reading, and then for incomplete ones.
-fn source_problems(about: &AlertSubject<'_>, server: &Server) -> Vec<Alert> {
+fn source_problems(site: &Site, about: &AlertSubject<'_>, server: &Server) -> Vec<Alert> {
     let mut stuck = Vec::new();
     let mut incomplete = Vec::new();
     for (name, source) in &server.sources {
         if let Some(why) = &source.stuck {
+            // `zpool status` waits while the host imports a pool, which takes half a minute after a crash.
+            if name == LINUX_SOURCE && was_during_failover(site, server, server.responded_at) {
+                continue;
+            }
             stuck.push(stuck_source(about, name, why));
         } else if let Some(problem) = source.lasting_problem() {
             incomplete.push(incomplete_source(about, name, problem));

@@ -222,9 +222,14 @@ impl IncidentJournal {
     /// Returns an id for each group: that of an incident with which it shares an alert, or else a new one.
     fn identify(&mut self, groups: &[AlertGroup], now: u64) -> Vec<IncidentId> {
         let mut known = HashMap::new();
+        let mut outages_by_target = HashMap::new();
         for record in self.records.values() {
             if record.ended.is_some_and(|ended| now < ended.saturating_add(REOPEN_SECONDS)) {
                 known.entry(&record.cause.identity).or_insert(record.id);
+                if matches!(record.cause.fault, Fault::ServerDown | Fault::ObserverSilent | Fault::TargetDown)
+                {
+                    outages_by_target.extend(record.targets.iter().map(|target| (target, record.id)));
+                }
             }
             known.extend(record.open_alerts.keys().map(|identity| (identity, record.id)));
         }
@@ -234,8 +239,13 @@ impl IncidentJournal {
         let mut ids = vec![IncidentId::default(); groups.len()];
         let mut taken = BTreeSet::new();
         for index in order {
-            let mut candidates =
-                groups[index].iter().filter_map(|alert| known.get(&alert.incident_key).copied());
+            let group = &groups[index];
+            let sharing_an_alert = group.iter().filter_map(|alert| known.get(&alert.incident_key));
+            // A target's recovery is first reported when the alert for its outage has already cleared.
+            let recoveries = group.iter().filter(|alert| alert.kind == Fault::Recovery);
+            let just_ended = recoveries.filter_map(|alert| outages_by_target.get(&alert.subject));
+
+            let mut candidates = sharing_an_alert.chain(just_ended).copied();
             ids[index] = candidates.find(|id| taken.insert(*id)).unwrap_or_else(|| {
                 self.last_id.0 += 1;
                 self.last_id
