@@ -152,7 +152,7 @@ notify:
 - mail: [root@localhost]        # sent with sendmail; one mail can report several events
   from: coordinatool@localhost
   sendmail: /usr/sbin/sendmail
-  about: [alerts, failovers, fencing]
+  about: [alerts, failovers, fencing]   # without `about` and `severity`, planned work is not reported
   severity: warning             # lowest severity to report: warning or critical
   per_hour: 20
 - webhook: http://localhost:9095/ha   # posts JSON in Alertmanager's webhook format

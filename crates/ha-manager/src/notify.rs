@@ -42,9 +42,13 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
         }
 
         let snapshot = manager.detailed_status().await?;
+        let explicit_topics = manager.versions()?.explicit_topics();
         for receiver in &mut receivers {
+            let topics = explicit_topics.of(receiver.configuration());
             receiver
-                .poll(clock.now(), |notices, now| notices.poll_cluster(now, &snapshot.status, &events))
+                .poll(clock.now(), |notices, now| {
+                    notices.poll_cluster(now, &snapshot.status, &events, &topics)
+                })
                 .await;
         }
 

@@ -4,6 +4,8 @@
 //! The caller periodically passes in the current status, delivers any message that it gets back, and reports
 //! whether the delivery succeeded. Undelivered content is sent again later.
 
+mod planned_work;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +13,12 @@ use std::time::Duration;
 use coordinatool_base::alert::AlertId;
 use coordinatool_base::time::{Mono, Now};
 
+use self::planned_work::{LastHosts, PlannedWork, Relation};
 use super::alert::DetailedAlert;
 use super::config::{Notify, Topic};
 use super::detailed_status::DetailedStatus;
 use super::events::EventKind;
-use super::ids::{GroupId, HostId};
+use super::ids::GroupId;
 use super::state::Event;
 use super::status::{Alert, GroupStatus, Phase, Status};
 
@@ -93,8 +96,8 @@ pub struct Notices {
     happened: VecDeque<NotifiedEvent>,
     /// The number of events that did not fit into `happened`.
     omitted_events: usize,
-    /// The host on which each group was last seen running.
-    last_hosts: BTreeMap<GroupId, HostId>,
+    last_hosts: LastHosts,
+    planned_work: PlannedWork,
     /// The time since which there has been content to send.
     since: Option<Mono>,
     /// The content of the message whose delivery is in progress.
@@ -114,7 +117,8 @@ impl Notices {
             delivered_alerts: BTreeMap::new(),
             happened: VecDeque::new(),
             omitted_events: 0,
-            last_hosts: BTreeMap::new(),
+            last_hosts: LastHosts::new(),
+            planned_work: PlannedWork::default(),
             since: None,
             in_delivery: None,
             budget_used_until: Mono::default(),
@@ -129,16 +133,54 @@ impl Notices {
     }
 
     /// Takes the current status and the events since the last call. Returns a message if one is due.
-    pub fn poll_cluster(&mut self, now: Now, status: &DetailedStatus, events: &[Event]) -> Option<Message> {
-        self.queue_fencings(events);
-        self.queue_failovers(now, &status.groups);
-        self.poll_alerts(now, &status.cluster, &status.alerts)
+    ///
+    /// The expected results of planned work are left out, except those of `explicit_topics`: the topics that
+    /// the receiver's configuration asks for explicitly.
+    pub fn poll_cluster(
+        &mut self,
+        now: Now,
+        status: &DetailedStatus,
+        events: &[Event],
+        explicit_topics: &[Topic],
+    ) -> Option<Message> {
+        for event in events {
+            match self.planned_work.record_event(now.mono, event, status, &self.last_hosts) {
+                Relation::RequestedPowerOff if !explicit_topics.contains(&Topic::Fencing) => {}
+                Relation::RequestedPowerOff | Relation::Other => self.queue_fencing(event),
+                Relation::FailureOfWork => self.queue_failure_of_work(event),
+            }
+        }
+        self.planned_work.record_status(now.mono, status, &self.last_hosts);
+
+        for (group, failover) in self.take_moves(now, &status.groups) {
+            if explicit_topics.contains(&Topic::Failovers)
+                || !self.planned_work.is_interrupted(now.mono, group)
+            {
+                self.queue(failover);
+            }
+        }
+
+        let mut alerts = status.alerts.clone();
+        if !explicit_topics.contains(&Topic::Alerts) {
+            // An alert that the receiver already has must stay, or it would be reported as resolved.
+            alerts.retain(|alert| {
+                self.delivered_alerts.contains_key(&alert.id)
+                    || !self.planned_work.explains(now.mono, alert, status, &self.last_hosts)
+            });
+        }
+
+        self.planned_work.forget_completed(status, events, &self.last_hosts);
+        self.poll_alerts(now, &status.cluster, &alerts)
     }
 
-    /// Like [`Self::poll_cluster`], for a status whose alerts have no ids.
+    /// Like [`Self::poll_cluster`], for a status whose alerts have no ids. Planned work is not left out.
     pub fn look(&mut self, now: Now, status: &Status, events: &[Event]) -> Option<Message> {
-        self.queue_fencings(events);
-        self.queue_failovers(now, &status.groups);
+        for event in events {
+            self.queue_fencing(event);
+        }
+        for (_, failover) in self.take_moves(now, &status.groups) {
+            self.queue(failover);
+        }
         self.check_alerts(now, &status.cluster, &status.alerts)
     }
 
@@ -200,35 +242,48 @@ impl Notices {
         self.receiver.about.contains(&topic)
     }
 
-    /// Queues the results of the fencings among `events`.
-    fn queue_fencings(&mut self, events: &[Event]) {
-        for event in events {
-            let result = match event.kind() {
-                EventKind::Fence => "powered off",
-                EventKind::FenceFailed => "could not be powered off",
-                _ => continue,
-            };
-            let text = format!("{result}: {}", event.comment.as_deref().unwrap_or_default());
-            self.queue(NotifiedEvent {
-                topic: Topic::Fencing,
-                object: event.object.clone(),
-                text,
-                at: event.at,
-            });
-        }
+    /// Queues an event if it is the result of a fencing.
+    fn queue_fencing(&mut self, event: &Event) {
+        let result = match event.kind() {
+            EventKind::Fence => "powered off",
+            EventKind::FenceFailed => "could not be powered off",
+            _ => return,
+        };
+        let text = format!("{result}: {}", event.comment.as_deref().unwrap_or_default());
+        self.queue(NotifiedEvent { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
     }
 
-    /// Queues a failover for each group that is running on another host than before.
-    fn queue_failovers(&mut self, now: Now, groups: &[GroupStatus]) {
+    /// Queues the failure of a resource during planned work. If the group then returns to its host, there is
+    /// neither a failover nor an alert that would report it.
+    fn queue_failure_of_work(&mut self, event: &Event) {
+        let place = event.host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
+        let text =
+            format!("failed{place} during planned work: {}", event.comment.as_deref().unwrap_or_default());
+        self.queue(NotifiedEvent {
+            topic: Topic::Failovers,
+            object: event.object.clone(),
+            text,
+            at: event.at,
+        });
+    }
+
+    /// Records where the groups are running. Returns a failover for each group that is on another host than
+    /// before.
+    fn take_moves<'a>(&mut self, now: Now, groups: &'a [GroupStatus]) -> Vec<(&'a GroupId, NotifiedEvent)> {
+        let mut moves = Vec::new();
         for group in groups.iter().filter(|group| group.phase == Phase::Running) {
             let Some(host) = &group.location else { continue };
             let Some(previous) = self.last_hosts.insert(group.id.clone(), host.clone()) else { continue };
             if previous != *host {
                 let text = format!("moved from {previous} to {host}");
                 let object = group.id.to_string();
-                self.queue(NotifiedEvent { topic: Topic::Failovers, object, text, at: now.wall.0 });
+                moves.push((
+                    &group.id,
+                    NotifiedEvent { topic: Topic::Failovers, object, text, at: now.wall.0 },
+                ));
             }
         }
+        moves
     }
 
     fn queue(&mut self, event: NotifiedEvent) {

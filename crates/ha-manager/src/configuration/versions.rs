@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Accepted, Command};
-use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::config::replication::{
     Document, FilesDifference, History, InForce, Stored, Version, changes, undone_changes,
 };
+use coordinatool_ha_model::config::{Config, ExplicitTopics};
 use coordinatool_ha_model::state::State;
 use coordinatool_http::envelope::Problem;
 use coordinatool_system::clock::Clock;
@@ -38,11 +38,17 @@ struct Current {
     /// The [`Document`] as text, which needs a fraction of the memory.
     document: String,
     history: History,
+    explicit_topics: Arc<ExplicitTopics>,
     /// The configuration is stored with the state, where other managers can find it.
     is_in_etcd: bool,
 }
 
 impl Current {
+    fn new(document: Document, history: History, is_in_etcd: bool) -> Self {
+        let explicit_topics = Arc::new(ExplicitTopics::read(&document));
+        Self { document: document.into(), history, explicit_topics, is_in_etcd }
+    }
+
     fn document(&self) -> Result<Document, Problem> {
         Document::parse(&self.document).map_err(|error| Problem::new(ErrorKind::Internal, error))
     }
@@ -93,7 +99,7 @@ impl ConfigVersions {
         // The history file has no secrets. With etcd, the history also travels with the source text.
         saved::write(&history_file, &Stored { document: without_secrets, history: history.clone() });
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
-        let current = Current { document: document.into(), history, is_in_etcd: config.source.is_some() };
+        let current = Current::new(document, history, config.source.is_some());
         Ok(Self { files, current: Mutex::new(Arc::new(current)), change_lock: Default::default() })
     }
 
@@ -103,6 +109,10 @@ impl ConfigVersions {
 
     pub(crate) fn history(&self) -> History {
         self.current().history.clone()
+    }
+
+    pub(crate) fn explicit_topics(&self) -> Arc<ExplicitTopics> {
+        Arc::clone(&self.current().explicit_topics)
     }
 
     pub(crate) async fn in_force(&self) -> Result<InForce, Problem> {
@@ -246,7 +256,7 @@ impl ConfigVersions {
     fn record(&self, Stored { document, history }: Stored, is_in_etcd: bool, owner: &Owner) {
         let version = history.number();
         let without_secrets = Stored { document: document.masked(), history: history.clone() };
-        *self.current.lock() = Arc::new(Current { document: document.into(), history, is_in_etcd });
+        *self.current.lock() = Arc::new(Current::new(document, history, is_in_etcd));
         saved::write(&self.files.state_directory.join(HISTORY_FILE), &without_secrets);
         match owner {
             // Without etcd, the files may contain passwords, and they need no base.

@@ -464,8 +464,16 @@ pub const NOTIFY: Section = Section {
             "A program, or a list of the program and its arguments. It reads the webhook payload from \
              standard input.",
         ),
-        ("about", "List of topics: `alerts`, `failovers`, `fencing`. Default: all topics."),
-        ("severity", "Minimum severity of alerts: `critical` or `warning`. Default: warning."),
+        (
+            "about",
+            "List of topics: `alerts`, `failovers`, `fencing`. These topics then include planned work. \
+             Default: all topics, without planned work.",
+        ),
+        (
+            "severity",
+            "Minimum severity of alerts: `critical` or `warning`. Alerts then include those of planned \
+             work. Default: warning, without planned work.",
+        ),
         (
             "per_hour",
             "Maximum number of messages per hour. Above this rate, notifications are combined. Default: 20.",

@@ -34,7 +34,7 @@ pub use difference::difference;
 pub use host::DEFAULT_PORT;
 pub use load::{File, Loaded, load, load_with};
 pub use model::*;
-pub use notify::load_receivers;
+pub use notify::{ExplicitTopics, load_receivers};
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use problem::Problem;
 pub use secrets::{displayed_value, is_secret, may_be_secret};

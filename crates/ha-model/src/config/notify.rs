@@ -7,6 +7,7 @@ use super::keys;
 use super::model::{Notify, NotifyWay, Parameter, Topic};
 use super::problem::Problem;
 use super::read::{Field, Reader};
+use super::replication::Document;
 use super::yaml::Node;
 use crate::status::Severity;
 
@@ -48,6 +49,48 @@ pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Pr
         return Err(vec![Problem::of_file(file, message)]);
     }
     Ok(receivers)
+}
+
+/// The topics that each receiver asks for explicitly. For these, it is also notified of planned work.
+///
+/// The released [`Notify`] has its defaults applied, and cannot gain a field for what was written.
+#[derive(Debug, Clone, Default)]
+pub struct ExplicitTopics(Vec<(Notify, Vec<Topic>)>);
+
+impl ExplicitTopics {
+    /// Reads the receivers of a configuration that has been validated.
+    pub fn read(document: &Document) -> Self {
+        let root = document.root();
+        let notify = Field::new(&root, String::new()).get("notify");
+        let mut reader = Reader::new(vec![String::new()]);
+
+        let mut receivers = Vec::new();
+        for item in reader.list(&notify).unwrap_or_default() {
+            let has_about = item.has("about");
+            let has_severity = item.has("severity");
+            let Some(receiver) = receiver(&mut reader, item) else { continue };
+
+            let topics = if has_about {
+                receiver.about.clone()
+            } else if has_severity {
+                vec![Topic::Alerts]
+            } else {
+                Vec::new()
+            };
+            receivers.push((receiver, topics));
+        }
+        Self(receivers)
+    }
+
+    /// Returns the explicit topics of a receiver. One that was not read, because a reload has just added it,
+    /// has all its topics, so that it misses nothing.
+    pub fn of(&self, receiver: &Notify) -> Vec<Topic> {
+        let mut equal = self.0.iter().filter(|(known, _)| known == receiver).peekable();
+        if equal.peek().is_none() {
+            return receiver.about.clone();
+        }
+        equal.flat_map(|(_, topics)| topics).copied().collect()
+    }
 }
 
 /// Parses the list of receivers.
@@ -232,6 +275,22 @@ mod tests {
         assert!(
             matches!(&all[3].way, NotifyWay::Webhook { url: Parameter::File(file), .. } if file == "/etc/url")
         );
+    }
+
+    #[test]
+    fn only_the_topics_that_are_written_are_explicit() {
+        let notify = "- {mail: a}\n- {mail: b, per_hour: 3}\n- {mail: c, severity: warning}\n\
+                      - {mail: d, about: [failovers]}\n- {mail: e, about: [alerts, failovers, fencing]}";
+        let receivers = loaded(notify).expect("good");
+        let all = Topic::ALL.map(|(_, topic)| topic).to_vec();
+
+        // The manager keeps the document as text.
+        let text = String::from(Document::parse(&format!("notify:\n{notify}\n")).expect("good"));
+        let explicit = ExplicitTopics::read(&Document::parse(&text).expect("good"));
+
+        let topics: Vec<_> = receivers.iter().map(|receiver| explicit.of(receiver)).collect();
+        assert_eq!(topics, [vec![], vec![], vec![Topic::Alerts], vec![Topic::Failovers], all.clone()]);
+        assert_eq!(ExplicitTopics::default().of(&receivers[0]), all);
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod multi_mount;
 mod openmosix;
 mod operators;
 mod order;
+mod planned_work;
 mod proofs;
 mod reloads;
 mod reprobes;

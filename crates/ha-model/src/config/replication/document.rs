@@ -108,7 +108,7 @@ impl Document {
         render::file(&self.root())
     }
 
-    pub(super) fn root(&self) -> Node {
+    pub(in crate::config) fn root(&self) -> Node {
         let mut entries = self.main.clone();
         if !self.systems.is_empty() {
             entries.push(tree::entry(FILE_SYSTEMS, tree::list(self.systems.values().cloned().collect())));

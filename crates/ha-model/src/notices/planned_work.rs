@@ -1,0 +1,327 @@
+//! Recognizes the moves, fencings and alerts that planned work causes, for as long as that work has neither
+//! failed nor taken longer than expected.
+//!
+//! *Planned work* is an operator's command that stops, starts or moves groups, a maintenance, a deactivated
+//! host, or an orderly shutdown. Whatever this module does not recognize is not planned, and so notifies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinatool_base::alert::AlertId;
+use coordinatool_base::time::Mono;
+
+use crate::alert::DetailedAlert;
+use crate::detailed_status::DetailedStatus;
+use crate::events::EventKind;
+use crate::ids::{GroupId, HostId};
+use crate::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
+use crate::state::Event;
+use crate::status::{AlertKind, GroupStatus, Phase};
+
+/// How long a command or a reboot may take. The web UI uses the same limits.
+const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
+/// How long an alert may last that a deactivated host causes. Clients do not notice such a host.
+const MAX_OUT_OF_SERVICE: Duration = Duration::from_secs(24 * 3600);
+
+/// The host on which each group was last seen running.
+pub(super) type LastHosts = BTreeMap<GroupId, HostId>;
+
+/// How an event relates to planned work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// The event is the fencing that `ctool ha power off` has requested.
+    RequestedPowerOff,
+    /// The event is the first failure of a resource in a group that planned work is interrupting.
+    FailureOfWork,
+    Other,
+}
+
+/// Why a group may not be running where it was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Interruption {
+    /// By planned work, which should be complete at this time.
+    Planned { until: Mono },
+    /// By a fault. An operator's command that reacts to the fault does not turn it into planned work.
+    Fault,
+}
+
+/// The planned work in one cluster. Each poll calls [`Self::record_event`] for each new event, then
+/// [`Self::record_status`], then the queries, and last [`Self::forget_completed`].
+#[derive(Debug, Default)]
+pub(super) struct PlannedWork {
+    groups: BTreeMap<GroupId, Interruption>,
+    /// The hosts that were shut down or powered off deliberately, and the time by which each should be back.
+    rebooting_hosts: BTreeMap<HostId, Mono>,
+    /// The hosts whose `ctool ha power off` has no result yet.
+    requested_power_offs: BTreeSet<HostId>,
+    /// When each open alert was first seen. Its own start time can be older, because it is the last change
+    /// of its host or group.
+    alerts_seen_at: BTreeMap<AlertId, Mono>,
+}
+
+/// Following the work.
+impl PlannedWork {
+    /// Begins the work that an event announces, or ends the work that it shows to have failed.
+    pub(super) fn record_event(
+        &mut self,
+        now: Mono,
+        event: &Event,
+        status: &DetailedStatus,
+        last_hosts: &LastHosts,
+    ) -> Relation {
+        let until = now + MAX_INTERRUPTION;
+        let relation = self.record_host_event(event, until);
+
+        let Some(interruption) = interruption_by(event, until) else { return relation };
+        let mut has_work_failed = false;
+        for group in status.groups.iter().filter(|group| concerns(event, group, last_hosts)) {
+            // During a maintenance, the operator may stop resources manually, which monitors report as failures.
+            if is_in_maintenance(group, status, last_hosts) {
+                continue;
+            }
+
+            has_work_failed |= event.kind() == EventKind::Failed && self.is_interrupted(now, &group.id);
+            self.interrupt(&group.id, interruption);
+        }
+        if has_work_failed { Relation::FailureOfWork } else { relation }
+    }
+
+    /// Follows the deliberate shutdowns and power-offs of hosts.
+    fn record_host_event(&mut self, event: &Event, until: Mono) -> Relation {
+        let host = event.object.as_str();
+        match event.kind() {
+            EventKind::Leaving => {
+                self.rebooting_hosts.insert(host.into(), until);
+            }
+            EventKind::PowerOffRequested => {
+                self.rebooting_hosts.insert(host.into(), until);
+                self.requested_power_offs.insert(host.into());
+            }
+            EventKind::Fence => {
+                if self.requested_power_offs.remove(host) {
+                    return Relation::RequestedPowerOff;
+                }
+                self.rebooting_hosts.remove(host);
+            }
+            EventKind::Connected | EventKind::FenceRequested | EventKind::FenceFailed => {
+                self.rebooting_hosts.remove(host);
+                self.requested_power_offs.remove(host);
+            }
+            _ => {}
+        }
+        Relation::Other
+    }
+
+    fn interrupt(&mut self, group: &GroupId, interruption: Interruption) {
+        if self.groups.get(group) != Some(&Interruption::Fault) {
+            self.groups.insert(group.clone(), interruption);
+        }
+    }
+
+    /// Records the work that lasts until an operator ends it, and the age of the alerts.
+    pub(super) fn record_status(&mut self, now: Mono, status: &DetailedStatus, last_hosts: &LastHosts) {
+        // The start that follows a maintenance or a stop belongs to that work. This also covers the commands
+        // for file systems and for the site, because their jobs stop groups as an operator would.
+        let planned = Interruption::Planned { until: now + MAX_INTERRUPTION };
+        for group in &status.groups {
+            if is_in_maintenance(group, status, last_hosts) {
+                self.groups.insert(group.id.clone(), planned);
+            } else if group.stopped_by_operator {
+                self.interrupt(&group.id, planned);
+            }
+        }
+
+        let earlier = std::mem::take(&mut self.alerts_seen_at);
+        for alert in &status.alerts {
+            self.alerts_seen_at.insert(alert.id.clone(), earlier.get(&alert.id).copied().unwrap_or(now));
+        }
+    }
+
+    /// Forgets the interruptions of the groups that are running again. `events` are those of this poll.
+    pub(super) fn forget_completed(
+        &mut self,
+        status: &DetailedStatus,
+        events: &[Event],
+        last_hosts: &LastHosts,
+    ) {
+        let running_events = events.iter().filter(|event| event.kind() == EventKind::Running);
+        let started: BTreeSet<&str> = running_events.map(|event| event.object.as_str()).collect();
+
+        for group in &status.groups {
+            // A group may also be running because a command has not stopped it yet. A maintenance is recorded
+            // again in each poll.
+            let has_ended = started.contains(group.id.as_str())
+                || is_in_maintenance(group, status, last_hosts)
+                || self.groups.get(&group.id) == Some(&Interruption::Fault);
+            if has_ended && group.phase == Phase::Running && group.waits_for.is_empty() {
+                self.groups.remove(&group.id);
+            }
+        }
+    }
+}
+
+/// What the work explains.
+impl PlannedWork {
+    /// Returns whether planned work that is still within its time stops, starts or moves a group.
+    pub(super) fn is_interrupted(&self, now: Mono, group: &GroupId) -> bool {
+        matches!(self.groups.get(group), Some(Interruption::Planned { until }) if now < *until)
+    }
+
+    /// Returns whether an alert is an expected result of planned work that is still within its time.
+    pub(super) fn explains(
+        &self,
+        now: Mono,
+        alert: &DetailedAlert,
+        status: &DetailedStatus,
+        last_hosts: &LastHosts,
+    ) -> bool {
+        let age = self.alerts_seen_at.get(&alert.id).map_or(Duration::ZERO, |seen_at| now.since(*seen_at));
+        let may_be_down = |host: &str| self.may_be_down(now, host, age, status);
+
+        match alert.kind {
+            // The fence device of a server that is being repaired has no power either.
+            AlertKind::HostLost
+            | AlertKind::AgentDown
+            | AlertKind::HostFenced
+            | AlertKind::FenceDeviceFailing => may_be_down(&alert.object),
+
+            AlertKind::NoFailoverHost => first_group_without_failover(alert, status).is_some_and(|group| {
+                let hosts = group.failover.iter().chain([&group.home]).map(HostId::as_str);
+                hosts.filter(|host| *host != alert.object).all(may_be_down)
+            }),
+
+            AlertKind::GroupDown | AlertKind::GroupWaiting => {
+                let Some(group) = status.groups.iter().find(|group| group.id.as_str() == alert.object) else {
+                    return false;
+                };
+                if is_in_maintenance(group, status, last_hosts) {
+                    return true;
+                }
+
+                let mut reasons = status.wait_reasons.get(&group.id).into_iter().flatten();
+                age < MAX_INTERRUPTION
+                    && self.is_interrupted(now, &group.id)
+                    && reasons.all(|reason| self.is_expected_wait(now, reason))
+            }
+
+            // The manager holds HSM work only for a planned stop.
+            AlertKind::HsmHeld => age < MAX_INTERRUPTION,
+            _ => false,
+        }
+    }
+
+    /// Returns whether planned work has taken a host out of service, for an alert of this age.
+    fn may_be_down(&self, now: Mono, id: &str, alert_age: Duration, status: &DetailedStatus) -> bool {
+        let Some(host) = status.hosts.iter().find(|host| host.id.as_str() == id) else { return false };
+        status.maintenance_until.is_some()
+            || host.maintenance_until.is_some()
+            || (!host.active && alert_age < MAX_OUT_OF_SERVICE)
+            || self.is_rebooting(now, &host.id)
+    }
+
+    fn is_rebooting(&self, now: Mono, host: &HostId) -> bool {
+        self.rebooting_hosts.get(host).is_some_and(|until| now < *until)
+    }
+
+    /// Returns whether a group has this reason to wait during planned work that is going well.
+    fn is_expected_wait(&self, now: Mono, reason: &WaitReason) -> bool {
+        match reason {
+            WaitReason::Moving { .. }
+            | WaitReason::HostShuttingDown { .. }
+            | WaitReason::HostLeaving { .. }
+            | WaitReason::HostMayReturn { .. }
+            | WaitReason::SlowOperation { .. }
+            | WaitReason::Unfencing { .. }
+            | WaitReason::PreferredClone { .. }
+            | WaitReason::Predecessor { .. }
+            | WaitReason::SharedDependent { .. } => true,
+
+            WaitReason::DrainingHsm { progress, .. } => {
+                matches!(progress, DrainProgress::Contacting | DrainProgress::RequestsRunning { .. })
+            }
+            WaitReason::Fencing { host, wait } => self.is_rebooting(now, host) && ends_by_itself(wait),
+            WaitReason::NoHost { obstacles, .. } => {
+                obstacles.iter().all(|obstacle| self.is_expected_obstacle(now, obstacle))
+            }
+            _ => false,
+        }
+    }
+
+    fn is_expected_obstacle(&self, now: Mono, obstacle: &Obstacle) -> bool {
+        match obstacle {
+            Obstacle::Deactivated { .. } | Obstacle::Maintenance { .. } => true,
+            Obstacle::ShuttingDown { host }
+            | Obstacle::NotConnected { host, .. }
+            | Obstacle::Off { host, .. } => self.is_rebooting(now, host),
+            _ => false,
+        }
+    }
+}
+
+/// Returns whether a wait for the proof that a rebooting host is off needs no operator.
+fn ends_by_itself(wait: &FenceWait) -> bool {
+    matches!(
+        wait,
+        FenceWait::ShuttingDown
+            | FenceWait::PoweringOff
+            | FenceWait::VerifyingOtherHosts
+            | FenceWait::AwaitingSilence
+            | FenceWait::QueryingPower
+            | FenceWait::PoweringOn
+            | FenceWait::HostNotLost { .. }
+    )
+}
+
+/// Returns how an event interrupts the groups that it concerns, if it does.
+fn interruption_by(event: &Event, until: Mono) -> Option<Interruption> {
+    use EventKind::*;
+    match event.kind() {
+        // The manager records its own starts and stops of resources under the names of the commands.
+        Start | Stop if event.is_by_manager() => None,
+        Start | Stop | Move | Failback | Deactivate | Leave | Leaving | PowerOffRequested => {
+            Some(Interruption::Planned { until })
+        }
+        Fencing if event.is_by_manager() => Some(Interruption::Fault),
+        Failed | DiskInUse | Lost | MustFence | FenceRequested | FenceFailed | ConfirmOff => {
+            Some(Interruption::Fault)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether an event for which [`interruption_by`] has a result concerns a group.
+fn concerns(event: &Event, group: &GroupStatus, last_hosts: &LastHosts) -> bool {
+    use EventKind::*;
+    let has_resource = group.resources.iter().any(|resource| resource.id.as_str() == event.object);
+    let was_on_host = last_hosts.get(&group.id).is_some_and(|host| host.as_str() == event.object);
+    match event.kind() {
+        Start => has_resource && group.phase != Phase::Running,
+        Stop | Move | Failed | DiskInUse => has_resource,
+        Failback => group.home.as_str() == event.object && !was_on_host,
+        _ => was_on_host,
+    }
+}
+
+fn is_in_maintenance(group: &GroupStatus, status: &DetailedStatus, last_hosts: &LastHosts) -> bool {
+    if status.maintenance_until.is_some() || group.maintenance_until.is_some() {
+        return true;
+    }
+
+    // A group whose host is down has no location.
+    let group_host = group.location.as_ref().or_else(|| last_hosts.get(&group.id));
+    status.hosts.iter().any(|host| host.maintenance_until.is_some() && Some(&host.id) == group_host)
+}
+
+/// Returns the group whose name is in the id of an alert `no_failover_host`. The other groups of that alert
+/// have the same obstacles.
+fn first_group_without_failover<'a>(
+    alert: &DetailedAlert,
+    status: &'a DetailedStatus,
+) -> Option<&'a GroupStatus> {
+    let id_of_host = AlertId::new(alert.kind.as_str(), &alert.subject);
+    let mut on_host = status
+        .groups
+        .iter()
+        .filter(|group| group.location.as_ref().is_some_and(|host| host.as_str() == alert.object));
+    on_host.find(|group| id_of_host.clone().with_detail(group.id.as_str()) == alert.id)
+}
