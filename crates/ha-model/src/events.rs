@@ -10,7 +10,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::reasons::FenceReason;
+use crate::ids::CommandId;
+use crate::reasons::{FenceReason, JobFailure};
 use crate::state::Event;
 
 /// Defines the enum and its names from one table.
@@ -196,6 +197,8 @@ pub enum EventDetail {
     Silence { silent_ms: u64 },
     /// For [`EventKind::MustFence`], [`EventKind::Fencing`] and [`EventKind::Fence`]: why the host is fenced.
     Fence { reason: FenceReason },
+    /// For [`EventKind::JobFailed`]: why the job with the index `job` in its command has failed.
+    JobFailure { command: CommandId, job: usize, reason: JobFailure },
     /// A detail of a newer manager.
     #[serde(other)]
     Unknown,

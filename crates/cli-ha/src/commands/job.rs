@@ -7,7 +7,7 @@ use coordinatool_cli_common::console::{plain, print, say};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::now;
 use coordinatool_ha_model::ids::CommandId;
-use coordinatool_ha_model::jobs::status::JobsStatus;
+use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
 use coordinatool_ha_model::status::Status;
 use serde::{Deserialize, Serialize};
 
@@ -66,11 +66,11 @@ async fn list(api: &Api, json: bool) -> Result<(), ApiError> {
 }
 
 async fn show(api: &Api, query: &JobQuery) -> Result<(), ApiError> {
-    let status: JobsStatus = api.get(&format!("/api/v1/ha/commands/{}/jobs", query.id)).await?;
+    let status: DetailedJobsStatus = api.get(&format!("/api/v1/ha/commands/{}/jobs", query.id)).await?;
     if query.json {
         say(&serde_json::json!(status).to_string());
     } else {
-        print(&output::job::tree(&status, now()));
+        print(&output::job::tree(&status.into(), now()));
     }
     Ok(())
 }

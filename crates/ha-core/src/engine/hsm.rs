@@ -16,7 +16,7 @@ use coordinatool_ha_model::hsm::{
     HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest, running_requests,
 };
 use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
-use coordinatool_ha_model::reasons::{WaitReason, join};
+use coordinatool_ha_model::reasons::{JobWait, WaitReason};
 use coordinatool_ha_model::status::Phase;
 
 use super::event::Effect;
@@ -99,7 +99,7 @@ impl Engine {
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
         let Some(group) = group.cloned() else { return Ok(()) };
         match self.begin_or_join_drains(now, &group, resource, DrainOrigin::Job) {
-            Some(waits) if !waits.is_empty() => Err(JobHalt::Waits(join(&waits, "; "))),
+            Some(reasons) if !reasons.is_empty() => Err(JobHalt::Waits(JobWait::DrainingHsm { reasons })),
             _ => Ok(()),
         }
     }

@@ -58,7 +58,7 @@ pub struct Engine {
     pub(super) hsm: HsmState,
     pub(super) answers: Answers,
     pub(super) timers: Timers,
-    event_details: EventDetails,
+    pub(super) event_details: EventDetails,
     /// Why the last operator command was rejected, if it was.
     pub(super) last_denial: Option<Denial>,
     /// The effects of the current event.

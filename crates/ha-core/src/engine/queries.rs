@@ -19,7 +19,8 @@ impl Engine {
         host: &HostId,
         operation: impl FnOnce(ResourceId) -> Operation,
     ) {
-        if let Some(message) = self.view().task_obstacle(host) {
+        if let Some(obstacle) = self.view().task_obstacle(host) {
+            let message = obstacle.to_string();
             let kind =
                 if self.hosts.contains_key(host) { DeniedKind::Conflict } else { DeniedKind::NotFound };
             return self.effect(Effect::Answer { token, answer: Err(Denied { kind, message }) });

@@ -6,6 +6,7 @@ use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
 use coordinatool_ha_model::jobs::status::JobsStatus;
 use coordinatool_ha_model::status::{CommandStatus, Status};
 
@@ -30,6 +31,11 @@ impl Engine {
     /// Returns a command with its jobs and their steps.
     pub fn jobs_status(&self, id: CommandId) -> Option<JobsStatus> {
         self.view().jobs_status(id)
+    }
+
+    /// Like [`Self::jobs_status`], with the structured reason of each job that is running or has failed.
+    pub fn detailed_jobs_status(&self, id: CommandId) -> Option<DetailedJobsStatus> {
+        self.view().detailed_jobs_status(id, &self.event_details)
     }
 
     /// Returns the status of a file system, which need not be part of the active configuration.

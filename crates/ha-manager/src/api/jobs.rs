@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
 use coordinatool_ha_model::jobs::order::Steering;
-use coordinatool_ha_model::jobs::status::JobsStatus;
 use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_http::envelope::{Problem, no_such_verb, success};
 use schemars::JsonSchema;
@@ -17,8 +17,8 @@ use super::ApiResult;
 use super::commands::{Body, no_such_command, submit};
 use super::{Context, Operator, refusals};
 
-async fn find(context: &Context, id: u64) -> Result<JobsStatus, Problem> {
-    let found = context.manager.read(move |engine| engine.jobs_status(CommandId(id))).await?;
+async fn find(context: &Context, id: u64) -> Result<DetailedJobsStatus, Problem> {
+    let found = context.manager.read(move |engine| engine.detailed_jobs_status(CommandId(id))).await?;
     found.ok_or_else(|| no_such_command(id))
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn output(
     Path((id, number)): Path<(u64, u32)>,
 ) -> ApiResult {
     let jobs = find(&context, id).await?.jobs;
-    let step = jobs.into_iter().flat_map(|job| job.steps).find(|step| step.number == number);
+    let step = jobs.into_iter().flat_map(|job| job.status.steps).find(|step| step.number == number);
     let step =
         step.ok_or_else(|| Problem::new(ErrorKind::NotFound, format!("command {id} has no step {number}")))?;
     let output: String =

@@ -10,7 +10,7 @@ use coordinatool_ha_model::file_system::draft::Draft;
 use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
 use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_ha_model::jobs::status::JobsStatus;
+use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
 use coordinatool_ha_model::status::CommandStatus;
 use coordinatool_http::document::{Operation, act, document as build, read};
 use coordinatool_http::revision::Revised;
@@ -57,7 +57,7 @@ const OPERATIONS: &[Operation] = &[
     )
     .returns::<CommandStatus>(),
     read("/api/v1/ha/commands/{id}/jobs", "Get a command with its jobs and their steps", &[])
-        .returns::<JobsStatus>(),
+        .returns::<DetailedJobsStatus>(),
     read(
         "/api/v1/ha/commands/{id}/steps/{number}/output",
         "Get the output of a step from the server that ran it",

@@ -1,16 +1,23 @@
-//! Why a group waits, why a host cannot run it, and why a host is or is not fenced.
+//! Why a group waits, why a host cannot run it, why a host is or is not fenced, and why a job waits or
+//! has failed.
 //!
 //! The engine decides from these types. Their `Display` gives the text for operators. The names of the
 //! variants and fields are part of the API: add new ones, but never rename or reuse one. Each enum has a
 //! variant `Unknown` for the reasons of a newer manager.
 
 mod fencing;
+mod group_activity;
+mod job_failure;
+mod job_wait;
 mod obstacle;
 mod wait;
 
 use std::fmt;
 
 pub use fencing::{FenceBlocker, FenceReason, FenceWait, WidespreadOutage};
+pub use group_activity::GroupActivity;
+pub use job_failure::JobFailure;
+pub use job_wait::{JobWait, TaskObstacle};
 pub use obstacle::{Exhaustion, MAX_LISTED, Obstacle, describe_obstacles};
 pub use wait::{DrainProgress, WaitReason};
 

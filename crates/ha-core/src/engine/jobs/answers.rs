@@ -16,6 +16,7 @@ use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::task::{Printed, Query};
 use coordinatool_ha_model::protocol::Operation;
+use coordinatool_ha_model::reasons::JobWait;
 
 use super::JobContext;
 use crate::engine::machine::Engine;
@@ -38,7 +39,7 @@ impl Engine {
             .cached_answer_or_query(now, host, QueryTopic::Survey, fresh, |name| query.operation(name))?
         {
             Some(QueryAnswer::Survey(survey)) => Ok(survey),
-            _ => Err(JobHalt::Waits(format!("listing the devices of {host}"))),
+            _ => Err(JobHalt::Waits(JobWait::ListingDevices { host: host.clone() })),
         }
     }
 
@@ -62,7 +63,10 @@ impl Engine {
             Query::Examine(format.clone()).operation(name)
         })? {
             Some(QueryAnswer::Condition(condition)) => Ok(condition),
-            _ => Err(JobHalt::Waits(format!("examining {} on {host}", format.device.path))),
+            _ => Err(JobHalt::Waits(JobWait::ExaminingDevice {
+                host: host.clone(),
+                path: device.path.clone(),
+            })),
         }
     }
 
@@ -79,13 +83,16 @@ impl Engine {
             Query::Lctl(arguments.clone()).operation(name)
         })? {
             Some(QueryAnswer::Printed(printed)) => Ok(printed),
-            _ => Err(JobHalt::Waits(format!("on {host}: lctl {}", arguments.join(" ")))),
+            _ => Err(JobHalt::Waits(JobWait::RunningLctl { host: host.clone(), arguments })),
         }
     }
 
     /// Waits until a host's agent supports tasks on ZFS.
     pub(super) fn await_zfs_agent(&self, host: &HostId) -> Result<(), JobHalt> {
-        self.view().zfs_task_obstacle(host).map_or(Ok(()), |why| Err(JobHalt::Waits(why)))
+        match self.view().zfs_task_obstacle(host) {
+            Some(obstacle) => Err(JobHalt::Waits(JobWait::HostCannotRunTasks { obstacle })),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn await_pool_imports(
@@ -99,7 +106,7 @@ impl Engine {
             PoolQuery::PoolImports.operation(name)
         })? {
             Some(QueryAnswer::Imports(imports)) => Ok(imports),
-            _ => Err(JobHalt::Waits(format!("listing the pools of {host}"))),
+            _ => Err(JobHalt::Waits(JobWait::ListingPools { host: host.clone() })),
         }
     }
 
@@ -116,7 +123,7 @@ impl Engine {
             PoolQuery::PoolMembers(pool.clone()).operation(name)
         })? {
             Some(QueryAnswer::Members(members)) if members.len() == pool.disks.len() => Ok(members),
-            _ => Err(JobHalt::Waits(format!("examining the pool's disks on {host}"))),
+            _ => Err(JobHalt::Waits(JobWait::ExaminingPoolDisks { host: host.clone() })),
         }
     }
 
@@ -131,8 +138,8 @@ impl Engine {
         fresh: Freshness,
         operation: impl FnOnce(ResourceId) -> Operation,
     ) -> Result<Option<QueryAnswer>, JobHalt> {
-        if let Some(why) = self.view().task_obstacle(host) {
-            return Err(JobHalt::Waits(why));
+        if let Some(obstacle) = self.view().task_obstacle(host) {
+            return Err(JobHalt::Waits(JobWait::HostCannotRunTasks { obstacle }));
         }
         if let Some(answer) = self.answers.usable(host, &topic, fresh, now.mono) {
             return Ok(Some(answer.clone()));
@@ -165,7 +172,9 @@ impl Engine {
     ) {
         let answer = match outcome {
             Ok(json) => read_answer(host, &topic, &json),
-            Err(error) => QueryAnswer::Failed(error.to_string()),
+            Err(error) => {
+                QueryAnswer::Failed(JobWait::QueryFailed { host: host.clone(), error: error.to_string() })
+            }
         };
 
         if self.answers.end_query(host, (topic, requested_at), answer, now.mono) {
@@ -185,12 +194,14 @@ fn read_answer(host: &HostId, topic: &QueryTopic, json: &str) -> QueryAnswer {
     };
 
     match parsed {
-        Ok(QueryAnswer::Printed(printed)) if printed.code != 0 => QueryAnswer::Failed(format!(
-            "lctl on {host} failed with exit code {}: {}",
-            printed.code,
-            printed.errors.trim()
-        )),
+        Ok(QueryAnswer::Printed(printed)) if printed.code != 0 => QueryAnswer::Failed(JobWait::LctlFailed {
+            host: host.clone(),
+            code: printed.code,
+            errors: printed.errors.trim().to_owned(),
+        }),
         Ok(answer) => answer,
-        Err(error) => QueryAnswer::Failed(format!("cannot parse the answer from {host}: {error}")),
+        Err(error) => {
+            QueryAnswer::Failed(JobWait::UnreadableAnswer { host: host.clone(), error: error.to_string() })
+        }
     }
 }

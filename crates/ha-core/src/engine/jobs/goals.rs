@@ -13,6 +13,7 @@ use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{JobGoal, Place};
 use coordinatool_ha_model::jobs::task::Change;
 use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
 use coordinatool_ha_model::status::Phase;
@@ -62,21 +63,21 @@ impl Engine {
 
     pub(super) fn group_for_job(&self, resource: &ResourceId) -> Result<GroupId, JobHalt> {
         let found = self.config.resources.get(resource).map(|resource| resource.group.clone());
-        found.ok_or_else(|| JobHalt::Fails(format!("{resource} is no longer in the configuration")))
+        found.ok_or_else(|| JobHalt::Fails(JobFailure::NotConfigured { name: resource.to_string() }))
     }
 
     /// Waits until a group is managed, so that a job does not start or stop a group that an operator
     /// controls.
     fn await_managed(&self, group: &GroupId) -> Result<(), JobHalt> {
         if let Some(Target { name, .. }) = self.new_target_of(group) {
-            return Err(JobHalt::Fails(format!("{name} is not in service")));
+            return Err(JobHalt::Fails(JobFailure::TargetNotInService { target: name.clone() }));
         }
         match self.view().is_managed(group) {
             true => Ok(()),
             false if self.groups.is_held_by_job(group) => {
-                Err(JobHalt::Waits("waiting for an operation on the target's device to finish".to_owned()))
+                Err(JobHalt::Waits(JobWait::GroupHeldByStep { group: group.clone() }))
             }
-            false => Err(JobHalt::Waits(format!("{group} is unmanaged or in maintenance"))),
+            false => Err(JobHalt::Waits(JobWait::GroupUnmanaged { group: group.clone() })),
         }
     }
 
@@ -94,7 +95,12 @@ impl Engine {
         let records = if is_root_of(resource, &group) {
             vec![Record::GroupFlags { group: group.clone(), flags: GroupFlags { stopped: false, ..flags } }]
         } else {
-            self.view().records_to_start(resource).map_err(|denial| JobHalt::Fails(denial.to_string()))?
+            self.view().records_to_start(resource).map_err(|denial| {
+                JobHalt::Fails(JobFailure::StartRejected {
+                    resource: resource.clone(),
+                    error: denial.to_string(),
+                })
+            })?
         };
         for record in records {
             self.state.record(record);
@@ -136,9 +142,9 @@ impl Engine {
         self.await_managed(&group)?;
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         if matches!(phase, Some(Phase::Failed | Phase::Frozen)) && !self.groups.is_marked(&group) {
-            return Err(JobHalt::Fails(self.view().describe_group(&group)));
+            return Err(JobHalt::Fails(JobFailure::Group { activity: self.view().group_activity(&group) }));
         }
-        Err(JobHalt::Waits(self.view().describe_group(&group)))
+        Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) }))
     }
 
     /// Waits until a resource is stopped on all its hosts. A disconnected host is not awaited if this manager
@@ -156,15 +162,12 @@ impl Engine {
         // The group's reconciliation sends the stop.
         self.await_managed(&group)?;
         if self.hosts.is_up(&host) {
-            return Err(JobHalt::Waits(self.view().describe_group(&group)));
+            return Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) }));
         }
 
         // A job never fences, but the host may turn out to be off already.
         self.query_power_for_job(context.now, &host);
-        Err(JobHalt::Waits(format!(
-            "{resource} may be running on {host}, which is not connected; to power off the host, run `ctool \
-             ha fence {host}`"
-        )))
+        Err(JobHalt::Waits(JobWait::MayRunOnDisconnectedHost { resource: resource.clone(), host }))
     }
 
     fn is_stopped_for_job(&self, host: &HostId, observed: &StateOnHost) -> bool {
@@ -181,10 +184,12 @@ impl Engine {
     pub(super) fn await_usable_host(&self, resource: &ResourceId, host: &HostId) -> Result<(), JobHalt> {
         let Some(group) = self.config.groups.get(&self.group_for_job(resource)?) else { return Ok(()) };
         if self.state.maintenance_until.is_some() {
-            return Err(JobHalt::Waits("the cluster is in maintenance".to_owned()));
+            return Err(JobHalt::Waits(JobWait::ClusterInMaintenance));
         }
         // The host need not be a service node, because this step may be the one that registers its NIDs.
-        self.view().check_available(group, host).map_err(|obstacle| JobHalt::Waits(obstacle.to_string()))
+        self.view()
+            .check_available(group, host)
+            .map_err(|obstacle| JobHalt::Waits(JobWait::HostUnusable { obstacle }))
     }
 
     /// Applies a change in one step. If the step's result was lost, the step is repeated, because all changes
@@ -199,14 +204,14 @@ impl Engine {
                 return Ok(());
             }
             if end.outcome != Outcome::Lost || is_plugin {
-                return Err(JobHalt::Fails(end.to_string()));
+                return Err(JobHalt::Fails(JobFailure::StepFailed { result: end.clone() }));
             }
         }
 
         // The secrets of a plugin action are never stored, so only the process that accepted the command has
         // them.
         if is_plugin && self.jobs.get(&context.command).is_none_or(|open| open.secrets.is_none()) {
-            return Err(JobHalt::Fails("the manager restarted before the plugin action began".to_owned()));
+            return Err(JobHalt::Fails(JobFailure::SecretsLost));
         }
 
         let host = self.host_for_change(context, place, change)?;
@@ -225,7 +230,7 @@ impl Engine {
             // On the host where the resource is running.
             Place::Beside(resource) => match self.resources.running_on(resource) {
                 Some(host) => Ok(host.clone()),
-                None => Err(JobHalt::Waits(format!("{resource} is not running"))),
+                None => Err(JobHalt::Waits(JobWait::NotRunning { resource: resource.clone() })),
             },
             // On a host that could run the resource, which must be proven stopped.
             Place::InPlaceOf(resource) => {
@@ -240,9 +245,7 @@ impl Engine {
     fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), JobHalt> {
         let is_stopped = self.view().group_flags(&self.group_for_job(resource)?).stopped;
         if !is_stopped && !self.view().is_kept_stopped(resource) {
-            return Err(JobHalt::Fails(format!(
-                "{resource} was started while the job required it to be stopped"
-            )));
+            return Err(JobHalt::Fails(JobFailure::StartedMeanwhile { resource: resource.clone() }));
         }
         Ok(())
     }
@@ -266,7 +269,7 @@ impl Engine {
         let group = self.config.groups.get(&self.group_for_job(resource)?).cloned();
         let mut hosts = group.iter().flat_map(|group| group.hosts());
         let host = hosts.find(|host| self.await_usable_host(resource, host).is_ok()).cloned();
-        let host = host.ok_or_else(|| JobHalt::Waits(format!("no host can run {resource}")))?;
+        let host = host.ok_or_else(|| JobHalt::Waits(JobWait::NoHost { resource: resource.clone() }))?;
         self.await_no_step_on_device(context, serial)?;
         self.await_disk_unused(context, resource, serial, &host)?;
         Ok(host)
@@ -287,11 +290,7 @@ impl Engine {
         if wanted.iter().all(|nid| survey.nids.iter().any(|has| is_same_nid(nid, has))) {
             return Ok(());
         }
-        let has = if survey.nids.is_empty() { "none".to_owned() } else { survey.nids.join(", ") };
-        Err(JobHalt::Waits(format!(
-            "waiting for you to configure the NIDs {} on the host; current NIDs: {has}",
-            wanted.join(", ")
-        )))
+        Err(JobHalt::Waits(JobWait::Nids { wanted: wanted.to_vec(), current: survey.nids.clone() }))
     }
 
     /// Shuts a host down through its own service manager. If the host has fence devices, they must also
@@ -318,17 +317,16 @@ impl Engine {
             // down.
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.proofs_since) > POWER_OFF_TIME {
-                    let why = "the host accepted the shutdown request, but is still running or has restarted";
-                    return Err(JobHalt::Fails(why.to_owned()));
+                    return Err(JobHalt::Fails(JobFailure::HostStillRunning));
                 }
             }
-            Some(failed) => return Err(JobHalt::Fails(failed.to_string())),
+            Some(failed) => return Err(JobHalt::Fails(JobFailure::StepFailed { result: failed.clone() })),
             // There was no request yet, or its result was lost.
             None if is_in_progress || may_still_report_result => {}
             None => return self.send_step_if_allowed(context, id, &Change::PowerOff),
         }
 
-        Err(JobHalt::Waits("waiting for the host to power off".to_owned()))
+        Err(JobHalt::Waits(JobWait::HostPoweringOff))
     }
 
     /// Waits until a fence device or an operator reports that a disconnected host has no power.
@@ -341,15 +339,12 @@ impl Engine {
         } else if self.await_off_proof(context.now, id, context.proofs_since).is_ok() {
             // An operator's confirmation can be old, and the host may be booting. So it is accepted last.
             if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
-                return Err(JobHalt::Waits("confirmed off; waiting for the other hosts".to_owned()));
+                return Err(JobHalt::Waits(JobWait::OtherHostsPoweringOff));
             }
             return Ok(());
         }
 
-        Err(JobHalt::Waits(format!(
-            "the host is not yet proven to be off; if you have verified that it is powered off, run \
-             `ctool ha confirm-off {id}`"
-        )))
+        Err(JobHalt::Waits(JobWait::HostNotProvenOff { host: id.clone() }))
     }
 
     fn is_confirmed_off(&self, id: &HostId) -> bool {
@@ -369,13 +364,11 @@ impl Engine {
     fn switch_on(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id).filter(|host| !host.is_up()) else { return Ok(()) };
         if !host.can_be_fenced() {
-            return Err(JobHalt::Waits("the host has no fence device; power it on manually".to_owned()));
+            return Err(JobHalt::Waits(JobWait::ManualPowerOn));
         }
         // A power-on may replace a running power query, but not a power change, including this job's own.
         if self.fencing.runs().get(id).is_some_and(|run| run.kind() != PowerKind::Query) {
-            return Err(JobHalt::Waits(
-                "waiting for another power operation on the host to finish".to_owned(),
-            ));
+            return Err(JobHalt::Waits(JobWait::OtherPowerOperation));
         }
 
         let job = self.jobs.get(&context.command).and_then(|open| open.jobs.get(&context.index));
@@ -388,14 +381,11 @@ impl Engine {
                 PowerRequest::by_manager(PowerKind::On, PowerReason::SiteStart),
             );
         } else if host.boot_deadline.is_none() {
-            let state =
-                host.power.as_ref().map_or_else(|| "none".to_owned(), |(outcome, _)| outcome.to_string());
-            return Err(JobHalt::Fails(format!(
-                "the host did not come up; power state reported by its fence devices: {state}"
-            )));
+            let power = host.power.as_ref().map(|(outcome, _)| outcome.to_string());
+            return Err(JobHalt::Fails(JobFailure::HostDidNotBoot { power }));
         }
 
-        Err(JobHalt::Waits("waiting for the host to boot".to_owned()))
+        Err(JobHalt::Waits(JobWait::HostBooting))
     }
 }
 

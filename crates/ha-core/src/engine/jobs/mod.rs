@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::events::{EventDetail, EventKind};
 use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal};
 use coordinatool_ha_model::jobs::order::ParameterChange;
 use coordinatool_ha_model::jobs::status::{Control, StepEnd};
 use coordinatool_ha_model::jobs::task::Secrets;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::machine::Engine;
@@ -56,7 +57,7 @@ impl JobContext {
 
     /// Makes the job wait if its command is paused. Must be called before any change.
     fn await_unpaused(&self) -> Result<(), JobHalt> {
-        if self.is_paused { Err(JobHalt::Waits("paused".to_owned())) } else { Ok(()) }
+        if self.is_paused { Err(JobHalt::Waits(JobWait::Paused)) } else { Ok(()) }
     }
 }
 
@@ -134,7 +135,7 @@ impl Engine {
             match self.follow_job(now, id, index) {
                 Ok(()) => self.end_job(now, id, index, Ok(())),
                 Err(JobHalt::Fails(why)) => self.end_job(now, id, index, Err(why)),
-                Err(JobHalt::Waits(detail)) => self.jobs.set_detail(id, index, detail),
+                Err(JobHalt::Waits(reason)) => self.jobs.set_wait_reason(id, index, reason),
             }
         }
         self.view().progress_of_jobs(id)
@@ -155,14 +156,15 @@ impl Engine {
         if job.goal != JobGoal::Off
             && let Some(step) = self.step_under_way(job)
         {
-            let doing = format!("on {}: {}", step.host, step.what);
-            return Err(JobHalt::Waits(match self.view().task_obstacle(&step.host) {
-                Some(obstacle) => format!("{doing}; {obstacle}"),
-                None => doing,
+            let obstacle = self.view().task_obstacle(&step.host);
+            return Err(JobHalt::Waits(JobWait::StepRunning {
+                host: step.host.clone(),
+                what: step.what.clone(),
+                obstacle,
             }));
         }
         if !self.view().may_act() {
-            return Err(JobHalt::Waits("this manager is only observing and cannot run jobs".to_owned()));
+            return Err(JobHalt::Waits(JobWait::ManagerObserving));
         }
 
         // A retry starts afresh, so the steps before it do not count.
@@ -183,24 +185,27 @@ impl Engine {
 
     /// Records that a job has succeeded, or why it has failed. After a success, this also stores the job's
     /// lasting effect (`Job::then`), if it has one: a retired target or a changed parameter.
-    fn end_job(&mut self, now: Now, command: CommandId, index: usize, result: Result<(), String>) {
-        let failure = result.err();
+    fn end_job(&mut self, now: Now, command: CommandId, index: usize, result: Result<(), JobFailure>) {
+        let failure = result.as_ref().err().map(ToString::to_string);
         let job = self.state.jobs.get(&command).and_then(|stored_jobs| stored_jobs.jobs.get(index));
         let Some((Job { object, then, .. }, stored)) = job.cloned().zip(self.state.commands.get(&command))
         else {
             return;
         };
 
-        match (&failure, then) {
-            (Some(why), _) => self.record_event(now, EventKind::JobFailed, &object, None, Some(why.clone())),
-            (None, Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
-            (None, Some(Fact::Parameter(file_system, setting))) => {
+        match (result, then) {
+            (Err(reason), _) => {
+                self.record_event(now, EventKind::JobFailed, &object, None, failure.clone());
+                self.detail_last_event(EventDetail::JobFailure { command, job: index, reason });
+            }
+            (Ok(()), Some(Fact::Retired)) => self.record_job(JobRecord::Retired { target: object }),
+            (Ok(()), Some(Fact::Parameter(file_system, setting))) => {
                 let by = stored.by.clone();
                 let reason = stored.reason.clone();
                 let parameter = ParameterChange { setting, by, reason, at: now.wall.0 };
                 self.record_job(JobRecord::Parameter { file_system, parameter });
             }
-            (None, None) => {}
+            (Ok(()), None) => {}
         }
 
         // Only a shutdown job can end while its step is open.

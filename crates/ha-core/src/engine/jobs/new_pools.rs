@@ -21,6 +21,7 @@ use coordinatool_ha_model::file_system::zfs::pool::{NewPool, Zpool};
 use coordinatool_ha_model::file_system::zfs::pool_key;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::JobRecord;
 use coordinatool_ha_model::status::Phase;
 
@@ -39,7 +40,7 @@ impl Engine {
     /// and records it as in service. Returns `Ok` only in a later call, once the pool's resource is running.
     pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), JobHalt> {
         let Some(pool) = self.config.zpool(name) else {
-            return Err(JobHalt::Fails(format!("pool {name} is no longer in the configuration")));
+            return Err(JobHalt::Fails(JobFailure::PoolNotConfigured { pool: name.to_owned() }));
         };
         if !self.groups.is_not_in_service(&name.into()) {
             return self.await_running(&name.into());
@@ -52,10 +53,10 @@ impl Engine {
             self.create_pool(context, &pool, &wanted, importer.as_ref())?;
         }
         let Some(importer) = importer else {
-            return Err(JobHalt::Fails(format!(
-                "the pool is not imported on any of its connected hosts; import it on one of them with \
-                 `zpool import -o cachefile=none {name}`, or add `vdevs` to create it"
-            )));
+            return Err(JobHalt::Fails(JobFailure::PoolNotImported {
+                pool: name.to_owned(),
+                hosts: pool.hosts.clone(),
+            }));
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
 
@@ -65,7 +66,7 @@ impl Engine {
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
         self.update_held_groups(context.now);
         self.schedule_job_pass(context.now);
-        Err(JobHalt::Waits("the pool is in service; waiting for its group to run".to_owned()))
+        Err(JobHalt::Waits(JobWait::PoolStarting))
     }
 
     /// Takes the next step to create a pool. Returns `Ok` once it is imported, and all its hosts can find it.
@@ -86,7 +87,9 @@ impl Engine {
         let members = self.await_pool_members(context, home, wanted)?;
         // Decide from the state of the disks whether to create the pool, and whose partitions they may have.
         let partitions = match (creation::examine(&members), importer) {
-            (PoolCondition::Refused(why), _) => return Err(JobHalt::Fails(format!("{home}: {why}"))),
+            (PoolCondition::Refused(why), _) => {
+                return Err(JobHalt::Fails(JobFailure::DeviceRefused { host: home.clone(), why }));
+            }
             (PoolCondition::Created, Some(_)) => {
                 return self.await_pool_on_partners(context, pool, wanted, &members);
             }
@@ -98,10 +101,7 @@ impl Engine {
             (PoolCondition::Interrupted | PoolCondition::Created, None) => Partitions::MayBeOwn,
             (PoolCondition::Interrupted, Some(importer)) if importer == home => Partitions::MayBeOwn,
             (PoolCondition::Blank | PoolCondition::Interrupted, Some(importer)) => {
-                return Err(JobHalt::Fails(format!(
-                    "a pool of this name is already imported on {importer}; to use that pool, remove `vdevs` \
-                     from the configuration"
-                )));
+                return Err(JobHalt::Fails(JobFailure::PoolExists { host: importer.clone() }));
             }
         };
 
@@ -125,7 +125,7 @@ impl Engine {
 
             let members = self.await_pool_members(context, host, wanted)?;
             if let Some(why) = members.iter().find_map(creation::Member::why_not_blank) {
-                return Err(JobHalt::Fails(format!("{host}: {why}")));
+                return Err(JobHalt::Fails(JobFailure::DeviceRefused { host: host.clone(), why }));
             }
         }
         Ok(())
@@ -163,15 +163,19 @@ impl Engine {
                         let change = PoolChange::RereadPartitions(wanted.clone());
                         return self.send_pool_step_if_allowed(context, host, &change);
                     }
-                    MemberContent::Unusable(why) => return Err(JobHalt::Fails(format!("{host}: {why}"))),
+                    MemberContent::Unusable(why) => {
+                        return Err(JobHalt::Fails(JobFailure::DeviceRefused {
+                            host: host.clone(),
+                            why: why.clone(),
+                        }));
+                    }
                     content if *content == at_home.content => {}
                     // The local disks of cloned virtual machines share a serial.
                     _ => {
-                        return Err(JobHalt::Fails(format!(
-                            "{} does not show the new pool on {host}: that host sees a different disk with \
-                             the same serial, or reads stale data from a cache",
-                            member.path
-                        )));
+                        return Err(JobHalt::Fails(JobFailure::PoolNotVisible {
+                            host: host.clone(),
+                            path: member.path.clone(),
+                        }));
                     }
                 }
             }
@@ -195,7 +199,7 @@ impl Engine {
         }
 
         check_unique_hostids(all.iter().map(|(host, imports)| (*host, &**imports)))
-            .map_err(|error| JobHalt::Fails(error.to_string()))?;
+            .map_err(|error| JobHalt::Fails(error.into()))?;
         Ok(all)
     }
 
@@ -204,9 +208,10 @@ impl Engine {
         let all = self.check_hosts_of_pool(context, &pool.hosts)?;
         let mut importers = all.iter().filter(|(_, imports)| imports.pools.contains_key(&pool.name));
         match (importers.next(), importers.next()) {
-            (Some((one, _)), Some((other, _))) => {
-                Err(JobHalt::Fails(format!("both {one} and {other} have imported a pool of this name")))
-            }
+            (Some((one, _)), Some((other, _))) => Err(JobHalt::Fails(JobFailure::PoolImportedTwice {
+                first: (*one).clone(),
+                second: (*other).clone(),
+            })),
             (first, _) => Ok(first.map(|(host, _)| (*host).clone())),
         }
     }
@@ -222,9 +227,12 @@ impl Engine {
         match self.await_pool_imports(context, importer)?.pools.get(pool) {
             Some(_) if hosts.len() == 1 => Ok(()),
             Some(imported) => {
-                imported.check_protection(pool, importer).map_err(|error| JobHalt::Fails(error.to_string()))
+                imported.check_protection(pool, importer).map_err(|error| JobHalt::Fails(error.into()))
             }
-            None => Err(JobHalt::Waits(format!("pool {pool} is not imported on {importer}"))),
+            None => Err(JobHalt::Waits(JobWait::PoolNotImported {
+                pool: pool.to_owned(),
+                host: importer.clone(),
+            })),
         }
     }
 }
@@ -238,14 +246,14 @@ impl Engine {
         if self.groups.is_not_in_service(pool) {
             let key = pool_key(pool.as_str());
             if self.view().objects_with_open_jobs().any(|(object, _)| object == key) {
-                return Err(JobHalt::Waits(format!("waiting for {key}")));
+                return Err(JobHalt::Waits(JobWait::PoolNotInService { pool: pool.to_string() }));
             }
-            return Err(JobHalt::Fails(format!("{key} is not in service")));
+            return Err(JobHalt::Fails(JobFailure::PoolNotInService { pool: pool.to_string() }));
         }
 
         let group = self.group_for_job(pool)?;
         if self.view().group_flags(&group).stopped || self.view().is_kept_stopped(pool) {
-            return Err(JobHalt::Fails(format!("the target's pool is stopped; run `ctool ha start {pool}`")));
+            return Err(JobHalt::Fails(JobFailure::PoolStopped { pool: pool.clone() }));
         }
 
         // The manager starts nothing in a group while a step works on it. So let the pool's other targets
@@ -253,11 +261,11 @@ impl Engine {
         let phase = self.groups.get(&group).map(|entry| entry.phase);
         match self.resources.running_on(pool) {
             Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
-            Some(_) => Err(JobHalt::Waits(self.view().describe_group(&group))),
+            Some(_) => Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) })),
             None => {
                 // The pool is not running, so this only chooses between a wait and a failure.
                 self.await_running(pool)?;
-                Err(JobHalt::Waits(self.view().describe_group(&group)))
+                Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) }))
             }
         }
     }
@@ -290,7 +298,7 @@ fn check_pool_step_limits(context: &JobContext, pool: &Zpool) -> Result<(), JobH
 
     let successes = context.step_results.iter().filter(|end| end.outcome.succeeded()).count();
     if successes >= pool.hosts.len() + SPARE_STEPS {
-        return Err(JobHalt::Fails("the job's steps report success, but the disks do not change".to_owned()));
+        return Err(JobHalt::Fails(JobFailure::PoolDisksUnchanged));
     }
     Ok(())
 }

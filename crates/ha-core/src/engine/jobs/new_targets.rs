@@ -14,13 +14,13 @@ use std::time::Duration;
 use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::file_system::names::is_same_nid;
-use coordinatool_ha_model::file_system::zfs::pool_of;
 use coordinatool_ha_model::file_system::{FileSystem, Role, Target, llog};
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::Change;
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::Action;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::JobRecord;
 use coordinatool_ha_model::status::{HostState, Phase};
 
@@ -54,7 +54,7 @@ impl Engine {
         let mut targets = system.iter().flat_map(|system| &system.targets);
         let target = targets.find(|target| target.name == context.object);
         let (Some(system), Some(target)) = (system.as_deref(), target) else {
-            return Err(JobHalt::Fails(format!("{} is no longer in the configuration", context.object)));
+            return Err(JobHalt::Fails(JobFailure::NotConfigured { name: context.object.clone() }));
         };
 
         // A target that is in service, or has nothing to format, only has to start.
@@ -95,10 +95,12 @@ impl Engine {
         }
 
         let change = match condition {
-            Condition::Refused(why) => return Err(JobHalt::Fails(format!("{host}: {why}"))),
+            Condition::Refused(why) => {
+                return Err(JobHalt::Fails(JobFailure::DeviceRefused { host: host.clone(), why }));
+            }
             Condition::Registered => {
                 self.record_in_service(context, target, host, serial);
-                return Err(JobHalt::Waits("the target is in service; waiting for it to start".to_owned()));
+                return Err(JobHalt::Waits(JobWait::TargetStarting));
             }
             Condition::Blank | Condition::Unused => {
                 check_step_limits(context, MAX_FORMAT_ATTEMPTS)?;
@@ -172,9 +174,7 @@ impl Engine {
         context.await_unpaused()?;
         self.await_usable_host(&target.resource, home)?;
         self.send_operation(context.now, definition, home, Action::Stop);
-        Err(JobHalt::Waits(
-            "the first mount was interrupted; unmounting the target in order to mount it again".to_owned(),
-        ))
+        Err(JobHalt::Waits(JobWait::UnmountingTarget))
     }
 
     /// Returns the host on which a target is running, if the target is in service.
@@ -194,7 +194,7 @@ impl Engine {
             if let Condition::Refused(why) =
                 self.await_condition(context.now, host, format, context.proofs_since)?
             {
-                return Err(JobHalt::Fails(format!("{host}: {why}")));
+                return Err(JobHalt::Fails(JobFailure::DeviceRefused { host: host.clone(), why }));
             }
         }
         Ok(())
@@ -210,11 +210,10 @@ impl Engine {
     ) -> Result<(), JobHalt> {
         for host in self.connected_partners(target) {
             if self.await_condition(context.now, host, format, context.proofs_since)? == Condition::Blank {
-                return Err(JobHalt::Fails(format!(
-                    "{} is still blank on {host} after formatting: that host sees a different disk \
-                         with the same serial, or reads stale data from a cache",
-                    target.device
-                )));
+                return Err(JobHalt::Fails(JobFailure::StillBlank {
+                    host: host.clone(),
+                    device: target.device.clone(),
+                }));
             }
         }
         Ok(())
@@ -233,25 +232,17 @@ impl Engine {
     /// the swap if the new disk had this index before.
     fn check_has_no_other_device(&self, target: &Target) -> Result<(), JobHalt> {
         let Some(stored) = self.state.in_service.get(&target.name) else { return Ok(()) };
-        let (place, key) = match pool_of(stored) {
-            Some(_) => ("in the dataset", "device"),
-            None => ("on the device with serial", "serial"),
-        };
-        Err(JobHalt::Fails(format!(
-            "the target is already in service {place} {stored}; restore that {key} in the file system's \
-             configuration file"
-        )))
+        Err(JobHalt::Fails(JobFailure::InServiceOnOtherDevice { storage_id: stored.clone() }))
     }
 
     /// Rejects a new MGS if another target of its file system is not new. An empty MGS has no record of
     /// existing targets, and an empty MDT0000 has no record of their objects.
     fn check_mgs_is_first_target(&self, system: &FileSystem, mgs: &Target) -> Result<(), JobHalt> {
         match system.targets.iter().find(|other| !plan::is_new(other, &self.state)) {
-            Some(Target { name, .. }) => Err(JobHalt::Fails(format!(
-                "{name} may be registered with another MGS; if it is a new target, add it after {} \
-                     is in service",
-                mgs.name
-            ))),
+            Some(Target { name, .. }) => Err(JobHalt::Fails(JobFailure::TargetOlderThanMgs {
+                target: name.clone(),
+                mgs: mgs.name.clone(),
+            })),
             None => Ok(()),
         }
     }
@@ -269,13 +260,9 @@ impl Engine {
         if plan::is_new(awaited, &self.state)
             && !self.view().objects_with_open_jobs().any(|(object, _)| object == name)
         {
-            return Err(JobHalt::Fails(format!(
-                "the target is formatted, but cannot be mounted because {name} is not in service"
-            )));
+            return Err(JobHalt::Fails(JobFailure::PredecessorNotInService { target: name.clone() }));
         }
-        Err(JobHalt::Waits(format!(
-            "the target is formatted; its first mount is waiting for {name} to start"
-        )))
+        Err(JobHalt::Waits(JobWait::Predecessor { target: name.clone() }))
     }
 
     /// Delays a first mount until no target in service is failing over.
@@ -290,12 +277,8 @@ impl Engine {
         }
         let sharing = self.config.file_systems.values().filter(|other| other.mgs.name == system.mgs.name);
         let awaited = sharing.flat_map(|other| &other.targets).find(|target| self.is_failing_over(target));
-        let found = awaited.map_or(Ok(()), |target| {
-            Err(JobHalt::Waits(format!(
-                "the target is formatted; its first mount is waiting for {} to run again",
-                target.name
-            )))
-        });
+        let found = awaited
+            .map_or(Ok(()), |target| Err(JobHalt::Waits(JobWait::Failover { target: target.name.clone() })));
         self.jobs.failovers_checked(context.command, found.clone());
         found
     }
@@ -355,10 +338,7 @@ impl Engine {
             }
         }
 
-        Err(JobHalt::Fails(format!(
-            "{} is already registered with the MGS; choose another index",
-            target.name
-        )))
+        Err(JobHalt::Fails(JobFailure::IndexInUse { target: target.name.clone() }))
     }
 }
 
@@ -367,9 +347,7 @@ fn check_step_limits(context: &JobContext, failures: usize) -> Result<(), JobHal
     check_failed_steps(context, failures)?;
 
     if context.step_results.iter().rev().take_while(|end| end.outcome.succeeded()).count() > 2 {
-        return Err(JobHalt::Fails(
-            "the job's steps report success, but the device does not change".to_owned(),
-        ));
+        return Err(JobHalt::Fails(JobFailure::DeviceUnchanged));
     }
     Ok(())
 }
@@ -384,7 +362,11 @@ pub(super) fn check_failed_steps(context: &JobContext, failures: usize) -> Resul
     // A step that was killed did not fail by itself, so it is always worth repeating.
     let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
     let failed = context.step_results.iter().filter(|end| has_failed(&end.outcome)).count();
-    if failed >= limit { Err(JobHalt::Fails(last.to_string())) } else { Ok(()) }
+    if failed >= limit {
+        Err(JobHalt::Fails(JobFailure::StepFailed { result: last.clone() }))
+    } else {
+        Ok(())
+    }
 }
 
 fn has_failed(outcome: &Outcome) -> bool {

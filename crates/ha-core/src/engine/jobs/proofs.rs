@@ -14,7 +14,7 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::WaitReason;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 
 use super::JobContext;
 use crate::engine::machine::Engine;
@@ -143,9 +143,11 @@ impl Engine {
         }
 
         match to_check.iter().find_map(|device| Some((&device.path, device.in_use.as_ref()?))) {
-            Some((path, how)) => {
-                Err(JobHalt::Fails(format!("the target's device is in use on {host} as {path}: {how}")))
-            }
+            Some((path, how)) => Err(JobHalt::Fails(JobFailure::DeviceInUse {
+                host: host.clone(),
+                path: path.clone(),
+                how: how.clone(),
+            })),
             None => Ok(()),
         }
     }
@@ -158,9 +160,7 @@ impl Engine {
             OffProofState::Stale => self.query_power(now, id),
             OffProofState::Absent => self.query_power_for_job(now, id),
         }
-        Err(JobHalt::Waits(format!(
-            "{id} may be using the target's device: the host is neither connected nor proven to be off"
-        )))
+        Err(JobHalt::Waits(JobWait::NoOffProof { host: id.clone() }))
     }
 
     /// Waits until every host has listed its devices since the command began, or is off. The result is shared
@@ -221,7 +221,7 @@ impl Engine {
         is_needed: impl Fn(&MissingProof) -> bool,
     ) -> Result<(), JobHalt> {
         let Some((definition, _)) = self.resources.definition_of(resource) else {
-            return Err(JobHalt::Fails(format!("{resource} is no longer in the configuration")));
+            return Err(JobHalt::Fails(JobFailure::NotConfigured { name: resource.to_string() }));
         };
         let window = ProofWindow { since: context.proofs_since, now: context.now.mono };
         let missing = self.view().missing_proofs(definition, target, window);
@@ -247,15 +247,13 @@ impl Engine {
         let awaited_host = match proof {
             // There is nothing to request: the host reports its resources when it connects.
             MissingProof::NotRegistered(host) => {
-                return JobHalt::Waits(WaitReason::HostNotRegistered { host }.to_string());
+                return JobHalt::Waits(JobWait::HostNotRegistered { host });
             }
             // A fresh probe has found the resource running, or has failed. The job can only wait.
             MissingProof::MayBeActive(host, definition) => {
                 let observed = self.resources.state_of_definition(definition, &host);
-                let detail = observed
-                    .and_then(|observed| observed.comment.as_deref())
-                    .unwrap_or("the probe found it running");
-                return JobHalt::Waits(format!("{resource} may be active on {host}: {detail}"));
+                let comment = observed.and_then(|observed| observed.comment.as_deref()).map(str::to_owned);
+                return JobHalt::Waits(JobWait::MayBeActive { resource: resource.clone(), host, comment });
             }
             // This queries the power state of the host.
             MissingProof::OffProofOutdated(host) | MissingProof::Unreachable(host) => {
@@ -281,6 +279,6 @@ impl Engine {
             }
         };
 
-        JobHalt::Waits(format!("checking that {resource} is stopped on {awaited_host}"))
+        JobHalt::Waits(JobWait::CheckingStopped { resource: resource.clone(), host: awaited_host })
     }
 }

@@ -13,6 +13,7 @@ use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::jobs::task::{Change, Secrets};
 use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Finished, Operation, Refusal, ResourceSpec, ToAgent, Unfinished};
+use coordinatool_ha_model::reasons::JobWait;
 use coordinatool_ha_model::state::JobRecord;
 
 use super::JobContext;
@@ -69,7 +70,8 @@ impl Engine {
         what: String,
     ) -> Result<(), JobHalt> {
         let unfinished = unfinished_change(host, &operation.resource);
-        let doing = JobHalt::Waits(format!("on {host}: {what}"));
+        let doing =
+            JobHalt::Waits(JobWait::StepRunning { host: host.clone(), what: what.clone(), obstacle: None });
         let Some(operation_id) = self.send_unchecked(host, operation) else { return Err(doing) };
 
         let number = self.state.jobs.get(&context.command).map_or(0, |all| all.last_step) + 1;
@@ -94,21 +96,22 @@ impl Engine {
     /// Checks whether any step may be sent to a host now. This is also checked before proofs are gathered.
     pub(super) fn may_send_step(&self, context: &JobContext, host: &HostId) -> Result<(), JobHalt> {
         context.await_unpaused()?;
-        if let Some(why) = self.view().task_obstacle(host) {
-            return Err(JobHalt::Waits(why));
+        if let Some(obstacle) = self.view().task_obstacle(host) {
+            return Err(JobHalt::Waits(JobWait::HostCannotRunTasks { obstacle }));
         }
         if self.operations.changes().values().filter(|change| change.host == *host).count()
             >= MAX_STEPS_PER_HOST
         {
-            return Err(JobHalt::Waits(format!(
-                "{host} is already running the maximum of {MAX_STEPS_PER_HOST} steps"
-            )));
+            return Err(JobHalt::Waits(JobWait::TooManySteps {
+                host: host.clone(),
+                limit: MAX_STEPS_PER_HOST,
+            }));
         }
 
         let again = context.proofs_since + self.config.settings.heartbeat_interval;
         match context.step_results.last() {
             Some(end) if !end.outcome.succeeded() && context.now.mono < again => {
-                Err(JobHalt::Waits(format!("waiting to retry after a failed step: {end}")))
+                Err(JobHalt::Waits(JobWait::RetryingStep { last_result: end.clone() }))
             }
             _ => Ok(()),
         }
@@ -136,7 +139,7 @@ impl Engine {
         // That change may still alter the device, so nothing that is known about it counts as a proof.
         let host = change.host.clone();
         self.jobs.close_proof_window(context.command, context.index);
-        Err(JobHalt::Waits(format!("an earlier operation on the target's device is still running on {host}")))
+        Err(JobHalt::Waits(JobWait::EarlierStepRunning { host }))
     }
 
     /// Handles the result of a job step.

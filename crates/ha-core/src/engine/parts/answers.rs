@@ -11,6 +11,7 @@ use coordinatool_ha_model::file_system::zfs::creation::Member;
 use coordinatool_ha_model::file_system::zfs::imports::Imports;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::Printed;
+use coordinatool_ha_model::reasons::JobWait;
 
 /// The subject of a job's query to a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +33,8 @@ pub(crate) enum QueryAnswer {
     Imports(Arc<Imports>),
     Members(Arc<[Member]>),
     Printed(Arc<Printed>),
-    Failed(String),
+    /// The query has failed. Jobs wait with this reason until it is repeated.
+    Failed(JobWait),
 }
 
 /// The freshness that an answer needs in order to be used.
@@ -112,7 +114,7 @@ impl Answers {
     }
 
     /// Why and when the last query failed, if it did.
-    pub(crate) fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(String, Mono)> {
+    pub(crate) fn failure(&self, host: &HostId, topic: &QueryTopic) -> Option<(JobWait, Mono)> {
         let last = self.hosts.get(host)?.get(topic)?.last.as_ref()?;
         match &last.answer {
             QueryAnswer::Failed(why) => Some((why.clone(), last.received_at)),

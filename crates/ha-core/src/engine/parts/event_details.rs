@@ -29,6 +29,10 @@ impl EventDetails {
         self.0.get(&EventKey::of(event))
     }
 
+    pub(crate) fn oldest_first(&self) -> impl Iterator<Item = &EventDetail> {
+        self.0.values()
+    }
+
     pub(crate) fn insert(&mut self, event: &Event, detail: EventDetail) {
         self.0.insert(EventKey::of(event), detail);
         if self.0.len() > EVENTS {

@@ -6,6 +6,7 @@ use std::ops::Deref;
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::task::Secrets;
+use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 
 #[derive(Debug)]
 pub(crate) struct OpenCommand {
@@ -26,17 +27,17 @@ pub(crate) struct OpenJob {
     pub proofs_since: Option<Mono>,
     /// The job has requested the power-on of its host.
     pub has_requested_power_on: bool,
-    /// The job's current activity or reason for waiting, shown in its status.
-    pub detail: String,
+    /// The job's current activity or reason for waiting, shown in its status. `None` before its first pass.
+    pub wait_reason: Option<JobWait>,
 }
 
 /// The reason why a job cannot complete now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum JobHalt {
-    /// The job is in progress or waiting, as the text describes.
-    Waits(String),
+    /// The job is in progress or waiting.
+    Waits(JobWait),
     /// The job has failed for this reason, and continues only if an operator retries it.
-    Fails(String),
+    Fails(JobFailure),
 }
 
 /// The commands whose jobs are being followed. Dereferences to their map for reading.
@@ -98,9 +99,9 @@ impl Jobs {
         job.has_requested_power_on = true;
     }
 
-    pub(crate) fn set_detail(&mut self, command: CommandId, index: usize, detail: String) {
+    pub(crate) fn set_wait_reason(&mut self, command: CommandId, index: usize, reason: JobWait) {
         let Some(job) = self.job_mut(command, index) else { return };
-        job.detail = detail;
+        job.wait_reason = Some(reason);
     }
 
     fn job_mut(&mut self, command: CommandId, index: usize) -> Option<&mut OpenJob> {

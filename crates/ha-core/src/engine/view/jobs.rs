@@ -1,11 +1,17 @@
 //! Builds the status and progress of jobs.
 
+use std::collections::BTreeMap;
+
 use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_model::events::EventDetail;
 use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
+use coordinatool_ha_model::reasons::JobWait;
 
 use super::View;
+use crate::engine::parts::event_details::EventDetails;
 
 impl View<'_> {
     /// Returns the object of every unfinished job, with the id of its running command.
@@ -26,12 +32,42 @@ impl View<'_> {
         })
     }
 
+    /// Like [`Self::jobs_status`], with the structured reasons. Those of failures are in `event_details`.
+    pub(crate) fn detailed_jobs_status(
+        &self,
+        id: CommandId,
+        event_details: &EventDetails,
+    ) -> Option<DetailedJobsStatus> {
+        let JobsStatus { command, control, jobs } = self.jobs_status(id)?;
+
+        // A job that was retried can have failed several times. The last failure counts.
+        let mut failures = BTreeMap::new();
+        for detail in event_details.oldest_first() {
+            if let EventDetail::JobFailure { command, job, reason } = detail
+                && *command == id
+            {
+                failures.insert(*job, reason);
+            }
+        }
+
+        let mut detailed_jobs = Vec::new();
+        for (index, status) in jobs.into_iter().enumerate() {
+            let (wait_reason, failure_reason) = match status.state {
+                JobState::Running => (self.job_wait_reason(id, index).cloned(), None),
+                JobState::Failed => (None, failures.get(&index).copied().cloned()),
+                JobState::Pending | JobState::Done => (None, None),
+            };
+            detailed_jobs.push(DetailedJobStatus { status, wait_reason, failure_reason });
+        }
+        Some(DetailedJobsStatus { command, control, jobs: detailed_jobs })
+    }
+
     fn job_status(&self, id: CommandId, index: usize, job: &Job) -> JobStatus {
-        let (state, detail) = match (&job.end, self.detail(id, index)) {
-            (Some(Ok(())), _) => (JobState::Done, ""),
-            (Some(Err(why)), _) => (JobState::Failed, why.as_str()),
-            (None, Some(detail)) => (JobState::Running, detail),
-            (None, None) => (JobState::Pending, ""),
+        let (state, detail) = match (&job.end, self.job_wait_reason(id, index)) {
+            (Some(Ok(())), _) => (JobState::Done, String::new()),
+            (Some(Err(why)), _) => (JobState::Failed, why.clone()),
+            (None, Some(reason)) => (JobState::Running, reason.to_string()),
+            (None, None) => (JobState::Pending, String::new()),
         };
 
         JobStatus {
@@ -39,13 +75,13 @@ impl View<'_> {
             what: job.describe(),
             stage: job.stage,
             state,
-            detail: detail.to_owned(),
+            detail,
             steps: job.steps.clone(),
         }
     }
 
-    fn detail(&self, id: CommandId, index: usize) -> Option<&str> {
-        Some(&self.jobs.get(&id)?.jobs.get(&index)?.detail)
+    fn job_wait_reason(&self, id: CommandId, index: usize) -> Option<&JobWait> {
+        self.jobs.get(&id)?.jobs.get(&index)?.wait_reason.as_ref()
     }
 
     /// Computes the progress of a command from its jobs. The command fails once a job has failed and no other
@@ -69,8 +105,8 @@ impl View<'_> {
 
         // Show one job, preferably one that is running a step.
         let (index, job) = open.find(|(_, job)| job.open_step().is_some()).unwrap_or(first_open);
-        match self.detail(id, index) {
-            Some(detail) => Progress::Running { doing: format!("{count}; {}: {detail}", job.object) },
+        match self.job_wait_reason(id, index) {
+            Some(reason) => Progress::Running { doing: format!("{count}; {}: {reason}", job.object) },
             None => Progress::Running { doing: count },
         }
     }

@@ -6,6 +6,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::config::Settings;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
+use coordinatool_ha_model::reasons::TaskObstacle;
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;
@@ -128,30 +129,30 @@ impl View<'_> {
     }
 
     /// Returns the reason why a host cannot run a query or job step now, if there is one.
-    pub(crate) fn task_obstacle(&self, id: &HostId) -> Option<String> {
-        let Some(host) = self.hosts.get(id) else { return Some(format!("host {id} does not exist")) };
+    pub(crate) fn task_obstacle(&self, id: &HostId) -> Option<TaskObstacle> {
+        let Some(host) = self.hosts.get(id) else {
+            return Some(TaskObstacle::UnknownHost { host: id.clone() });
+        };
         let agent = match &host.agent {
             Some(agent) if host.is_up() => agent,
-            _ => return Some(format!("{id} is not connected ({})", host.detail)),
+            _ => return Some(TaskObstacle::NotConnected { host: id.clone(), detail: host.detail.clone() }),
         };
 
         if agent.version < RUNS_TASKS {
-            return Some(format!(
-                "the agent on {id} is too old to run queries and jobs; upgrade and restart it"
-            ));
+            return Some(TaskObstacle::AgentTooOld { host: id.clone() });
         }
         None
     }
 
     /// Like [`Self::task_obstacle`], for a task on a ZFS pool or dataset.
-    pub(crate) fn zfs_task_obstacle(&self, id: &HostId) -> Option<String> {
+    pub(crate) fn zfs_task_obstacle(&self, id: &HostId) -> Option<TaskObstacle> {
         if let Some(why) = self.task_obstacle(id) {
             return Some(why);
         }
 
         let agent = self.hosts.get(id)?.agent.as_ref()?;
         if agent.version < CREATES_ZFS {
-            return Some(format!("the agent on {id} is too old to run jobs on ZFS; upgrade and restart it"));
+            return Some(TaskObstacle::AgentTooOldForZfs { host: id.clone() });
         }
         None
     }

@@ -8,7 +8,7 @@ use coordinatool_ha_model::config::displayed_value;
 use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::{WaitReason, join};
+use coordinatool_ha_model::reasons::{GroupActivity, WaitReason, join};
 use coordinatool_ha_model::status::{
     CommandStatus, GroupStatus, HostStatus, InitStatus, Phase, PowerStatus, ResourceStatus, Seen, SeenState,
 };
@@ -67,24 +67,17 @@ impl View<'_> {
         self.groups.get(group).map(|entry| join(&entry.waits_for, "; ")).unwrap_or_default()
     }
 
-    pub(crate) fn describe_group(&self, group: &GroupId) -> String {
-        let Some(entry) = self.groups.get(group) else { return format!("{group} no longer exists") };
-        let phase = match entry.phase {
-            Phase::Unknown => "is waiting for probes of its state",
-            Phase::Stopped => "is stopped",
-            Phase::Planned => "is waiting to start",
-            Phase::Starting => "is starting",
-            Phase::Running => "is running",
-            Phase::Partial => "is partially running",
-            Phase::Stopping => "is stopping",
-            Phase::Failed => "has failed",
-            Phase::Frozen => "is frozen",
-        };
-        if entry.waits_for.is_empty() {
-            format!("{group} {phase}")
-        } else {
-            format!("{group} {phase} ({})", self.describe_waits(group))
+    pub(crate) fn group_activity(&self, group: &GroupId) -> GroupActivity {
+        let entry = self.groups.get(group);
+        GroupActivity {
+            group: group.clone(),
+            phase: entry.map(|entry| entry.phase),
+            reasons: entry.map(|entry| entry.waits_for.clone()).unwrap_or_default(),
         }
+    }
+
+    pub(crate) fn describe_group(&self, group: &GroupId) -> String {
+        self.group_activity(group).to_string()
     }
 
     /// Builds the status of a host. `active` means that no operator has deactivated it. `fenced` means that

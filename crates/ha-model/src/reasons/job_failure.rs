@@ -1,0 +1,253 @@
+//! Why a job has failed.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{GroupActivity, UNKNOWN_REASON};
+use crate::file_system::zfs::imports::ProtectionError;
+use crate::file_system::zfs::{pool_key, pool_of};
+use crate::ids::{HostId, ResourceId};
+use crate::jobs::status::StepEnd;
+
+/// Why a job has failed. It continues only if an operator retries it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum JobFailure {
+    /// A reload has removed this target or resource.
+    NotConfigured {
+        name: String,
+    },
+    StepFailed {
+        result: StepEnd,
+    },
+    /// The secrets of a plugin action are not stored, so a later manager process cannot run it.
+    SecretsLost,
+
+    TargetNotInService {
+        target: String,
+    },
+    /// An operator's start of the resource would be rejected with this error.
+    StartRejected {
+        resource: ResourceId,
+        error: String,
+    },
+    /// The group has failed, or is frozen.
+    Group {
+        activity: GroupActivity,
+    },
+    /// An operator has started a resource whose device the job must change.
+    StartedMeanwhile {
+        resource: ResourceId,
+    },
+
+    /// The agent on `host` has found that the device must not be written to.
+    DeviceRefused {
+        host: HostId,
+        why: String,
+    },
+    DeviceInUse {
+        host: HostId,
+        path: String,
+        how: String,
+    },
+    DeviceUnchanged,
+    /// A failover host does not see the format that the home host has written.
+    StillBlank {
+        host: HostId,
+        device: String,
+    },
+    /// The target is in service on the device with this serial, or in the dataset with this name.
+    InServiceOnOtherDevice {
+        storage_id: String,
+    },
+    /// The new MGS `mgs` would have no record of `target`, which is not new.
+    TargetOlderThanMgs {
+        target: String,
+        mgs: String,
+    },
+    /// The first mount needs this MGS or MDT0000, and no job is putting it into service.
+    PredecessorNotInService {
+        target: String,
+    },
+    IndexInUse {
+        target: String,
+    },
+
+    PoolNotConfigured {
+        pool: String,
+    },
+    PoolNotInService {
+        pool: String,
+    },
+    PoolStopped {
+        pool: ResourceId,
+    },
+    /// A pool without `vdevs` is imported on none of its hosts.
+    PoolNotImported {
+        pool: String,
+        hosts: Vec<HostId>,
+    },
+    /// The job should create the pool, but `host` has imported one of the same name.
+    PoolExists {
+        host: HostId,
+    },
+    PoolImportedTwice {
+        first: HostId,
+        second: HostId,
+    },
+    /// A failover host does not see the pool that the home host has created on the disk `path`.
+    PoolNotVisible {
+        host: HostId,
+        path: String,
+    },
+    PoolDisksUnchanged,
+
+    ZfsNotLoaded {
+        host: HostId,
+    },
+    NoHostid {
+        host: HostId,
+    },
+    SameHostid {
+        first: HostId,
+        second: HostId,
+        hostid: u32,
+    },
+    MultihostOff {
+        pool: String,
+        host: HostId,
+    },
+    ImportedAtBoot {
+        pool: String,
+        host: HostId,
+    },
+
+    /// The job's host has accepted the request to shut down, but is still running or has restarted.
+    HostStillRunning,
+    /// `power` is the last report of the host's fence devices: `on`, `off`, or an error.
+    HostDidNotBoot {
+        power: Option<String>,
+    },
+    #[serde(other)]
+    Unknown,
+}
+
+impl From<ProtectionError> for JobFailure {
+    fn from(error: ProtectionError) -> Self {
+        match error {
+            ProtectionError::ZfsNotLoaded(host) => Self::ZfsNotLoaded { host },
+            ProtectionError::NoHostid(host) => Self::NoHostid { host },
+            ProtectionError::SameHostid { first, second, hostid } => {
+                Self::SameHostid { first, second, hostid }
+            }
+            ProtectionError::MultihostOff { pool, host } => Self::MultihostOff { pool, host },
+            ProtectionError::ImportedAtBoot { pool, host } => Self::ImportedAtBoot { pool, host },
+        }
+    }
+}
+
+/// Why a failover host may see other data than the home host.
+const DIFFERENT_DISK: &str =
+    "that host sees a different disk with the same serial, or reads stale data from a cache";
+
+impl fmt::Display for JobFailure {
+    /// Writes the `detail` of a failed job. The reader sees the job's object beside it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotConfigured { name } => write!(f, "{name} is no longer in the configuration"),
+            Self::StepFailed { result } => result.fmt(f),
+            Self::SecretsLost => f.write_str("the manager restarted before the plugin action began"),
+
+            Self::TargetNotInService { target } => write!(f, "{target} is not in service"),
+            Self::StartRejected { error, .. } => f.write_str(error),
+            Self::Group { activity } => activity.fmt(f),
+            Self::StartedMeanwhile { resource } => {
+                write!(f, "{resource} was started while the job required it to be stopped")
+            }
+
+            Self::DeviceRefused { host, why } => write!(f, "{host}: {why}"),
+            Self::DeviceInUse { host, path, how } => {
+                write!(f, "the target's device is in use on {host} as {path}: {how}")
+            }
+            Self::DeviceUnchanged => {
+                f.write_str("the job's steps report success, but the device does not change")
+            }
+            Self::StillBlank { host, device } => {
+                write!(f, "{device} is still blank on {host} after formatting: {DIFFERENT_DISK}")
+            }
+            Self::InServiceOnOtherDevice { storage_id } => write_other_device(f, storage_id),
+            Self::TargetOlderThanMgs { target, mgs } => write!(
+                f,
+                "{target} may be registered with another MGS; if it is a new target, add it after {mgs} is \
+                 in service"
+            ),
+            Self::PredecessorNotInService { target } => {
+                write!(f, "the target is formatted, but cannot be mounted because {target} is not in service")
+            }
+            Self::IndexInUse { target } => {
+                write!(f, "{target} is already registered with the MGS; choose another index")
+            }
+
+            Self::PoolNotConfigured { pool } => write!(f, "pool {pool} is no longer in the configuration"),
+            Self::PoolNotInService { pool } => write!(f, "{} is not in service", pool_key(pool)),
+            Self::PoolStopped { pool } => {
+                write!(f, "the target's pool is stopped; run `ctool ha start {pool}`")
+            }
+            Self::PoolNotImported { pool, .. } => write!(
+                f,
+                "the pool is not imported on any of its connected hosts; import it on one of them with \
+                 `zpool import -o cachefile=none {pool}`, or add `vdevs` to create it"
+            ),
+            Self::PoolExists { host } => write!(
+                f,
+                "a pool of this name is already imported on {host}; to use that pool, remove `vdevs` from \
+                 the configuration"
+            ),
+            Self::PoolImportedTwice { first, second } => {
+                write!(f, "both {first} and {second} have imported a pool of this name")
+            }
+            Self::PoolNotVisible { host, path } => {
+                write!(f, "{path} does not show the new pool on {host}: {DIFFERENT_DISK}")
+            }
+            Self::PoolDisksUnchanged => {
+                f.write_str("the job's steps report success, but the disks do not change")
+            }
+
+            Self::ZfsNotLoaded { host } => ProtectionError::ZfsNotLoaded(host.clone()).fmt(f),
+            Self::NoHostid { host } => ProtectionError::NoHostid(host.clone()).fmt(f),
+            Self::SameHostid { first, second, hostid } => {
+                ProtectionError::SameHostid { first: first.clone(), second: second.clone(), hostid: *hostid }
+                    .fmt(f)
+            }
+            Self::MultihostOff { pool, host } => {
+                ProtectionError::MultihostOff { pool: pool.clone(), host: host.clone() }.fmt(f)
+            }
+            Self::ImportedAtBoot { pool, host } => {
+                ProtectionError::ImportedAtBoot { pool: pool.clone(), host: host.clone() }.fmt(f)
+            }
+
+            Self::HostStillRunning => {
+                f.write_str("the host accepted the shutdown request, but is still running or has restarted")
+            }
+            Self::HostDidNotBoot { power } => {
+                let power = power.as_deref().unwrap_or("none");
+                write!(f, "the host did not come up; power state reported by its fence devices: {power}")
+            }
+            Self::Unknown => f.write_str(UNKNOWN_REASON),
+        }
+    }
+}
+
+fn write_other_device(f: &mut fmt::Formatter<'_>, storage_id: &str) -> fmt::Result {
+    let (place, key) = match pool_of(storage_id) {
+        Some(_) => ("in the dataset", "device"),
+        None => ("on the device with serial", "serial"),
+    };
+    write!(
+        f,
+        "the target is already in service {place} {storage_id}; restore that {key} in the file system's \
+         configuration file"
+    )
+}
