@@ -12,7 +12,7 @@ use coordinatool_ha_core::election::etcd;
 use coordinatool_ha_core::election::readiness::Readiness;
 use coordinatool_ha_core::engine::LostState;
 use coordinatool_ha_model::ids::ManagerRun;
-use coordinatool_ha_model::state::{Record, State, log};
+use coordinatool_ha_model::state::{EventDetails, Record, State, log};
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
 
@@ -35,8 +35,8 @@ pub(crate) const FILE: &str = "state";
 /// Work for the journal thread.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A commit number and its records.
-    Append(u64, Vec<Record>),
+    /// A commit number, its records, and the details of the events among them.
+    Append(u64, Vec<Record>, EventDetails),
     /// The new content of the file, which includes all earlier commits. It is serialized from the engine's
     /// state, so that the journal thread needs no copy of the state.
     Compact(Vec<u8>),
@@ -66,6 +66,8 @@ pub(crate) enum Report {
 pub(crate) struct Journal {
     file: RecordsFile,
     compact_at: u64,
+    /// The details that the file had when it was opened, until they are taken.
+    event_details: EventDetails,
     _lock: File,
 }
 
@@ -84,33 +86,38 @@ impl Journal {
         let lock = lock(directory)?;
         let path = directory.join(FILE);
 
-        let (state, lost_state) = match fs::metadata(&path) {
+        let (state, event_details, lost_state) = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut state = State::default();
                 initial_records()?.iter().for_each(|record| state.apply(record));
-                (state, LostState::Absent)
+                (state, EventDetails::default(), LostState::Absent)
             }
             Err(error) => return Err(with_path(&path, error)),
             Ok(_) => {
-                let found = read(&path)?;
-                (found.state, found.damage.map_or(LostState::No, LostState::Damaged))
+                let (found, event_details) = read(&path)?;
+                (found.state, event_details, found.damage.map_or(LostState::No, LostState::Damaged))
             }
         };
 
         // Rewrite the file, because nothing can be appended after a torn or damaged record.
-        let file = log::file(&state)
+        let file = log::file_with_details(&state, &event_details)
             .map_err(io::Error::from)
             .and_then(|bytes| RecordsFile::create(&path, &bytes))
             .map_err(|error| with_path(&path, error))?;
         let compact_at = MIN_COMPACT_BYTES.max(2 * file.length());
-        let journal = Self { file, compact_at, _lock: lock };
+        let journal = Self { file, compact_at, event_details, _lock: lock };
         Ok((journal, state, lost_state))
     }
 
+    pub(crate) fn take_event_details(&mut self) -> EventDetails {
+        std::mem::take(&mut self.event_details)
+    }
+
     /// Appends the records, retrying until they are durable.
-    fn append(&mut self, commit: u64, records: &[Record], report: impl Fn(Report)) {
-        while let Err(error) =
-            log::lines(records).map_err(io::Error::from).and_then(|lines| self.file.append(&lines))
+    fn append(&mut self, commit: u64, records: &[Record], details: &EventDetails, report: impl Fn(Report)) {
+        while let Err(error) = log::lines_with_details(records, details)
+            .map_err(io::Error::from)
+            .and_then(|lines| self.file.append(&lines))
         {
             report(Report::CannotStore(with_path(self.file.path(), error).to_string()));
             std::thread::sleep(RETRY_DELAY);
@@ -146,7 +153,9 @@ impl Journal {
     fn run(mut self, jobs: &mpsc::Receiver<Job>, report: &impl Fn(Report)) {
         while let Ok(job) = jobs.recv() {
             match job {
-                Job::Append(commit, records) => self.append_with_queued(commit, records, jobs, report),
+                Job::Append(commit, records, details) => {
+                    self.append_with_queued(commit, records, details, jobs, report)
+                }
                 Job::Compact(whole) => self.compact(&whole),
             }
         }
@@ -157,23 +166,25 @@ impl Journal {
         &mut self,
         mut commit: u64,
         mut records: Vec<Record>,
+        mut details: EventDetails,
         jobs: &mpsc::Receiver<Job>,
         report: &impl Fn(Report),
     ) {
         for job in jobs.try_iter().take(MAX_COMBINED_COMMITS) {
             match job {
-                Job::Append(later_commit, later_records) => {
+                Job::Append(later_commit, later_records, later_details) => {
                     commit = later_commit;
                     records.extend(later_records);
+                    details.extend(later_details);
                 }
                 // The new content lacks the commits that follow it, so those must be appended afterwards.
                 Job::Compact(whole) => {
-                    self.append(commit, &records, report);
+                    self.append(commit, &records, &details, report);
                     return self.compact(&whole);
                 }
             }
         }
-        self.append(commit, &records, report);
+        self.append(commit, &records, &details, report);
     }
 }
 
@@ -187,13 +198,13 @@ pub(super) fn lock(directory: &Path) -> io::Result<File> {
 }
 
 /// Reads the state file. If it is damaged, saves a copy as `state.damaged.N`.
-pub(super) fn read(path: &Path) -> io::Result<log::Recovered> {
+pub(super) fn read(path: &Path) -> io::Result<(log::Recovered, EventDetails)> {
     let read = File::open(path).and_then(|file| read_up_to(file, MAX_FILE_BYTES)).and_then(|bytes| {
         let found = log::read(&bytes).map_err(io::Error::other)?;
         if found.damage.is_some() {
             save_damaged_copy(path, &bytes)?;
         }
-        Ok(found)
+        Ok((found, log::read_details(&bytes)))
     });
     read.map_err(|error| with_path(path, error))
 }
@@ -211,7 +222,9 @@ fn save_damaged_copy(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_model::events::EventDetail;
     use coordinatool_ha_model::ids::{Epoch, ManagerId};
+    use coordinatool_ha_model::state::Event;
 
     use super::*;
 
@@ -242,7 +255,7 @@ mod tests {
         for epoch in 1..20 {
             journal.compact_at = if epoch % 3 == 0 { 1 } else { MIN_COMPACT_BYTES };
             let is_long = std::cell::Cell::new(false);
-            journal.append(epoch, &[epoch_record(epoch)], |report| {
+            journal.append(epoch, &[epoch_record(epoch)], &EventDetails::default(), |report| {
                 is_long.set(report == Report::NeedsCompaction)
             });
             assert_eq!(is_long.get(), epoch % 3 == 0);
@@ -269,13 +282,39 @@ mod tests {
     }
 
     #[test]
+    fn the_details_of_events_survive_several_restarts() {
+        let directory = tempfile::tempdir().unwrap();
+        let kind = "lost".to_owned();
+        let event = Event {
+            at: 1,
+            event: kind,
+            object: "h0".into(),
+            host: None,
+            by: "manager".into(),
+            comment: None,
+        };
+        let mut details = EventDetails::default();
+        details.insert(&event, EventDetail::Silence { silent_ms: 8001 });
+
+        let (mut journal, ..) = Journal::open(directory.path(), no_records).unwrap();
+        journal.append(1, &[Record::Event(event)], &details, |_| {});
+        drop(journal);
+
+        // The first start reads the records, and the second the snapshot that the first has written.
+        for _ in 0..2 {
+            let (mut journal, _, lost_state) = Journal::open(directory.path(), no_records).unwrap();
+            assert_eq!((&journal.take_event_details(), lost_state), (&details, LostState::No));
+        }
+    }
+
+    #[test]
     fn batches_are_reported_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let (journal, ..) = Journal::open(directory.path(), no_records).unwrap();
         let (reports, received) = mpsc::channel();
         let sender = journal.start(move |report| reports.send(report).unwrap()).unwrap();
         for number in 1..=50 {
-            sender.send(Job::Append(number, vec![epoch_record(number)])).unwrap();
+            sender.send(Job::Append(number, vec![epoch_record(number)], EventDetails::default())).unwrap();
         }
         let mut last = 0;
         while last < 50 {

@@ -15,7 +15,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::{Config, Etcd, Settings};
 use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
-use coordinatool_ha_model::state::{Record, State};
+use coordinatool_ha_model::state::{EventDetails, Record, State, log};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::logging::NOTICE;
@@ -145,7 +145,7 @@ impl Process<'_> {
 
         // A full disk, or the lock of a manager that is still exiting, can be temporary. Report a system
         // failure, so that systemd retries.
-        let (journal, state, lost_state) =
+        let (mut journal, state, lost_state) =
             Journal::open(&options.state_dir, || import_halo_state(&options.statefile))
                 .map_err(|error| Failure::System(error.to_string()))?;
         if let LostState::Damaged(what) = &lost_state {
@@ -174,12 +174,14 @@ impl Process<'_> {
         let listeners = Listeners::bind(options)?;
         self.until_signal_or_etcd_switch(async {
             let (report_sender, reports) = mpsc::unbounded_channel();
+            let event_details = journal.take_event_details();
             let journal =
                 journal.start(move |report| drop(report_sender.send(report))).map_err(start_failure)?;
             let start = self.engine_start(config, state, lost_state)?;
 
             // Without etcd, the engine stops only if its state cannot be stored.
-            let reason = self.lead(start, Store::File(journal), reports, endpoint, &listeners).await?;
+            let reason =
+                self.lead(start, event_details, Store::File(journal), reports, endpoint, &listeners).await?;
             Err(Failure::System(reason.to_string()))
         })
         .await
@@ -265,8 +267,10 @@ impl Process<'_> {
     /// Leads from the state `stored` in etcd, until the leadership is lost.
     async fn lead_with_etcd(&self, candidate: Candidate<'_>, stored: Vec<u8>) -> Result<Exit, Failure> {
         let Candidate { etcd, member, standby, client, copy, endpoint, listeners, .. } = candidate;
-        let state = election::restore(&stored, copy.read().map_err(start_failure)?, &member.host)
+        let (local_state, mut event_details) = copy.read().map_err(start_failure)?;
+        let state = election::restore(&stored, local_state, &member.host)
             .map_err(|why| format!("cannot use the state stored in etcd: {why}"))?;
+        event_details.extend(log::read_details(&stored));
         // This function runs for as long as the manager leads, so free the memory now.
         drop(stored);
 
@@ -277,7 +281,9 @@ impl Process<'_> {
             EtcdStore::start(leader, client.with_new_connection(), copy, health_interval, report_sender);
 
         let start = self.engine_start(self.active_config(&state, Some(etcd))?, state, LostState::No)?;
-        let reason = self.lead(start, Store::Etcd(Box::new(store)), reports, endpoint, listeners).await?;
+        let reason = self
+            .lead(start, event_details, Store::Etcd(Box::new(store)), reports, endpoint, listeners)
+            .await?;
         tracing::warn!(
             event = "leadership_lost",
             "this manager lost the leadership and is restarting: {reason}"
@@ -344,6 +350,7 @@ impl Process<'_> {
     async fn lead(
         &self,
         mut start: Start,
+        event_details: EventDetails,
         store: Store,
         reports: mpsc::UnboundedReceiver<Report>,
         endpoint: Option<Endpoint>,
@@ -364,6 +371,7 @@ impl Process<'_> {
         let fence_agent_path = AgentPath::from_environment();
         let (event_loop, manager) = shell::start(shell::Parts {
             start,
+            event_details,
             endpoint,
             agents: fence_agent_path,
             store,

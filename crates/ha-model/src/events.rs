@@ -189,7 +189,7 @@ impl Event {
     }
 }
 
-/// The facts behind the comment of an event.
+/// The facts behind the comment of an event. They are stored, so never rename a variant or a field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum EventDetail {
@@ -210,7 +210,7 @@ pub enum EventDetail {
 pub struct DetailedEvent {
     #[serde(flatten)]
     pub stored: Event,
-    /// Details are not stored, so only the manager process that recorded the event has them.
+    /// An older manager stores no details, and drops those of earlier events when it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<EventDetail>,
 }
@@ -222,16 +222,14 @@ impl DetailedEvent {
         match self.detail {
             Some(EventDetail::Silence { silent_ms }) => Some(Duration::from_millis(silent_ms)),
             Some(_) => None,
-            // The event was read from the stored state, or sent by a released manager.
-            None => decode_silence_from_frozen_comment(&self.stored),
+            None => decode_silence_of_older_manager(&self.stored),
         }
     }
 }
 
-/// Decodes the silence from the comment of a [`EventKind::Lost`] event. Stored events and those of released
-/// managers have it nowhere else, so the wording of that comment is frozen as part of their format. A running
-/// manager sends [`EventDetail::Silence`] for the events that it has recorded itself.
-fn decode_silence_from_frozen_comment(event: &Event) -> Option<Duration> {
+/// Decodes the silence from the comment of a [`EventKind::Lost`] event. The events that an older manager has
+/// stored or sent have it nowhere else. This version stores and sends [`EventDetail::Silence`].
+fn decode_silence_of_older_manager(event: &Event) -> Option<Duration> {
     if event.kind() != EventKind::Lost {
         return None;
     }
@@ -289,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_event_keeps_its_silence() {
+    fn an_event_of_an_older_manager_keeps_its_silence() {
         for (comment, expected) in [
             ("no response for 8.5 s", Some(Duration::from_millis(8500))),
             ("no response for -1 s", None),

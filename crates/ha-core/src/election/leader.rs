@@ -11,7 +11,7 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::ids::{LinkId, ManagerRun};
 use coordinatool_ha_model::protocol::ToAgent;
-use coordinatool_ha_model::state::{Position, Record, State, log};
+use coordinatool_ha_model::state::{EventDetails, Position, Record, State, log};
 use coordinatool_ha_model::status::ManagerStatus;
 
 use super::Output;
@@ -142,14 +142,19 @@ impl Leader {
         }
     }
 
-    /// Queues a commit. A commit without records counts as stored once etcd confirms the leadership.
+    /// Like [`Self::append_with_details`], for events without details.
     pub fn append(&mut self, commit: u64, records: &[Record]) {
+        self.append_with_details(commit, records, &EventDetails::default());
+    }
+
+    /// Queues a commit. A commit without records counts as stored once etcd confirms the leadership.
+    pub fn append_with_details(&mut self, commit: u64, records: &[Record], details: &EventDetails) {
         self.last_appended_commit = commit;
         self.may_be_replaced |= records.iter().any(|record| matches!(record, Record::WentBack { .. }));
 
         // Leaving `next_batch` as `None` makes the next write a snapshot, which includes these records.
         let Some(mut lines) = self.next_batch.take() else { return };
-        let Ok(new_lines) = log::lines(records) else { return };
+        let Ok(new_lines) = log::lines_with_details(records, details) else { return };
         lines.extend(new_lines);
 
         let fits_in_batch = lines.len() + BATCH_TRAILER_BYTES <= MAX_VALUE_BYTES;
@@ -258,10 +263,20 @@ impl Leader {
         if self.has_unstored_records() { confirmation_due.min(self.write_retry_at) } else { confirmation_due }
     }
 
+    /// Like [`Self::request_with_details`], for events without details.
+    pub fn request(&mut self, now: Mono, state: &State) -> Option<Request> {
+        self.request_with_details(now, state, &EventDetails::default())
+    }
+
     /// Returns the next etcd request, if one is due. `state` must include all appended records. Only one
     /// request is in flight at a time, so this returns `None` until `answered` was called for the previous
     /// one.
-    pub fn request(&mut self, now: Mono, state: &State) -> Option<Request> {
+    pub fn request_with_details(
+        &mut self,
+        now: Mono,
+        state: &State,
+        details: &EventDetails,
+    ) -> Option<Request> {
         if now < self.next_deadline() {
             return None;
         }
@@ -274,14 +289,14 @@ impl Leader {
             self.pending = Some(PendingRequest::Lease);
             return Some(self.lease.renew(now));
         }
-        Some(Request::Transaction(self.begin_transaction(now, state)))
+        Some(Request::Transaction(self.begin_transaction(now, state, details)))
     }
 
     /// Returns the next write if one is due, or else a transaction that only confirms the leadership. Records
     /// it as the request in flight.
-    fn begin_transaction(&mut self, now: Mono, state: &State) -> Transaction {
+    fn begin_transaction(&mut self, now: Mono, state: &State, details: &EventDetails) -> Transaction {
         if self.current_write.is_none() && self.has_unstored_records() {
-            self.current_write = self.begin_write(state);
+            self.current_write = self.begin_write(state, details);
         }
 
         // Every transaction confirms the leadership by what it reads. A write succeeds only if this manager
@@ -307,11 +322,11 @@ impl Leader {
     }
 
     /// Turns the unwritten records into the next batch, or the whole state into a snapshot.
-    fn begin_write(&mut self, state: &State) -> Option<Write> {
+    fn begin_write(&mut self, state: &State, details: &EventDetails) -> Option<Write> {
         let position = Position { batch: self.last_batch.batch.saturating_add(1), ..self.last_batch };
         let trailer = log::lines(&[Record::Batch { position, detached: false }]).ok()?;
         let is_snapshot = self.next_batch.is_none();
-        let mut lines = self.next_batch.take().or_else(|| log::file(state).ok())?;
+        let mut lines = self.next_batch.take().or_else(|| log::file_with_details(state, details).ok())?;
         lines.extend(trailer);
         self.next_batch = Some(Vec::new());
 

@@ -7,13 +7,12 @@ use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::ids::{CallId, Epoch, HostId, ReplyToken};
 use coordinatool_ha_model::jobs::task::ListingQuery;
-use coordinatool_ha_model::state::{Event as HistoryEvent, Record, State};
+use coordinatool_ha_model::state::{Event as HistoryEvent, EventDetails, Record, State};
 
 use super::event::{Effect, Effects, Event, Start};
 use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
-use super::parts::event_details::EventDetails;
 use super::parts::fencing::{CallOrigin, Fencing};
 use super::parts::groups::Groups;
 use super::parts::hosts::{Hosts, OffEvidence};
@@ -220,7 +219,17 @@ impl Engine {
         &self.state
     }
 
-    /// Adds its structured details to an event of [`Self::state`], if this manager process has recorded it.
+    /// Returns the details of the events in [`Self::state`]. The caller stores them with those events.
+    pub fn event_details(&self) -> &EventDetails {
+        &self.event_details
+    }
+
+    /// Adds the details that earlier manager processes have stored. No decision depends on them.
+    pub fn restore_event_details(&mut self, stored: EventDetails) {
+        self.event_details.extend(stored);
+    }
+
+    /// Adds its structured details to an event of [`Self::state`], if it has any.
     pub fn detailed_event(&self, event: &HistoryEvent) -> DetailedEvent {
         DetailedEvent { stored: event.clone(), detail: self.event_details.of(event).cloned() }
     }

@@ -8,7 +8,6 @@ use coordinatool_ha_core::election::{Leader, Output};
 use coordinatool_ha_core::engine::{Effect, Engine};
 use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::state::State;
 use coordinatool_ha_model::status::{Alert, AlertKind};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -57,8 +56,8 @@ impl EtcdStore {
     }
 
     /// Sends the next request to etcd if one is due. Returns the time at which to call this again.
-    pub(crate) fn send_due_request(&mut self, now: Mono, state: &State) -> Mono {
-        if let Some(request) = self.leader.request(now, state) {
+    pub(crate) fn send_due_request(&mut self, now: Mono, engine: &Engine) -> Mono {
+        if let Some(request) = self.leader.request_with_details(now, engine.state(), engine.event_details()) {
             // Sending cannot fail, because the task outlives the shell.
             let _ = self.jobs.send(Job::Request(request));
         }

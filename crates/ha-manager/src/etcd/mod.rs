@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use client::{Client, EtcdWarning};
 use coordinatool_ha_core::election::Output;
-use coordinatool_ha_model::state::State;
+use coordinatool_ha_model::state::{EventDetails, State};
 use coordinatool_system::records_file::RecordsFile;
 
 use crate::journal;
@@ -34,8 +34,8 @@ impl CopyFile {
         Ok(Self { path: directory.join(journal::FILE), file: None, _lock: journal::lock(directory)? })
     }
 
-    pub(crate) fn read(&self) -> io::Result<State> {
-        journal::read(&self.path).map(|found| found.state)
+    pub(crate) fn read(&self) -> io::Result<(State, EventDetails)> {
+        journal::read(&self.path).map(|(found, details)| (found.state, details))
     }
 
     /// Replaces or extends the copy, as `output` specifies. No request is sent to etcd meanwhile, so a

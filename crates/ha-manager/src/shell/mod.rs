@@ -19,7 +19,7 @@ use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, Event, Released,
 use coordinatool_ha_model::command::{Accepted, Denied, DeniedOperation};
 use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_model::state;
-use coordinatool_ha_model::state::{Event as HistoryEvent, Record};
+use coordinatool_ha_model::state::{Event as HistoryEvent, EventDetails, Record};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_tls::pki::Endpoint;
@@ -96,6 +96,8 @@ pub(crate) enum StopReason {
 pub(crate) struct Parts {
     /// The engine's initial configuration and state.
     pub start: Start,
+    /// The stored details of the events in that state.
+    pub event_details: EventDetails,
     /// The TLS endpoint for connections to agents. Without it, connections are unencrypted and limited to
     /// loopback addresses.
     pub endpoint: Option<Endpoint>,
@@ -128,7 +130,8 @@ impl Shell {
     fn new(parts: Parts, events: mpsc::Sender<Event>) -> (Self, Effects, mpsc::UnboundedReceiver<Report>) {
         let clock = parts.clock;
         let mut effects = Effects::default();
-        let engine = Engine::new(clock.now(), parts.start, &mut effects);
+        let mut engine = Engine::new(clock.now(), parts.start, &mut effects);
+        engine.restore_event_details(parts.event_details);
 
         let shell = Self {
             engine,
@@ -169,7 +172,7 @@ impl Shell {
                 if self.commit_gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
             let wake_at = match &mut self.store {
                 Store::Etcd(etcd) => {
-                    let next_request_at = etcd.send_due_request(self.clock.now().mono, self.engine.state());
+                    let next_request_at = etcd.send_due_request(self.clock.now().mono, &self.engine);
                     engine_deadline.min(next_request_at)
                 }
                 Store::File(_) => engine_deadline,
@@ -250,10 +253,11 @@ impl Shell {
         );
         if let Some(commit) = commit {
             self.batching.suspend(now.mono);
+            let details = self.engine.event_details().of_records(&records);
             match &mut self.store {
                 // Sending cannot fail, because the journal thread runs until the process exits.
-                Store::File(journal) => drop(journal.send(Job::Append(commit, records))),
-                Store::Etcd(etcd) => etcd.leader.append(commit, &records),
+                Store::File(journal) => drop(journal.send(Job::Append(commit, records, details))),
+                Store::Etcd(etcd) => etcd.leader.append_with_details(commit, &records, &details),
             }
             self.changes.send_modify(|count| *count += 1);
         }
@@ -289,7 +293,9 @@ impl Shell {
             (Report::EtcdWarnings(warnings), Store::Etcd(etcd)) => etcd.set_warnings(now, warnings),
             (Report::NeedsCompaction, Store::File(journal)) => {
                 // Serializing a valid state does not fail.
-                if let Ok(whole) = state::log::file(self.engine.state()) {
+                if let Ok(whole) =
+                    state::log::file_with_details(self.engine.state(), self.engine.event_details())
+                {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }

@@ -65,6 +65,7 @@ fn shell() -> (Shell, mpsc::Receiver<Event>) {
         Shell::new(
             Parts {
                 start,
+                event_details: Default::default(),
                 endpoint: None,
                 agents,
                 store: Store::File(journal),

@@ -1,10 +1,13 @@
 //! The format of the state file: a header, a snapshot of the state, and the records since the snapshot.
+//! The details of events follow the snapshot or the records that have those events.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Record, State};
+use super::event_details::EventKey;
+use super::{Event, EventDetails, Record, State};
+use crate::events::EventDetail;
 use crate::records;
 
 /// The format version that this program writes.
@@ -36,13 +39,27 @@ impl<'a> Line<'a> {
     fn of(record: &'a Record) -> Self {
         match record {
             Record::AbsentHost { .. } => {
-                // This record changes nothing, because no host has an empty name.
-                let change = Record::Alive { host: "".into() };
-                Self::Record { change: Cow::Owned(change), newer: Some(Box::new(record.clone())) }
+                Self::Record { change: Cow::Owned(no_change()), newer: Some(Box::new(record.clone())) }
             }
             _ => Self::Record { change: Cow::Borrowed(record), newer: None },
         }
     }
+}
+
+/// A line with the detail of one event. As a [`Line`], it is a record without effect. So every version accepts
+/// it, and a detail that cannot be read is no damage.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum DetailLine<'a> {
+    Record { detail_of: EventKey, detail: Cow<'a, EventDetail>, change: Record },
+}
+
+/// How the JSON of a [`DetailLine`] begins.
+const DETAIL_PREFIX: &[u8] = br#"{"record":{"detail_of":"#;
+
+/// Returns a record that changes nothing, because no host has an empty name.
+fn no_change() -> Record {
+    Record::Alive { host: "".into() }
 }
 
 /// The result of reading a state file.
@@ -75,6 +92,63 @@ pub fn lines(changes: &[Record]) -> Result<Vec<u8>, serde_json::Error> {
         records::append(&mut bytes, &Line::of(change))?;
     }
     Ok(bytes)
+}
+
+/// Like [`file()`], with the details of the state's events.
+///
+/// # Errors
+/// See [`file()`].
+pub fn file_with_details(state: &State, details: &EventDetails) -> Result<Vec<u8>, serde_json::Error> {
+    let mut bytes = file(state)?;
+    for event in &state.events {
+        append_detail(&mut bytes, event, details)?;
+    }
+    Ok(bytes)
+}
+
+/// Like [`lines`], with the details of the events among `changes`.
+///
+/// # Errors
+/// See [`file()`].
+pub fn lines_with_details(changes: &[Record], details: &EventDetails) -> Result<Vec<u8>, serde_json::Error> {
+    let mut bytes = lines(changes)?;
+    for change in changes {
+        if let Record::Event(event) = change {
+            append_detail(&mut bytes, event, details)?;
+        }
+    }
+    Ok(bytes)
+}
+
+fn append_detail(
+    bytes: &mut Vec<u8>,
+    event: &Event,
+    details: &EventDetails,
+) -> Result<(), serde_json::Error> {
+    let Some(detail) = details.of(event) else { return Ok(()) };
+    let detail_of = EventKey::of(event);
+    records::append(
+        bytes,
+        &DetailLine::Record { detail_of, detail: Cow::Borrowed(detail), change: no_change() },
+    )
+}
+
+/// Returns the details of events in a file's content. Damaged lines are skipped, because [`read`] reports
+/// them.
+pub fn read_details(bytes: &[u8]) -> EventDetails {
+    const CHECKSUM_BYTES: usize = "00000000 ".len();
+
+    let mut details = EventDetails::default();
+    for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+        // Parse no other line, because the snapshot can be megabytes long.
+        if !line.get(CHECKSUM_BYTES..).is_some_and(|json| json.starts_with(DETAIL_PREFIX)) {
+            continue;
+        }
+        if let Some(DetailLine::Record { detail_of, detail, .. }) = records::read(line).records.pop() {
+            details.insert_by_key(detail_of, detail.into_owned());
+        }
+    }
+    details
 }
 
 /// The released form of [`read`].
@@ -203,6 +277,51 @@ mod tests {
         let mut earlier = state.clone();
         earlier.apply(&change);
         assert_eq!(earlier, state);
+    }
+
+    fn lost_event(at: i64) -> Event {
+        let event = "lost".to_owned();
+        Event { at, event, object: "b".to_owned(), host: None, by: "manager".to_owned(), comment: None }
+    }
+
+    #[test]
+    fn details_are_stored_in_snapshots_and_records_without_changing_the_state() {
+        let mut details = EventDetails::default();
+        details.insert(&lost_event(1), EventDetail::Silence { silent_ms: 8001 });
+        details.insert(&lost_event(2), EventDetail::Silence { silent_ms: 8002 });
+        let (mut state, _) = whole();
+        state.apply(&Record::Event(lost_event(1)));
+        let later = [Record::Event(lost_event(2)), Record::Event(lost_event(3))];
+
+        let bytes =
+            [file_with_details(&state, &details).unwrap(), lines_with_details(&later, &details).unwrap()]
+                .concat();
+        let without = [file(&state).unwrap(), lines(&later).unwrap()].concat();
+
+        assert_eq!(read_details(&bytes), details);
+        assert_eq!(read_details(&without), EventDetails::default());
+        // `read` has no code for details, so it reads them as earlier versions do.
+        assert_eq!(read(&bytes), read(&without));
+    }
+
+    #[test]
+    fn the_stored_form_of_a_detail_is_read_and_an_unreadable_one_is_no_damage() {
+        let line = |at, detail| {
+            let json = format!(
+                r#"{{"record":{{"detail_of":{{"at":{at},"event":"lost","object":"b"}},"detail":{detail},{}}}}}"#,
+                r#""change":{"record":"alive","host":""}"#
+            );
+            format!("{:08x} {json}\n", crc32fast::hash(json.as_bytes())).into_bytes()
+        };
+        let (state, mut bytes) = whole();
+        bytes.extend(line(1, r#"{"kind":"silence","silent_ms":8001}"#));
+        bytes.extend(line(2, r#"{"kind":"silence"}"#));
+
+        let details = read_details(&bytes);
+
+        assert_eq!(details.of(&lost_event(1)), Some(&EventDetail::Silence { silent_ms: 8001 }));
+        assert_eq!(details.of(&lost_event(2)), None);
+        assert_eq!(read(&bytes), Ok(Recovered { state, damage: None }));
     }
 
     #[test]

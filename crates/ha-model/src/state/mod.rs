@@ -3,6 +3,7 @@
 mod absent_hosts;
 mod apply;
 mod decisions;
+mod event_details;
 mod fences;
 mod jobs;
 mod lineage;
@@ -11,6 +12,7 @@ pub mod record;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
 pub use decisions::DecisionVersions;
+pub use event_details::EventDetails;
 pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};

@@ -9,7 +9,6 @@
 pub(crate) mod answers;
 pub(crate) mod commands;
 pub(crate) mod eligibility;
-pub(crate) mod event_details;
 pub(crate) mod fencing;
 pub(crate) mod groups;
 pub(crate) mod hosts;

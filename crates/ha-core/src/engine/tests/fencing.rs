@@ -8,6 +8,7 @@ use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait};
+use coordinatool_ha_model::state::log;
 use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::status::{HostState, Phase};
 use coordinatool_ha_model::suggestion::SuggestedCommand;
@@ -411,7 +412,14 @@ fn the_events_of_a_failover_have_the_silence_and_the_reason_for_the_fencing() {
     assert!(matches!(fencing.detail, Some(EventDetail::Fence { reason: FenceReason::HostLost { .. } })));
     assert_eq!(fence.detail, fencing.detail);
 
-    // The next manager process has only the stored event.
+    // The next manager process reads the details from the state file.
+    let file = log::file_with_details(harness.engine.state(), harness.engine.event_details()).unwrap();
+    harness.restart(log::read(&file).unwrap().state, crate::engine::LostState::No);
+    harness.engine.restore_event_details(log::read_details(&file));
+    assert_eq!(harness.engine.detailed_event(&lost), lost);
+    assert_eq!(harness.engine.detailed_event(&fence), fence);
+
+    // After a downgrade, only the event is left.
     let stored = DetailedEvent::from(lost.stored).silence().unwrap();
     assert!(stored.abs_diff(silence) < Duration::from_millis(100), "{stored:?} {silence:?}");
 }

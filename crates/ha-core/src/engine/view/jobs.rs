@@ -9,9 +9,9 @@ use coordinatool_ha_model::jobs::detailed_status::{DetailedJobStatus, DetailedJo
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
 use coordinatool_ha_model::reasons::JobWait;
+use coordinatool_ha_model::state::EventDetails;
 
 use super::View;
-use crate::engine::parts::event_details::EventDetails;
 
 impl View<'_> {
     /// Returns the object of every unfinished job, with the id of its running command.

@@ -83,7 +83,7 @@ impl fmt::Display for Liveness {
             Self::GraceExpired(grace) => {
                 write!(f, "the host is up, but its agent has been down for {} s", grace.as_secs_f64())
             }
-            // `DetailedEvent::silence` reads this text from stored events, so it must not change.
+            // After a downgrade, the time is read from this text, because an older manager drops the details.
             Self::DetectionExpired(silent) => write!(f, "no response for {:.1} s", silent.as_secs_f64()),
             Self::StillLost => f.write_str("not responding"),
         }
