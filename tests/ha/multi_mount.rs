@@ -7,6 +7,7 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Process, TestDirectory, poll, wait_limit};
 use serde_json::json;
 
+use crate::problems::{AlertKind, Alerts};
 use crate::resource_agents::{Disk, ROOT, assert_installed, group, run, unique};
 
 /// A mock `zpool` with one pool that has `multihost=off`. It refuses the import while the file `foreign`
@@ -55,7 +56,7 @@ fn a_pool_that_another_host_has_imported_is_not_tried_elsewhere() {
     let cluster = Cluster::start(shape);
 
     let status = cluster.wait("the alert names the other host", |status| {
-        status.has_alert("pool", "disk_in_use") && status.group("pool").phase == "failed"
+        status.has_alert("pool", AlertKind::DiskInUse) && status.group("pool").phase == "failed"
     });
     assert!(status.alert_texts("pool").contains("pool tank is imported on oss9"), "{:?}", status.alerts);
     cluster.settle();
@@ -63,9 +64,10 @@ fn a_pool_that_another_host_has_imported_is_not_tried_elsewhere() {
 
     fs::remove_file(scratch.join("foreign")).unwrap();
     cluster.command_with("clear", &json!({"target": "pool"})).unwrap();
-    let status = cluster.wait("the pool is checked", |status| status.has_alert("pool", "disk_unprotected"));
+    let status =
+        cluster.wait("the pool is checked", |status| status.has_alert("pool", AlertKind::DiskUnprotected));
     assert!(status.alert_texts("pool").contains("multihost=on"), "{:?}", status.alerts);
-    assert!(!status.has_alert("pool", "disk_in_use"));
+    assert!(!status.has_alert("pool", AlertKind::DiskInUse));
 }
 
 /// Uses the kernel's own check, which watches the MMP block for 11 seconds. Two loop devices for one image
@@ -108,8 +110,8 @@ fn a_device_that_is_mounted_outside_the_cluster_names_that_host() {
     let cluster = Cluster::start(shape);
 
     let other_host = run("hostname", &[]).unwrap();
-    let status =
-        cluster.wait("the alert names the other host", |status| status.has_alert(&name, "disk_in_use"));
+    let status = cluster
+        .wait("the alert names the other host", |status| status.has_alert(&name, AlertKind::DiskInUse));
     assert!(
         status.alert_texts(&name).contains(&format!("{} is mounted on {other_host}", inside.0)),
         "{:?}",
@@ -136,7 +138,7 @@ fn a_target_without_mmp_has_an_alert() {
 
     let cluster = Cluster::start(Shape::hosts(2).group(target));
     let remedy = format!("tune2fs -O mmp {}", disk.0);
-    let status =
-        cluster.wait("the alert has the remedy", |status| status.has_alert("ost0", "disk_unprotected"));
+    let status = cluster
+        .wait("the alert has the remedy", |status| status.has_alert("ost0", AlertKind::DiskUnprotected));
     assert!(status.alert_texts("ost0").contains(&remedy), "{:?}", status.alerts);
 }

@@ -4,6 +4,8 @@ use std::process::Output;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
+use crate::problems::{AlertKind, Alerts};
+
 /// Returns three hosts. g0 may run on all of them; g1 has the home host h1 and fails over to h2.
 fn three_hosts() -> Shape {
     Shape::hosts(3).group(GroupShape::new("g0", "h0", &["h1", "h2"])).group(GroupShape::new(
@@ -140,11 +142,10 @@ fn a_failure_is_cleared() {
         cluster.behave(&format!("g0c.start.{host}"), &["code 6", "reason no such disk"]);
     }
     cluster.stop_by_hand("g0c");
-    cluster.wait("g0 has failed and has an alert", |status| {
-        status.group("g0").phase == "failed"
-            && status.has_alert("g0", "group_failed")
-            && status.alert_texts("g0").contains("g0c")
+    let status = cluster.wait("g0 has failed and has an alert", |status| {
+        status.group("g0").phase == "failed" && status.has_alert("g0", AlertKind::GroupFailed)
     });
+    assert!(status.alert_texts("g0").contains("g0c"), "{:?}", status.alerts);
     let shown = text(&cluster.client(&["history", "g0c"]));
     assert!(shown.contains("no such disk"), "{shown}");
     for host in ["h0", "h1", "h2"] {

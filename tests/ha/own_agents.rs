@@ -8,7 +8,7 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{TestDirectory, write_program};
 use serde_json::json;
 
-use crate::problems::{AlertKind, WaitReason, has_alert, wait_problems};
+use crate::problems::{AlertKind, Alerts, WaitReason, has_alert, wait_problems};
 
 /// Creates an OCF root like the packaged one, with mocks of `lnetctl` and `lctl`. The files `HOST.down` and
 /// `NID.dead` in the root make the mocks report failures. Returns `None` if the test must be skipped.
@@ -160,9 +160,10 @@ fn a_group_leaves_a_host_whose_network_is_down() {
         cluster.wait_phase(&["ost", &instances[0], &instances[1]], "running");
         cluster.command("hosts/h0/failback").unwrap();
         fs::write(root.join("h0.down"), "").unwrap();
-        cluster.wait("the group has moved and an alert gives the reason", |status| {
-            status.runs_on("ost", "h1") && status.alert_texts(&instances[0]).contains(reason)
+        let status = cluster.wait("the group has moved, and the instance has an alert", |status| {
+            status.runs_on("ost", "h1") && status.has_alert(&instances[0], AlertKind::GroupFailed)
         });
+        assert!(status.alert_texts(&instances[0]).contains(reason), "{:?}", status.alerts);
         assert_eq!((lines(&root.join("mounts")), cluster.fenced()), (vec!["h1 ost".to_owned()], vec![]));
         fs::remove_file(root.join("h0.down")).unwrap();
         assert!(cluster.client(&["clear", &instances[0]]).status.success());

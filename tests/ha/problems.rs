@@ -4,7 +4,18 @@ use coordinatool_ha_model::detailed_status::DetailedStatus;
 pub use coordinatool_ha_model::reasons::{DrainProgress, FenceBlocker, FenceWait, WaitReason};
 pub use coordinatool_ha_model::status::AlertKind;
 use coordinatool_ha_model::suggestion::SuggestedCommand;
-use harness::ha::Cluster;
+use harness::ha::{Cluster, Status};
+
+/// Reads the alerts of the harness's status. The harness does not depend on the crate that has [`AlertKind`].
+pub trait Alerts {
+    fn has_alert(&self, object: &str, kind: AlertKind) -> bool;
+}
+
+impl Alerts for Status {
+    fn has_alert(&self, object: &str, kind: AlertKind) -> bool {
+        self.alerts.iter().any(|alert| alert.object == object && alert.kind == kind.as_str())
+    }
+}
 
 /// A snapshot of the manager's alerts and wait reasons.
 pub struct Problems(DetailedStatus);
@@ -19,10 +30,6 @@ impl Problems {
     pub fn try_of(cluster: &Cluster) -> Option<Self> {
         let answer = cluster.ask_as("manager", "GET", "/api/v1/ha/status", "").ok()?;
         if answer.code == 200 { Some(Self(answer.response())) } else { None }
-    }
-
-    pub fn has_alert(&self, object: &str, kind: AlertKind) -> bool {
-        self.0.alerts.iter().any(|alert| alert.object == object && alert.kind == kind)
     }
 
     /// Returns whether an alert about `group` tells the operator to confirm that `host` is off.
@@ -65,7 +72,7 @@ impl Problems {
 
 /// Returns whether the manager responds and has this alert.
 pub fn has_alert(cluster: &Cluster, object: &str, kind: AlertKind) -> bool {
-    Problems::try_of(cluster).is_some_and(|problems| problems.has_alert(object, kind))
+    cluster.try_status("manager").is_some_and(|status| status.has_alert(object, kind))
 }
 
 pub fn wait_problems(cluster: &Cluster, what: &str, is_reached: impl Fn(&Problems) -> bool) {
@@ -74,9 +81,8 @@ pub fn wait_problems(cluster: &Cluster, what: &str, is_reached: impl Fn(&Problem
 }
 
 pub fn wait_alert(cluster: &Cluster, object: &str, kind: AlertKind) {
-    wait_problems(cluster, &format!("{object} has the alert {kind:?}"), |problems| {
-        problems.has_alert(object, kind)
-    });
+    cluster
+        .wait_until(&format!("{object} has the alert {kind:?}"), |cluster| has_alert(cluster, object, kind));
 }
 
 /// Waits until fencing `host` has failed, and `group` waits for the next attempt.

@@ -117,9 +117,8 @@ g:end:stop:wait:kill -0 $(cat DIR/out.daemon) && echo stop $(date +%s) OUT
     let proc_file =
         |name, file| fs::read_to_string(format!("/proc/{}/{file}", read(name).trim())).unwrap_or_default();
     assert!(read("dies").lines().count() >= 7);
-    assert!(
-        status.has_alert("h0", "no_cgroups") || proc_file("daemon", "cgroup") != proc_file("deaf", "cgroup")
-    );
+    let lacks_cgroups = status.alerts.iter().any(|alert| alert.object == "h0" && alert.kind == "no_cgroups");
+    assert!(lacks_cgroups || proc_file("daemon", "cgroup") != proc_file("deaf", "cgroup"));
 
     client_ok(&cluster, &["stop", "g"]);
     let written = out(&cluster);

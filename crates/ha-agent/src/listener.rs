@@ -164,7 +164,7 @@ async fn authenticate(
             Some(Box::new(stream))
         }
         Ok(Err(error)) => {
-            tracing::warn!(%from, "connection refused: {error}");
+            tracing::warn!(event = "handshake_failed", %from, "connection refused: {error}");
             None
         }
         Err(_) => {

@@ -118,7 +118,8 @@ fn with_tls_a_peer_without_a_certificate_is_refused() {
     stream.write_all(&(hello.len() as u32).to_be_bytes()).unwrap();
     stream.write_all(hello.as_bytes()).unwrap();
     assert!(is_closed(&mut stream));
-    poll(wait_limit(), || agent.process.log().contains("refused").then_some(())).unwrap();
+    poll(wait_limit(), || harness::log::has_event(&agent.process.log(), "handshake_failed").then_some(()))
+        .unwrap();
 }
 
 #[test]

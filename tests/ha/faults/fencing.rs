@@ -5,7 +5,7 @@ use harness::json;
 
 use super::{NO_HOSTS, at_home, running};
 use crate::problems::{
-    AlertKind, FenceBlocker, FenceWait, Problems, wait_alert, wait_fence_blocker, wait_fencing_retry,
+    AlertKind, Alerts, FenceBlocker, FenceWait, Problems, wait_alert, wait_fence_blocker, wait_fencing_retry,
     wait_problems,
 };
 
@@ -173,7 +173,7 @@ fn one_of_two_devices_reports_a_live_host_as_off() {
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     let status = cluster.wait("an alert reports the false power status", |status| {
-        status.has_alert("h1", "fence_device_distrusted")
+        status.has_alert("h1", AlertKind::FenceDeviceDistrusted)
     });
     assert!(
         status.alert_texts("h1").contains("fence_liar reports the host as off although it is running"),
@@ -192,8 +192,14 @@ fn exit_code_2_with_an_error_does_not_mean_off() {
     cluster.behave("fence.status.h1", &["code 2", "say cannot open the key file"]);
     cluster.behave("fence.off.h1", &["code 2", "say cannot open the key file"]);
     cluster.kill_agent("h1");
-    cluster.wait("the fence agent's error is reported", |status| {
-        status.group("g1").waits_for.iter().any(|what| what.contains("cannot open the key file"))
+    wait_problems(&cluster, "the fence agent's error is reported", |problems| {
+        problems.awaits_fencing("g1", "h1", |wait| match wait {
+            FenceWait::AwaitingRetry { error }
+            | FenceWait::Blocked { blocker: FenceBlocker::LastAttemptFailed { error }, .. } => {
+                error.contains("cannot open the key file")
+            }
+            _ => false,
+        })
     });
     assert_nothing_moved(&cluster);
 }
@@ -209,8 +215,9 @@ fn the_wrong_plug() {
     cluster.pause_agent("h1");
     cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
     cluster.pause_agent("h0");
-    let status = cluster
-        .wait("an alert suspects the wrong plug", |status| status.has_alert("h1", "fence_device_distrusted"));
+    let status = cluster.wait("an alert suspects the wrong plug", |status| {
+        status.has_alert("h1", AlertKind::FenceDeviceDistrusted)
+    });
     assert!(status.alert_texts("h1").contains("controls the right plug"), "{:?}", status.alerts);
     cluster.resume_agent("h0");
     cluster.resume_agent("h1");

@@ -8,7 +8,7 @@ use harness::{Signal, poll, skip, wait_limit};
 use serde_json::json;
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
-use crate::problems::{AlertKind, FenceWait, Problems, wait_problems};
+use crate::problems::{AlertKind, Alerts, FenceWait, wait_problems};
 
 /// Kills the agent of h1, crashes the manager as soon as `now` is true, and checks that the restarted manager
 /// completes the failover.
@@ -262,7 +262,7 @@ fn the_state_directory_is_full() {
             }
         }
     };
-    let full = |cluster: &Cluster| Problems::of(cluster).has_alert("cluster", AlertKind::StateNotStored);
+    let full = |cluster: &Cluster| cluster.status().has_alert("cluster", AlertKind::StateNotStored);
     fill();
     // Fill the free space in the state file's last block.
     let reason = "x".repeat(500);

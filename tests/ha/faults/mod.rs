@@ -19,6 +19,8 @@ mod silence;
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
+use crate::problems::{AlertKind, Alerts};
+
 /// The value of `Cluster::fenced` if no host was fenced.
 const NO_HOSTS: [&str; 0] = [];
 
@@ -51,13 +53,11 @@ fn starts_and_stops(cluster: &Cluster) -> usize {
     cluster.history().iter().filter(|record| matches!(record.what.as_str(), "start" | "stop")).count()
 }
 
-/// Waits until a group is in `phase` and its alerts contain all of `texts`.
-fn wait_phase_with_alert(cluster: &Cluster, group: &str, phase: &str, texts: &[&str]) {
-    let kind = format!("group_{phase}");
-    cluster.wait(&format!("{group} is {phase} and has an alert with {texts:?}"), |status| {
-        let shown = status.alert_texts(group);
-        status.group(group).phase == phase
-            && status.has_alert(group, &kind)
-            && texts.iter().all(|text| shown.contains(text))
+/// Waits until a group has failed, and asserts that its alert contains `text`.
+#[track_caller]
+fn assert_fails_with_alert(cluster: &Cluster, group: &str, text: &str) {
+    let status = cluster.wait(&format!("{group} has failed and has an alert"), |status| {
+        status.group(group).phase == "failed" && status.has_alert(group, AlertKind::GroupFailed)
     });
+    assert!(status.alert_texts(group).contains(text), "{:?}", status.alerts);
 }

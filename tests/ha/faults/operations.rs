@@ -3,7 +3,7 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 use serde_json::json;
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops, wait_phase_with_alert};
+use super::{NO_HOSTS, assert_fails_with_alert, at_home, root_only, running, starts_and_stops};
 
 /// Sets the timeout of all operations to one second.
 const SHORT_TIMEOUTS: &str =
@@ -154,7 +154,7 @@ fn exit_codes_of_start() {
             assert_eq!(cluster.status().resource(&name).failures.len(), 1, "{code}");
         }
     }
-    wait_phase_with_alert(&cluster, "c6", "failed", &["ctool ha clear c6"]);
+    assert_fails_with_alert(&cluster, "c6", "ctool ha clear c6");
     assert_eq!(cluster.count("start", "c6", "h1"), 0);
     cluster.command("groups/c6/clear").unwrap();
     cluster.wait_placed(&[("c6", "h0")]);
@@ -213,7 +213,7 @@ fn a_resource_that_flaps_everywhere_fails_with_an_alert() {
         root_only("g0", "h0", &["h1"]).resource_key("failures: {retries: 1, threshold: 3, window: 1h}"),
     ));
     cluster.behave("g0.monitor", &["code 1"]);
-    wait_phase_with_alert(&cluster, "g0", "failed", &["ctool ha clear g0"]);
+    assert_fails_with_alert(&cluster, "g0", "ctool ha clear g0");
     let starts = cluster.count("start", "g0", "h0") + cluster.count("start", "g0", "h1");
     assert_eq!(starts, 3, "there must be one start for each failure");
     cluster.behave("g0.monitor", &[]);
@@ -329,7 +329,7 @@ fn a_start_fails_everywhere_until_its_dependency_runs() {
     cluster.behave("g1.start", &["code 1", "reason Is the MGS running?"]);
     cluster.start_agents();
     cluster.start_manager();
-    wait_phase_with_alert(&cluster, "g1", "failed", &["Is the MGS running?"]);
+    assert_fails_with_alert(&cluster, "g1", "Is the MGS running?");
     let tried = cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1");
     cluster.wait_until("the start is retried", |cluster| {
         cluster.count("start", "g1", "h0") + cluster.count("start", "g1", "h1") > tried

@@ -6,7 +6,7 @@ use harness::ha::{Cluster, GroupShape, Shape};
 use harness::{Signal, json};
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
-use crate::problems::{WaitReason, wait_problems};
+use crate::problems::{AlertKind, Alerts, WaitReason, wait_problems};
 
 /// Starts a pair, powers h1 off, and waits until both groups run on h0.
 fn without_h1() -> Cluster {
@@ -200,7 +200,7 @@ fn half_of_an_unmanaged_group_was_moved() {
     cluster.start_by_hand("g0", "h1");
     cluster.command("groups/g0/manage").unwrap();
     let status = cluster.wait("g0 is frozen", |status| {
-        status.group("g0").phase == "frozen" && status.has_alert("g0", "group_frozen")
+        status.group("g0").phase == "frozen" && status.has_alert("g0", AlertKind::GroupFrozen)
     });
     let shown = status.alert_texts("g0");
     assert!(shown.contains("g0 on h1") && shown.contains("g0c on h0"), "{shown}");
@@ -259,7 +259,8 @@ fn a_server_is_rebooted() {
 fn an_agent_is_stopped() {
     let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
     cluster.stop_agent("h1");
-    let status = cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", "agent_down"));
+    let status =
+        cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", AlertKind::AgentDown));
     assert!(
         status
             .alert_texts("h1")

@@ -3,7 +3,9 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 
 use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
-use crate::problems::{FenceBlocker, FenceWait, Problems, WaitReason, wait_fence_blocker, wait_problems};
+use crate::problems::{
+    AlertKind, Alerts, FenceBlocker, FenceWait, Problems, WaitReason, wait_fence_blocker, wait_problems,
+};
 
 /// The host's kernel accepts connections but its agent does not respond, and a resource dies meanwhile.
 #[test]
@@ -208,8 +210,8 @@ fn an_agent_that_restarts_with_a_full_disk_keeps_its_host_running() {
     cluster.stop_agent("h1");
     assert!(std::fs::write(&filler, vec![0; 2 << 20]).is_err(), "the disk must be full");
     cluster.start_agent("h1");
-    cluster
-        .wait("an alert has the kernel's error", |status| status.alert_texts("h1").contains("No space left"));
+    let status = cluster.wait("an alert reports h1", |status| status.has_alert("h1", AlertKind::HostRefused));
+    assert!(status.alert_texts("h1").contains("No space left"), "{:?}", status.alerts);
 
     std::fs::remove_file(filler).unwrap();
     cluster.wait_connected();

@@ -39,7 +39,7 @@ fn renumber<const N: usize>(targets: [(&str, &[&str]); N], writeconf: bool) {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = cluster.order("file-systems/fs/nids", &json!({"writeconf": writeconf})).unwrap();
     for (host, nid) in [("h0", "10.9.9.1@tcp"), ("h1", "10.9.9.2@tcp")] {
-        wait_job(&cluster, command, host, nid);
+        wait_nid_request(&cluster, command, host, nid);
         let refusal = refused(&cluster, "start fs-OST0000");
         assert!(refusal.contains("is changing the NIDs"), "{refusal}");
         assert!(site.mounted().is_empty());
@@ -87,7 +87,7 @@ fn show_prints_the_nids_in_effect_after_a_cancelled_change() {
     let file = cluster.directory().join("ha.d/fs.yaml");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = begin(&cluster, "file-systems/fs/nids");
-    wait_job(&cluster, command, "h0", "10.9.9.1@tcp");
+    wait_nid_request(&cluster, command, "h0", "10.9.9.1@tcp");
     cluster.run_client(&format!("command {command} cancel"));
     assert!(outcome(&mut cluster, command).is_err());
     let assert_shown = |source: &str, cause: &str| {

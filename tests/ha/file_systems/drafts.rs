@@ -5,6 +5,8 @@ use std::fs;
 use harness::ha::{Cluster, Shape};
 use serde_json::Value;
 
+use crate::problems::{AlertKind, Alerts};
+
 /// Runs the client, adding the cluster's configuration file after `--config`. Returns its exit code and all
 /// output.
 fn run_line(cluster: &Cluster, line: &str) -> (i32, String) {
@@ -162,7 +164,7 @@ fn a_target_fails_over_only_to_its_service_nodes() {
     let edited = std::fs::read_to_string(&file).unwrap().replace("[h2, h1]", "[h2, h0, h1]");
     std::fs::write(&file, edited).unwrap();
     cluster.run_client("reload -y");
-    cluster.wait("an alert reports h0", |status| status.has_alert("h0", "not_service_node"));
+    cluster.wait("an alert reports h0", |status| status.has_alert("h0", AlertKind::NotServiceNode));
     let shown = cluster.run_client("status");
     assert!(shown.contains("h0: the host is not a service node of home-OST0000"), "{shown}");
     assert_output(

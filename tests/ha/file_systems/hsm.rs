@@ -14,13 +14,13 @@ use harness::{
 };
 
 use super::support::*;
-use crate::problems::{AlertKind, DrainProgress, Problems, wait_alert, wait_problems};
+use crate::problems::{AlertKind, Alerts, DrainProgress, Problems, has_alert, wait_alert};
 
 /// Waits until an alert reports that HSM work is held, and the drain for the MDT's group has reached a stage.
 fn wait_drain(cluster: &Cluster, group: &str, is_wanted: impl Fn(&DrainProgress) -> bool) {
-    wait_problems(cluster, "the drain is shown", |problems| {
-        problems.has_alert(FSNAME, AlertKind::HsmHeld)
-            && problems.drain_progress(group).is_some_and(&is_wanted)
+    cluster.wait_until("the drain is shown", |cluster| {
+        has_alert(cluster, FSNAME, AlertKind::HsmHeld)
+            && Problems::of(cluster).drain_progress(group).is_some_and(&is_wanted)
     });
 }
 
@@ -59,10 +59,10 @@ fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start(
 
     // So does a stop that fails. It cannot stop an unmanaged MDT, and waits until it is cancelled.
     cluster.run_client(&format!("unmanage {FSNAME}-MDT0000"));
+    let unmanage = cluster.status().commands[0].id;
     let stop = line("stop") + " --yes --hsm-wait 1s";
     let mut stop = cluster.client_command(&stop.split(' ').collect::<Vec<_>>()).spawn().unwrap();
-    let status =
-        cluster.wait("the stop is submitted", |status| status.commands[0].what.starts_with("fs stop"));
+    let status = cluster.wait("the stop is submitted", |status| status.commands[0].id > unmanage);
     assert!(is_locked());
     cluster.order(&format!("commands/{}/cancel", status.commands[0].id), &json!({})).unwrap();
     assert_eq!((stop.wait().unwrap().code(), is_locked()), (Some(1), false));
@@ -111,7 +111,7 @@ fn the_manager_drains_before_it_moves_an_mdt_and_keeps_the_operators_lock() {
     let mdt = format!("{FSNAME}-MDT0000");
     // The daemon has no source to reconcile with, which is no reason for an alert.
     let comment = cluster.wait_event("hsm_not_reconciled", FSNAME);
-    assert!(!Problems::of(&cluster).has_alert(FSNAME, AlertKind::HsmNotReconciled), "{comment}");
+    assert!(!cluster.status().has_alert(FSNAME, AlertKind::HsmNotReconciled), "{comment}");
     let begin_move = || {
         let moving = cluster.client_command(&["move", &mdt]).stdout(Stdio::piped()).spawn().unwrap();
         wait_drain(&cluster, &mdt, |progress| *progress == DrainProgress::RequestsRunning { count: 3 });
@@ -191,8 +191,9 @@ fn the_manager_drains_over_tls() {
 
     cluster.wait_event("hsm_reconciling", FSNAME);
     bed.wait("the daemon logs the request", || {
-        daemon.log().contains("(certificate) requested a reconciliation")
+        harness::log::has_event(&daemon.log(), "reconciliation_requested")
     });
+    assert!(daemon.log().contains("(certificate) requested a reconciliation"), "{}", daemon.log());
     let result = cluster.command(&format!("groups/{FSNAME}-MDT0000/stop")).unwrap();
     assert!(result.contains("was drained in") && !mounted.exists(), "{result}");
     cluster.wait_event("hsm_resumed", FSNAME);

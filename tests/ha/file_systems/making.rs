@@ -111,7 +111,7 @@ fn a_failover_goes_before_a_first_mount() {
     cluster.site().wait_held(&new.serial, "after-label");
     cluster.power_off("h1");
     cluster.site().release(&new.serial, "after-label");
-    wait_job(&cluster, command, "fs-OST0001", "fs-OST0000");
+    wait_job_reason(&cluster, command, "fs-OST0001", &JobWait::Failover { target: "fs-OST0000".to_owned() });
 
     let mounts = order_of(&mut cluster, "mounted", |cluster| {
         cluster.run_client("fence h1");

@@ -1,5 +1,7 @@
 //! Tests `ctool job pause`, `resume`, `cancel`, `retry` and `output`.
 
+use coordinatool_ha_model::jobs::detailed_status::DetailedJobStatus;
+
 use super::support::*;
 
 #[test]
@@ -38,14 +40,18 @@ fn a_command_is_paused_resumed_and_tried_again() {
     site.fail_at(&ost.serial, "after-label");
     let command = begin(&cluster, "file-systems/fs/create");
     site.wait_held(&mdt.serial, "before-format");
-    wait_job(&cluster, command, "fs-OST0000", "Input/output error");
+    let has_failed_step =
+        |job: &DetailedJobStatus| matches!(job.failure_reason, Some(JobFailure::StepFailed { .. }));
+    wait_job(&cluster, command, "fs-OST0000", has_failed_step);
 
     cluster.run_client(&format!("command {command} pause"));
     site.release(&mdt.serial, "before-format");
-    wait_job(&cluster, command, "fs-MDT0000", "paused");
+    wait_job_reason(&cluster, command, "fs-MDT0000", &JobWait::Paused);
     cluster.crash_manager();
-    wait_job(&cluster, command, "fs-MDT0000", "paused");
+    wait_job_reason(&cluster, command, "fs-MDT0000", &JobWait::Paused);
     assert_eq!((site.count("formatted", &mdt.serial), site.count("mounted", &mdt.serial)), (1, 0));
+    // The reason of the failure was stored.
+    wait_job(&cluster, command, "fs-OST0000", has_failed_step);
 
     let refusal = refused(&cluster, &format!("command {command} resume"));
     assert!(refusal.contains("fs-OST0000") && refusal.contains("Input/output error"), "{refusal}");

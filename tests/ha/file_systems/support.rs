@@ -1,5 +1,7 @@
 //! Helpers for tests with two servers and a file system named `fs`.
 
+use coordinatool_ha_model::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
+pub use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use harness::ha::{Cluster, Disk, Shape};
 use harness::{Value, json, poll, wait_limit};
 
@@ -51,14 +53,38 @@ pub fn jobs(cluster: &Cluster, command: u64) -> Value {
     cluster.ask("GET", &format!("/api/v1/ha/commands/{command}/jobs"), "").response()
 }
 
-/// Waits until the detail text of the job for `object` contains `words`.
-pub fn wait_job(cluster: &Cluster, command: u64, object: &str, words: &str) {
-    let has_words = |job: &Value| job["object"] == object && job["detail"].as_str().unwrap().contains(words);
-    if poll(wait_limit(), || jobs(cluster, command)["jobs"].as_array()?.iter().any(has_words).then_some(()))
-        .is_none()
-    {
-        cluster.fail(&format!("the job for {object} never reported `{words}`: {:#}", jobs(cluster, command)));
+/// Waits until a job for `object` satisfies `is_wanted`.
+pub fn wait_job(
+    cluster: &Cluster,
+    command: u64,
+    object: &str,
+    is_wanted: impl Fn(&DetailedJobStatus) -> bool,
+) {
+    let found = poll(wait_limit(), || {
+        let status: DetailedJobsStatus = serde_json::from_value(jobs(cluster, command)).unwrap();
+        status.jobs.into_iter().find(|job| job.status.object == object && is_wanted(job))
+    });
+    if found.is_none() {
+        cluster.fail(&format!(
+            "the job for {object} never had the awaited reason: {:#}",
+            jobs(cluster, command)
+        ));
     }
+}
+
+/// Waits until the job for `object` waits for `reason`.
+pub fn wait_job_reason(cluster: &Cluster, command: u64, object: &str, reason: &JobWait) {
+    wait_job(cluster, command, object, |job| job.wait_reason.as_ref() == Some(reason));
+}
+
+/// Waits until the job for `host` waits for an administrator to configure `nid`.
+pub fn wait_nid_request(cluster: &Cluster, command: u64, host: &str, nid: &str) {
+    wait_job(
+        cluster,
+        command,
+        host,
+        |job| matches!(&job.wait_reason, Some(JobWait::Nids { wanted, .. }) if wanted.iter().any(|one| one == nid)),
+    );
 }
 
 /// Waits for a command to finish, while simulating host shutdowns and boots. Returns the failure reason as

@@ -368,7 +368,7 @@ fn an_imported_file_system_stops_starts_and_gets_new_nids() {
     let file = cluster.directory().join("ha.d/fs.yaml");
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = begin(&cluster, "file-systems/fs/nids");
-    wait_job(&cluster, command, "h0", "10.9.9.1@tcp");
+    wait_nid_request(&cluster, command, "h0", "10.9.9.1@tcp");
     site.set_host("h0", &["10.9.9.1@tcp"]);
     site.set_host("h1", &["10.9.9.2@tcp"]);
     finish(&mut cluster, command);

@@ -3,6 +3,8 @@
 use harness::ha::{Cluster, Shape};
 use harness::json;
 
+use crate::problems::{AlertKind, Alerts};
+
 #[test]
 fn responses_have_the_right_status_codes() {
     let cluster = Cluster::start(Shape::pair());
@@ -220,7 +222,7 @@ fn a_generated_client_reads_the_manager() {
     cluster.wait_command(command).unwrap();
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    cluster.wait("an alert reports the fencing", |status| status.has_alert("h1", "host_fenced"));
+    cluster.wait("an alert reports the fencing", |status| status.has_alert("h1", AlertKind::HostFenced));
 
     let paths = [
         "/api/v1/ha/status",

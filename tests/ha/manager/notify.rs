@@ -54,53 +54,127 @@ fn web_server() -> (u16, mpsc::Receiver<(String, String)>) {
     (port, received)
 }
 
-#[test]
-fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
-    let (port, posted) = web_server();
+/// Writes a program that appends its arguments and its standard input to `NAME.out`. Each call is added at
+/// once, and ends with a newline.
+fn recorder(cluster: &Cluster, name: &str) {
+    let path = cluster.directory().join(name);
+    let text =
+        r#"{ cat "$0.out" 2>/dev/null; echo "ARGS $*"; cat; echo; } > "$0.new" && mv "$0.new" "$0.out""#;
+    script(&path, text);
+}
+
+fn recorded(cluster: &Cluster, name: &str) -> String {
+    fs::read_to_string(cluster.directory().join(format!("{name}.out"))).unwrap_or_default()
+}
+
+/// Returns whether a webhook payload has an alert with these labels.
+fn reports(payload: &Value, alertname: &str, object: &str) -> bool {
+    let mut labels = payload["alerts"].as_array().unwrap().iter().map(|alert| &alert["labels"]);
+    labels.any(|labels| labels["alertname"] == alertname && labels["object"] == object)
+}
+
+/// Returns whether the [`recorder`] `name` has received an alert with these labels.
+fn was_notified(cluster: &Cluster, name: &str, alertname: &str, object: &str) -> bool {
+    let calls = recorded(cluster, name);
+    let mut payloads = calls.lines().filter(|line| line.starts_with('{'));
+    payloads.any(|payload| reports(&serde_json::from_str(payload).unwrap(), alertname, object))
+}
+
+fn wait_notified(cluster: &Cluster, name: &str, alertname: &str, object: &str) {
+    cluster.wait_until(&format!("{name} is notified of {alertname} for {object}"), |cluster| {
+        was_notified(cluster, name, alertname, object)
+    });
+}
+
+fn wait_mail(cluster: &Cluster, sendmail: &str) -> String {
+    cluster.wait_until(&format!("{sendmail} is called"), |cluster| !recorded(cluster, sendmail).is_empty());
+    recorded(cluster, sendmail)
+}
+
+/// Returns a cluster that has not started, with two groups on h0 and h1, and the idle hosts h2 and h3.
+fn with_receivers(receivers: &[&str]) -> Cluster {
     let mut shape = Shape::hosts(4);
     shape.groups = Shape::pair().groups;
-    shape.more = format!(
-        "notify:\n- {{program: [%d/hangs]}}\n- {{mail: [admins@localhost], sendmail: %d/sendmail, about: [failovers, fencing]}}\n\
-         - {{webhook: 'http://127.0.0.1:{port}/ha', secrets: {{authorization: %d/token}}}}\n- {{program: [%d/page, storage]}}\n"
-    );
-    let mut cluster = Cluster::new(shape);
-    let directory = cluster.directory().to_owned();
-    script(&directory.join("hangs"), "exec sleep 1000\n");
-    let file = |name: &str| directory.join(name);
-    let mails = file("mails");
-    let pages = file("pages");
-    script(&file("sendmail"), &format!("echo \"ARGS $*\" >> {0}; exec cat >> {0}\n", mails.display()));
-    script(&file("page"), &format!("echo \"$1\" >> {0}; exec cat >> {0}\n", pages.display()));
-    fs::write(file("token"), "Bearer s3cr3t-token\n").unwrap();
-    fs::set_permissions(file("token"), fs::Permissions::from_mode(0o600)).unwrap();
+    shape.more = format!("notify:\n- {}\n", receivers.join("\n- "));
+    Cluster::new(shape)
+}
+
+fn start_at_home(cluster: &mut Cluster) {
     cluster.start_agents();
     cluster.start_manager();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
+}
+
+#[test]
+fn a_failover_is_sent_by_mail_webhook_and_program_despite_a_hanging_notifier() {
+    let (port, posted) = web_server();
+    let mut cluster = with_receivers(&[
+        "{program: [%d/hangs]}",
+        "{mail: [admins@localhost], sendmail: %d/fencing-mail, about: [fencing]}",
+        "{mail: [admins@localhost], sendmail: %d/failover-mail, about: [failovers]}",
+        &format!("{{webhook: 'http://127.0.0.1:{port}/ha', secrets: {{authorization: %d/token}}}}"),
+        "{program: [%d/page, storage]}",
+    ]);
+    script(&cluster.directory().join("hangs"), "exec sleep 1000\n");
+    for name in ["fencing-mail", "failover-mail", "page"] {
+        recorder(&cluster, name);
+    }
+    let token = cluster.directory().join("token");
+    fs::write(&token, "Bearer s3cr3t-token\n").unwrap();
+    fs::set_permissions(&token, fs::Permissions::from_mode(0o600)).unwrap();
+    start_at_home(&mut cluster);
+
     // Once this mail arrives, the notifier has also seen the initial placement of the groups.
     cluster.command("hosts/h3/fence").unwrap();
-    cluster.wait_until("a mail reports the fencing", |_| read(&mails).contains("h3 powered off: "));
+    let mail = wait_mail(&cluster, "fencing-mail");
+    assert!(mail.contains("h3 powered off: "), "{mail}");
     cluster.power_off("h0");
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
 
-    cluster.wait_until("a mail reports the failover", |_| read(&mails).contains("g0 moved from h0 to h1"));
-    let mail = read(&mails);
+    let mail = wait_mail(&cluster, "failover-mail");
     assert!(mail.starts_with("ARGS -t -i\nTo: admins@localhost\nSubject: [lustre] "), "{mail}");
-    cluster.wait_until("the program is notified", |_| read(&pages).contains("moved from h0"));
-    assert!(read(&pages).starts_with("storage\n{"), "{}", read(&pages));
-    let mut last_body = String::new();
-    while !last_body.contains("moved from h0") {
+    assert!(mail.contains("g0 moved from h0 to h1"), "{mail}");
+
+    wait_notified(&cluster, "page", "Failover", "g0");
+    let pages = recorded(&cluster, "page");
+    assert!(pages.starts_with("ARGS storage\n{") && pages.contains("moved from h0"), "{pages}");
+
+    loop {
         let (head, body) = posted.recv_timeout(wait_limit()).expect("the webhook should be called");
         assert!(
             head.starts_with("POST /ha ") && head.contains("Authorization: Bearer s3cr3t-token"),
             "{head}"
         );
-        let value: Value = serde_json::from_str(&body).expect("JSON");
-        assert_eq!(value["version"], "4", "{body}");
-        last_body = body;
+        let payload: Value = serde_json::from_str(&body).expect("JSON");
+        assert_eq!(payload["version"], "4", "{body}");
+        if reports(&payload, "Failover", "g0") {
+            break;
+        }
     }
     let log = fs::read_to_string(cluster.manager_log()).unwrap();
     assert!(!log.contains("s3cr3t-token"), "{log}");
+}
+
+#[test]
+fn a_planned_move_is_sent_only_to_a_receiver_that_asks_for_failovers() {
+    let mut cluster = with_receivers(&[
+        "{program: [%d/default]}",
+        "{program: [%d/explicit], about: [alerts, failovers, fencing]}",
+    ]);
+    recorder(&cluster, "default");
+    recorder(&cluster, "explicit");
+    start_at_home(&mut cluster);
+
+    // Once this fencing is reported, the notifier has also seen the initial placement of the groups.
+    cluster.command("hosts/h3/fence").unwrap();
+    wait_notified(&cluster, "explicit", "Fencing", "h3");
+    cluster.command("groups/g0/move").unwrap();
+    wait_notified(&cluster, "explicit", "Failover", "g0");
+
+    // Events are sent in order, so the move would arrive no later than this fencing.
+    cluster.command("hosts/h2/fence").unwrap();
+    wait_notified(&cluster, "default", "Fencing", "h2");
+    assert!(!was_notified(&cluster, "default", "Failover", "g0"), "{}", recorded(&cluster, "default"));
 }
 
 #[test]

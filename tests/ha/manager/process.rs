@@ -7,7 +7,7 @@ use std::process::Stdio;
 use harness::Signal;
 use harness::ha::{Cluster, Shape};
 
-use crate::problems::{AlertKind, Problems, wait_alert, wait_problems};
+use crate::problems::{AlertKind, Alerts, wait_alert};
 
 /// Runs a manager that must fail to start, and returns its exit code and standard error.
 fn run(cluster: &Cluster, name: &str, arguments: &[&str]) -> (Option<i32>, String) {
@@ -161,11 +161,9 @@ fn an_agents_certificate_raises_an_alert_until_it_is_renewed() {
     cluster.start_manager();
     cluster.wait_connected();
     wait_alert(&cluster, "h1", AlertKind::Certificate);
-    assert!(!Problems::of(&cluster).has_alert("h0", AlertKind::Certificate));
+    assert!(!cluster.status().has_alert("h0", AlertKind::Certificate));
 
     renew(&cluster, "365");
-    wait_problems(&cluster, "the alert has cleared", |problems| {
-        !problems.has_alert("h1", AlertKind::Certificate)
-    });
+    cluster.wait("the alert has cleared", |status| !status.has_alert("h1", AlertKind::Certificate));
     assert!(cluster.fenced().is_empty());
 }

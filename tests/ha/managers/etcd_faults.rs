@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::problems::{AlertKind, has_alert};
+use crate::problems::{AlertKind, Alerts, has_alert};
 
 /// After the snapshot, a group moves to a host that the old configuration did not list for it. That host is
 /// unreachable when the snapshot is restored.
@@ -51,7 +51,7 @@ fn an_old_snapshot_with_an_older_epoch_is_detected_by_the_agents() {
     site.join(2);
     let cluster = &site.cluster;
     let status = cluster.wait("g0 is stopped and an alert reports the etcd rollback", |status| {
-        status.group("g0").phase == "stopped" && status.has_alert("cluster", "etcd_went_back")
+        status.group("g0").phase == "stopped" && status.has_alert("cluster", AlertKind::EtcdWentBack)
     });
     assert!(
         status.alert_texts("cluster").contains("etcd has lost data: the agent on h"),
@@ -89,14 +89,14 @@ fn a_full_etcd_raises_an_alert_and_stops_no_resource() {
         fill().unwrap();
     }
     let status = cluster.wait("an alert reports that half of the quota is used", |status| {
-        status.has_alert("cluster", "etcd_warning")
+        status.has_alert("cluster", AlertKind::EtcdWarning)
     });
     assert!(status.alert_texts("cluster").contains("of its quota"), "{:?}", status.alerts);
     while fill().is_ok() {}
     let before = starts_and_stops(cluster);
     cluster.stop_by_hand("g1c");
     cluster.wait("an alert reports that etcd is full", |status| {
-        status.has_alert("cluster", "state_not_stored") && status.runs_on("g0", "h0")
+        status.has_alert("cluster", AlertKind::StateNotStored) && status.runs_on("g0", "h0")
     });
     assert!(
         cluster.order("stop", &json!({"target": "g0"})).unwrap_err().1.contains("exceeded its storage quota")
@@ -131,7 +131,7 @@ fn a_standby_detaches_from_etcd_and_attaches_again() {
     });
     etcd.members.clear();
     cluster.wait("an alert reports that etcd is down", |status| {
-        status.has_alert("cluster", "state_not_stored") && status.runs_on("g1", "h1")
+        status.has_alert("cluster", AlertKind::StateNotStored) && status.runs_on("g1", "h1")
     });
 
     run_ok(cluster, &["etcd", "detach", "-y"]);

@@ -131,7 +131,7 @@ fn a_paused_leaders_fencing_has_no_effect_and_is_waited_out() {
 
 #[test]
 fn a_paused_leaders_operation_and_watchdog_lease_have_no_effect() {
-    let Some(mut site) = stopped_during(&["stop", "g1"], "stop g1") else { return };
+    let Some(mut site) = stopped_during(&["stop", "g1"], r#""event":"stop","object":"g1""#) else { return };
     let cluster = &mut site.cluster;
     cluster.wait_phase(&["g1"], "stopped");
     run_ok(cluster, &["start", "g1"]);

@@ -4,9 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use harness::ha::Fencing;
+use harness::ha::{Fencing, Status};
 
 use super::*;
+use crate::problems::{AlertKind, Alerts};
 
 fn write_secret(path: &Path, secret: &str) {
     fs::write(path, secret).unwrap();
@@ -27,22 +28,29 @@ fn a_standby_without_a_fence_agent_or_secret_is_reported_until_it_is_repaired() 
     write_secret(&secret, "hunter2");
     cluster.reshape(|shape| shape.hosts[1].1 = Fencing::Yaml(device));
     run_ok(cluster, &["reload", "-y"]);
-    cluster.remove_fence_agent("fence_rack");
-    fs::remove_file(&secret).unwrap();
     let standby = cluster.address().to_owned();
-    cluster.wait("an alert names the fence agent and the secret", |status| {
-        let shown = status.alert_texts(&standby);
-        status.has_alert(&standby, "standby_not_ready")
-            && shown.contains("fence_rack")
-            && shown.contains("bmc-password")
-    });
+
+    cluster.remove_fence_agent("fence_rack");
+    let status = wait_unready_standbys(cluster, 2);
+    assert!(status.alert_texts(&standby).contains("fence_rack"), "{:?}", status.alerts);
     assert!(run_ok(cluster, &["status"]).contains("(standby, not ready)"));
     let metrics = cluster.ask_as("m0", "GET", "/metrics", "").unwrap().body;
     assert!(metrics.contains("lustre_ha_standbys_not_ready 2"), "{metrics}");
-
     cluster.install_fence_agent("fence_rack");
+    wait_unready_standbys(cluster, 0);
+
+    fs::remove_file(&secret).unwrap();
+    let status = wait_unready_standbys(cluster, 2);
+    assert!(status.alert_texts(&standby).contains("bmc-password"), "{:?}", status.alerts);
     write_secret(&secret, "hunter2");
     cluster.wait("the alert has ended", |status| !status.has_any_alert(&standby));
+}
+
+fn wait_unready_standbys(cluster: &Cluster, count: usize) -> Status {
+    cluster.wait(&format!("{count} standbys are not ready"), |status| {
+        status.alerts.iter().filter(|alert| alert.kind == AlertKind::StandbyNotReady.as_str()).count()
+            == count
+    })
 }
 
 /// The first manager has no certificate that the agents accept, so it reaches etcd but no agent.
@@ -68,7 +76,8 @@ fn a_leader_that_never_reached_an_agent_hands_over_and_is_reported_as_a_standby(
     site.cluster.start_manager();
     site.cluster.wait_until("the second manager leads and reports the first", |cluster| {
         cluster.try_status("manager").is_some_and(|status| {
-            status.has_alert("stranger", "standby_not_ready") && status.alert_texts("stranger").contains("h0")
+            status.has_alert("stranger", AlertKind::StandbyNotReady)
+                && status.alert_texts("stranger").contains("h0")
         })
     });
     site.wait_running();

@@ -5,6 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::*;
+use crate::problems::{AlertKind, Alerts};
 
 #[test]
 fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
@@ -52,7 +53,7 @@ fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
     assert_eq!((cluster.fenced(), starts_and_stops(cluster)), (vec!["h2 off".to_owned()], before + 2));
     let status = cluster.wait("an alert reports the frozen etcd member", |status| {
-        status.has_alert("cluster", "etcd_warning")
+        status.has_alert("cluster", AlertKind::EtcdWarning)
     });
     assert!(status.alert_texts("cluster").contains("does not respond"), "{:?}", status.alerts);
 }

@@ -111,7 +111,7 @@ pub(super) struct RunBody {
 pub(super) async fn run((State(context), ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let RunBody { wait } = body::parse(&bytes)?;
     let result = context.intake.request_run().map_err(|error| Problem::new(ErrorKind::Conflict, error))?;
-    tracing::info!("{caller} requested a reconciliation");
+    tracing::info!(event = "reconciliation_requested", "{caller} requested a reconciliation");
     if !wait {
         return Ok(success(StatusCode::ACCEPTED, ()));
     }

@@ -134,11 +134,6 @@ impl Status {
         self.resource(resource).on.get(host).map_or("none", |seen| &seen.state)
     }
 
-    /// Returns whether `object` has an alert of a kind that `docs/reference/api.md` lists.
-    pub fn has_alert(&self, object: &str, kind: &str) -> bool {
-        self.alerts.iter().any(|alert| alert.object == object && alert.kind == kind)
-    }
-
     pub fn has_any_alert(&self, object: &str) -> bool {
         self.alerts.iter().any(|alert| alert.object == object)
     }
