@@ -190,6 +190,7 @@ fn an_existing_pool_is_checked_and_keeps_its_datasets() {
     let create = "fs create fs --yes";
 
     assert_refused(&cluster, create, "zpool import -o cachefile=none tank");
+    assert_refused(&cluster, create, "zpool export tank");
     assert_eq!(site.count("imported", "tank"), 0);
     site.run("h1", "zpool import tank");
     assert_refused(&cluster, create, "zpool set multihost=on tank");

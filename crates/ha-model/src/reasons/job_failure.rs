@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{GroupActivity, UNKNOWN_REASON};
+use super::{GroupActivity, UNKNOWN_REASON, join};
 use crate::file_system::zfs::imports::ProtectionError;
 use crate::file_system::zfs::{pool_key, pool_of};
 use crate::ids::{HostId, ResourceId};
@@ -195,11 +195,7 @@ impl fmt::Display for JobFailure {
             Self::PoolStopped { pool } => {
                 write!(f, "the target's pool is stopped; run `ctool ha start {pool}`")
             }
-            Self::PoolNotImported { pool, .. } => write!(
-                f,
-                "the pool is not imported on any of its connected hosts; import it on one of them with \
-                 `zpool import -o cachefile=none {pool}`, or add `vdevs` to create it"
-            ),
+            Self::PoolNotImported { pool, hosts } => write_import_advice(f, pool, hosts),
             Self::PoolExists { host } => write!(
                 f,
                 "a pool of this name is already imported on {host}; to use that pool, remove `vdevs` from \
@@ -249,5 +245,18 @@ fn write_other_device(f: &mut fmt::Formatter<'_>, storage_id: &str) -> fmt::Resu
         f,
         "the target is already in service {place} {storage_id}; restore that {key} in the file system's \
          configuration file"
+    )
+}
+
+/// The manager sees only the imports of the pool's own hosts. So the advice must also be safe for a pool that
+/// is in use on another machine, which a forced import would destroy.
+fn write_import_advice(f: &mut fmt::Formatter<'_>, pool: &str, hosts: &[HostId]) -> fmt::Result {
+    write!(
+        f,
+        "the pool is not imported on any of its hosts ({}); run `zpool import -o cachefile=none {pool}` on \
+         one of them, without `-f`, and repeat the command; if ZFS reports that another machine is using or \
+         has last used the pool, first unmount the pool's targets on that machine and run `zpool export \
+         {pool}` there; if the pool does not exist yet, add `vdevs` to create it",
+        join(hosts, ", ")
     )
 }
