@@ -79,12 +79,10 @@ pub fn wait_job_reason(cluster: &Cluster, command: u64, object: &str, reason: &J
 
 /// Waits until the job for `host` waits for an administrator to configure `nid`.
 pub fn wait_nid_request(cluster: &Cluster, command: u64, host: &str, nid: &str) {
-    wait_job(
-        cluster,
-        command,
-        host,
-        |job| matches!(&job.wait_reason, Some(JobWait::Nids { wanted, .. }) if wanted.iter().any(|one| one == nid)),
-    );
+    wait_job(cluster, command, host, |job| match &job.wait_reason {
+        Some(JobWait::Nids { wanted, .. }) => wanted.iter().any(|one| one == nid),
+        _ => false,
+    });
 }
 
 /// Waits for a command to finish, while simulating host shutdowns and boots. Returns the failure reason as

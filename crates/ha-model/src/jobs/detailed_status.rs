@@ -49,7 +49,9 @@ mod tests {
         let mut json = json!({
             "id": 1, "what": "fs create fs", "by": "root", "reason": null, "at": 5, "control": "active",
             "progress": {"state": "running", "doing": "listing"},
-            "jobs": [{"object": "h0", "what": "start", "stage": 0, "state": "running", "detail": "", "steps": []}],
+            "jobs": [
+                {"object": "h0", "what": "start", "stage": 0, "state": "running", "detail": "", "steps": []},
+            ],
         });
         let released = JobsStatus::deserialize(&json).unwrap();
         assert_eq!(json!(DetailedJobsStatus::deserialize(&json).unwrap()), json);

@@ -75,7 +75,7 @@ impl PlannedWork {
         let Some(interruption) = interruption_by(event, until) else { return relation };
         let mut has_work_failed = false;
         for group in status.groups.iter().filter(|group| concerns(event, group, last_hosts)) {
-            // During a maintenance, the operator may stop resources manually, which monitors report as failures.
+            // In a maintenance, the operator may stop resources manually. Monitors report that as a failure.
             if is_in_maintenance(group, status, last_hosts) {
                 continue;
             }

@@ -46,8 +46,8 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A line with the detail of one event. As a [`Line`], it is a record without effect. So every version accepts
-/// it, and a detail that cannot be read is no damage.
+/// A line with the detail of one event. As a [`Line`], it is a record without effect. So every version
+/// accepts it, and a detail that cannot be read is no damage.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DetailLine<'a> {
@@ -307,10 +307,9 @@ mod tests {
     #[test]
     fn the_stored_form_of_a_detail_is_read_and_an_unreadable_one_is_no_damage() {
         let line = |at, detail| {
-            let json = format!(
-                r#"{{"record":{{"detail_of":{{"at":{at},"event":"lost","object":"b"}},"detail":{detail},{}}}}}"#,
-                r#""change":{"record":"alive","host":""}"#
-            );
+            let key = format!(r#"{{"at":{at},"event":"lost","object":"b"}}"#);
+            let change = r#"{"record":"alive","host":""}"#;
+            let json = format!(r#"{{"record":{{"detail_of":{key},"detail":{detail},"change":{change}}}}}"#);
             format!("{:08x} {json}\n", crc32fast::hash(json.as_bytes())).into_bytes()
         };
         let (state, mut bytes) = whole();
