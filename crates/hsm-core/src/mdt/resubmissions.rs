@@ -1,0 +1,200 @@
+//! Handles the replies that lead to the resubmission of a request under investigation (`restarts.rs`): the
+//! entry in the MDT's log, and the result of the resubmission itself.
+
+use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::errno::{EALREADY, ENOENT, TRANSIENT_ERRNOS};
+
+use super::lost_requests::InvestigationStage;
+use super::queries::MdtReply;
+use super::{Decision, Mdt};
+use crate::context::Context;
+use crate::effect::Effects;
+use crate::errno::SUCCESS;
+use crate::ids::Handle;
+use crate::outcome::Outcome;
+use crate::table::UNCONFIRMED_BY_MDT;
+
+impl Mdt {
+    /// Handles the action that the MDT's log has for the file of an unconfirmed request. A restarted MDT
+    /// has forgotten the request but still logs it. An outdated request, or one from another file system, is
+    /// not in the log.
+    pub(super) fn log_answered(
+        &mut self,
+        cx: &mut Context,
+        reply: MdtReply<Result<Option<Action>, i32>>,
+    ) -> Decision {
+        let MdtReply { key, number, value: logged } = reply;
+        // The same query is used with failover, before a forgotten REMOVE is resubmitted.
+        if let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::CheckLogBeforeResubmit)
+        {
+            return self.resubmit_if_logged(cx, handle, logged);
+        }
+
+        let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::CheckLogForUnconfirmed)
+        else {
+            return Decision::NoAction;
+        };
+        let action = cx.table.at(handle).kind.action();
+        match logged {
+            // The request is real. Continue as for any request that the MDT has reported as unknown once.
+            Ok(Some(logged)) if logged == action => {
+                cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
+                self.confirm_loss_later(cx, handle);
+            }
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.repeat_query_later(cx, handle),
+            // The log has no action or another one for the file, or the query has failed permanently.
+            _ => {
+                tracing::warn!(
+                    %key, %action,
+                    "dropping a request that a list or a mover reported: its MDT does not know it"
+                );
+                return drop_as_outdated(cx, handle);
+            }
+        }
+        Decision::NoAction
+    }
+
+    /// Resubmits a REMOVE that the MDT has forgotten but still logs, and drops one that has completed.
+    ///
+    /// `logged` is the action that the log has for the file. After a transient error, the query is repeated.
+    /// After any other error except ENOENT, the REMOVE is dropped too.
+    fn resubmit_if_logged(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        logged: Result<Option<Action>, i32>,
+    ) -> Decision {
+        let key = cx.table.at(handle).key();
+        match logged {
+            // The REMOVE is still open, or its file was deleted and so cannot have a newer copy.
+            Ok(Some(Action::Remove)) | Err(ENOENT) => {
+                tracing::info!(%key, "MDT has forgotten the REMOVE; resubmitting it");
+                self.enter_stage(cx, handle, InvestigationStage::Resubmit);
+            }
+            Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.repeat_query_later(cx, handle),
+
+            // Without evidence that the REMOVE is still open, a resubmission could delete a newer copy.
+            _ => {
+                tracing::warn!(
+                    %key,
+                    "dropping a REMOVE that is not in the MDT's log: it has probably completed"
+                );
+                return drop_as_outdated(cx, handle);
+            }
+        }
+        Decision::NoAction
+    }
+
+    /// Handles the MDT's reply to the resubmission of a lost request.
+    ///
+    /// The old request is dropped if the MDT has accepted the new one or has rejected it permanently. After a
+    /// transient error, the resubmission is repeated for up to a week. The reply is ignored if no
+    /// investigation is waiting for it.
+    pub(super) fn lost_resubmission_answered(
+        &mut self,
+        cx: &mut Context,
+        reply: MdtReply<i32>,
+        effects: &mut Effects,
+    ) -> Decision {
+        let MdtReply { key, number, value: errno } = reply;
+        // The same call also replaces an ARCHIVE that the MDT still has, which is handled differently.
+        if let Some(handle) =
+            self.close_investigation_query(cx, key, number, InvestigationStage::ReplaceArchive)
+        {
+            return self.replacement_answered(cx, handle, errno, effects);
+        }
+
+        let Some(handle) = self.close_investigation_query(cx, key, number, InvestigationStage::Resubmit)
+        else {
+            return Decision::NoAction;
+        };
+        let was_redelivered = self
+            .investigations
+            .by_request
+            .get(&handle)
+            .is_some_and(|investigation| investigation.was_redelivered);
+
+        match errno {
+            // The MDT has delivered the old request in the meantime, so that one still has to run.
+            _ if was_redelivered => {
+                tracing::info!(%key, "MDT still knows the original request; requeuing it");
+                Decision::RequeueAtFront(handle)
+            }
+
+            // The new request arrives with a cookie of its own.
+            SUCCESS => {
+                tracing::info!(%key, "resubmitted the forgotten request");
+                cx.counts.requested_again += 1;
+                Decision::Drop(handle)
+            }
+
+            _ if self.should_repeat_call(cx, handle, errno) => {
+                cx.counts.unanswered += 1;
+                self.repeat_query_later(cx, handle);
+                Decision::NoAction
+            }
+
+            ENOENT => {
+                tracing::info!(
+                    %key,
+                    "dropping a request that the MDT had forgotten: its file no longer exists"
+                );
+                self.end_copy_search(cx, handle, effects);
+                cx.counts.given_up += 1;
+                Decision::Drop(handle)
+            }
+
+            // Keep it as a failed request, so that an operator sees it and can retry it.
+            _ => {
+                tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
+                cx.counts.given_up += 1;
+                self.add_to_failed(cx, handle, errno, effects);
+                Decision::DropWithOutcome(handle, Outcome::Dropped, errno)
+            }
+        }
+    }
+
+    /// Handles the MDT's reply to the new request that replaces an ARCHIVE which it still has.
+    ///
+    /// The replacement is needed because a REMOVE has cleared the file's flag `exists`. The MDT sets that
+    /// flag only when it sends a request, and never marks a file without it dirty.
+    ///
+    /// The old request is failed with EALREADY even if the resubmission succeeded. Only a transient error
+    /// keeps it: the resubmission is then repeated for up to a week.
+    fn replacement_answered(
+        &mut self,
+        cx: &mut Context,
+        handle: Handle,
+        errno: i32,
+        effects: &mut Effects,
+    ) -> Decision {
+        match errno {
+            // ENOENT means that the file was deleted.
+            SUCCESS | ENOENT => {}
+            _ if TRANSIENT_ERRNOS.contains(&errno)
+                && self.investigations.may_keep_retrying(handle, cx.now.mono) =>
+            {
+                self.repeat_query_later(cx, handle);
+                return Decision::NoAction;
+            }
+            _ => {
+                tracing::error!(
+                    key = %cx.table.at(handle).key(), errno,
+                    "MDT rejected the resubmitted ARCHIVE"
+                );
+                self.add_to_failed(cx, handle, errno, effects);
+            }
+        }
+
+        // The old request must not run in any case. EALREADY is the only error that leaves the file as it is.
+        Decision::Fail(handle, EALREADY)
+    }
+}
+
+/// Drops a request that is no longer open at its MDT. It is counted with the duplicate deliveries.
+fn drop_as_outdated(cx: &mut Context, handle: Handle) -> Decision {
+    cx.counts.late_deliveries += 1;
+    Decision::Drop(handle)
+}
