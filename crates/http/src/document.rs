@@ -11,8 +11,8 @@ use serde_json::{Map, Value, json};
 
 use crate::schema_forms;
 
-/// Names of body members or query parameters, with their schema types. A type of several words, such as `"on
-/// off"`, is a string enum of those words.
+/// Names of query parameters, with their schema types. A type of several words, such as `"on off"`, is a
+/// string enum of those words.
 pub type Members = &'static [(&'static str, &'static str)];
 
 /// Returns the schema of a Rust type, and adds the named types in it to the generator.
@@ -25,7 +25,6 @@ pub struct Operation {
     path: &'static str,
     summary: &'static str,
     query: Members,
-    body: Members,
     request_type: Option<SchemaOfType>,
     response_type: Option<SchemaOfType>,
     /// Whether the operation runs in the background: it responds with 202 and a command id that can be
@@ -40,7 +39,6 @@ pub const fn read(path: &'static str, summary: &'static str, query: Members) -> 
         path,
         summary,
         query,
-        body: &[],
         request_type: None,
         response_type: None,
         accepted: false,
@@ -48,8 +46,8 @@ pub const fn read(path: &'static str, summary: &'static str, query: Members) -> 
 }
 
 /// Describes a POST operation.
-pub const fn act(path: &'static str, summary: &'static str, body: Members) -> Operation {
-    Operation { method: "post", body, ..read(path, summary, &[]) }
+pub const fn act(path: &'static str, summary: &'static str) -> Operation {
+    Operation { method: "post", ..read(path, summary, &[]) }
 }
 
 impl Operation {
@@ -90,23 +88,11 @@ impl Operation {
             "responses": self.responses(&mut schemas.responses),
         });
 
-        if let Some(body) = self.request_body(&mut schemas.requests) {
+        if let Some(request_type) = self.request_type {
+            let body = simplified(request_type(&mut schemas.requests));
             operation["requestBody"] = json!({"content": json_content(body)});
         }
         operation
-    }
-
-    fn request_body(&self, generator: &mut SchemaGenerator) -> Option<Value> {
-        if let Some(request_type) = self.request_type {
-            return Some(simplified(request_type(generator)));
-        }
-        if self.body.is_empty() {
-            return None;
-        }
-
-        let properties: Map<String, Value> =
-            self.body.iter().map(|(name, kind)| ((*name).to_owned(), schema(kind))).collect();
-        Some(json!({"type": "object", "additionalProperties": false, "properties": properties}))
     }
 
     /// Describes the `{NAME}` segments of the path, and then the query parameters.
@@ -277,7 +263,7 @@ mod tests {
             #[serde(default)]
             files: u32,
         }
-        let set = act("/api/v1/a", "Sets limits", &[]).takes::<Limits>().returns::<Limits>().accepted();
+        let set = act("/api/v1/a", "Sets limits").takes::<Limits>().returns::<Limits>().accepted();
 
         let document = document("a", &[set]).0;
 
@@ -294,10 +280,10 @@ mod tests {
 
     #[test]
     fn operations_describe_their_parameters_and_bodies() {
-        let put = act("/a/{id}", "Changes a", &[("why", "string"), ("to", "on off")]);
+        let put = act("/a/{id}", "Changes a").takes::<String>();
         let operations = [
             read("/a/{id}", "An a", &[("limit", "integer")]),
-            put.with_query(&[("all", "boolean")]).accepted(),
+            put.with_query(&[("all", "on off")]).accepted(),
         ];
         let paths = document("a", &operations).0["paths"].take();
         let a = &paths["/a/{id}"];
@@ -311,10 +297,10 @@ mod tests {
         );
         assert!(a["get"]["requestBody"].is_null() && a["get"]["responses"]["202"].is_null());
         assert!(!a["post"]["responses"]["202"].is_null());
-        let body = &a["post"]["requestBody"]["content"]["application/json"]["schema"]["properties"];
+        assert_eq!(a["post"]["parameters"][1]["schema"], json!({"type": "string", "enum": ["on", "off"]}));
         assert_eq!(
-            *body,
-            json!({"why": {"type": "string"}, "to": {"type": "string", "enum": ["on", "off"]}})
+            a["post"]["requestBody"]["content"]["application/json"]["schema"],
+            json!({"type": "string"})
         );
     }
 }

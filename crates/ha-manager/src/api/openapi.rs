@@ -23,7 +23,7 @@ use crate::reload::Reloaded;
 
 /// Describes an operator's command, which runs in the background.
 const fn command(path: &'static str, summary: &'static str) -> Operation {
-    act(path, summary, &[]).takes::<commands::Body>().returns::<Accepted>().accepted()
+    act(path, summary).takes::<commands::Body>().returns::<Accepted>().accepted()
 }
 
 /// Describes a command that runs as jobs.
@@ -189,7 +189,6 @@ const OPERATIONS: &[Operation] = &[
     act(
         "/api/v1/ha/config/pull",
         "Update this manager's files to the configuration in force (Unix socket only)",
-        &[],
     )
     .takes::<config::PullBody>()
     .returns::<Accepted>(),
@@ -215,11 +214,11 @@ const OPERATIONS: &[Operation] = &[
     .takes::<parameters::Body>(),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
     read("/status", "Get the status (HALO-compatible)", &[]),
-    act("/resources/{root}", "Manage or unmanage a group (HALO-compatible)", &[])
+    act("/resources/{root}", "Manage or unmanage a group (HALO-compatible)")
         .takes::<halo::Managed>()
         .with_method("patch"),
-    act("/hosts/{id}", "Run a host command (HALO-compatible)", &[]).takes::<halo::HostCommand>(),
-    act("/clear_events", "Clear the list of events (HALO-compatible)", &[]),
+    act("/hosts/{id}", "Run a host command (HALO-compatible)").takes::<halo::HostCommand>(),
+    act("/clear_events", "Clear the list of events (HALO-compatible)"),
     read("/metrics", "Get metrics in the Prometheus text format", &[]),
 ];
 

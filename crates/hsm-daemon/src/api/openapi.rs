@@ -50,7 +50,7 @@ const OPERATIONS: &[Operation] = &[
         .returns::<Workload>(),
     read("/api/v1/hsm/files", "Get the archive and remove requests of many files", &[("fid", "string")])
         .returns::<FileActivities>(),
-    act("/api/v1/hsm/paths", "Look up the paths and owners of files; this changes nothing", &[])
+    act("/api/v1/hsm/paths", "Look up the paths and owners of files; this changes nothing")
         .takes::<PathsBody>()
         .returns::<Vec<FilePath>>(),
     read(
@@ -78,28 +78,22 @@ const OPERATIONS: &[Operation] = &[
         &[("kind", "string"), ("fid", "string"), ("mover", "string"), ("failed", "boolean")],
     ),
     read("/api/v1/hsm/movers", "List all movers and other peers", &[]).returns::<Vec<Mover>>(),
-    act(
-        "/api/v1/hsm/movers/{id}/drain",
-        "Stop dispatching to a mover and let its running requests finish",
-        &[],
-    )
-    .returns::<()>(),
-    act("/api/v1/hsm/movers/{id}/undrain", "Resume dispatching to a drained mover", &[]).returns::<()>(),
+    act("/api/v1/hsm/movers/{id}/drain", "Stop dispatching to a mover and let its running requests finish")
+        .returns::<()>(),
+    act("/api/v1/hsm/movers/{id}/undrain", "Resume dispatching to a drained mover").returns::<()>(),
     act(
         "/api/v1/hsm/movers/{id}/limit",
         "Limit a mover to `max` concurrent requests; null removes the limit",
-        &[],
     )
     .takes::<LimitBody>()
     .returns::<()>(),
-    act("/api/v1/hsm/movers/{id}/release", "End a mover's quarantine immediately", &[]).returns::<()>(),
+    act("/api/v1/hsm/movers/{id}/release", "End a mover's quarantine immediately").returns::<()>(),
     act(
         "/api/v1/hsm/archives/{id}/resume",
         "Resume an archive that was paused because movers could not write to it",
-        &[],
     )
     .returns::<()>(),
-    act("/api/v1/hsm/cancel", "Cancel requests; with `preview`, only count the matching requests", &[])
+    act("/api/v1/hsm/cancel", "Cancel requests; with `preview`, only count the matching requests")
         .takes::<CancelBody>()
         .returns::<CancelReport>(),
     read(
@@ -116,17 +110,16 @@ const OPERATIONS: &[Operation] = &[
         ],
     )
     .returns::<Vec<DeadLetter>>(),
-    act("/api/v1/hsm/dead-letters/retry", "Resubmit failed requests to the MDT", &[])
+    act("/api/v1/hsm/dead-letters/retry", "Resubmit failed requests to the MDT")
         .takes::<DeadLettersBody>()
         .returns::<SelectedCount>(),
-    act("/api/v1/hsm/dead-letters/forget", "Remove requests from the list of failed requests", &[])
+    act("/api/v1/hsm/dead-letters/forget", "Remove requests from the list of failed requests")
         .takes::<DeadLettersBody>()
         .returns::<SelectedCount>(),
     act(
         "/api/v1/hsm/reconcile",
         "Reconcile the daemon's requests with the MDTs. The body is the text output of `lctl get_param \
          mdt.*.hsm.actions`; `adopt` is own, all or none",
-        &[],
     )
     .with_query(&[("source", "string"), ("all_mdts", "boolean"), ("adopt", "string")])
     .returns::<Reconciled>(),
@@ -134,7 +127,6 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/hsm/reconcile/run",
         "Start a reconciliation from `observers` or `reconcile_command`, and return 202; with `wait`, \
          return its report",
-        &[],
     )
     .takes::<RunBody>()
     .returns::<Option<Reconciled>>()
@@ -143,7 +135,6 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/hsm/lock",
         "Stop or resume dispatching: `lock` is unlocked, locked, or quit (lock, then exit when no \
              request is running)",
-        &[],
     )
     .takes::<LockBody>()
     .returns::<()>(),
@@ -151,17 +142,15 @@ const OPERATIONS: &[Operation] = &[
         "/api/v1/hsm/drain",
         "Set or renew the hold `name`, which suspends dispatch for `seconds` or until it is ended, and wait \
          up to `wait` seconds for the running requests",
-        &[],
     )
     .takes::<DrainBody>()
     .returns::<Drain>(),
-    act("/api/v1/hsm/undrain", "End the hold `name`", &[]).takes::<UndrainBody>().returns::<Drain>(),
+    act("/api/v1/hsm/undrain", "End the hold `name`").takes::<UndrainBody>().returns::<Drain>(),
     read("/api/v1/hsm/failover", "Get the active daemon and the standbys; a standby also answers this", &[])
         .returns::<Failover>(),
     act(
         "/api/v1/hsm/switchover",
         "Hand over to the standby `to`, or to any healthy standby, and wait until it is serving",
-        &[],
     )
     .takes::<Switchover>()
     .returns::<SwitchedOver>(),

@@ -37,16 +37,16 @@ const OPERATIONS: &[Operation] = &[
     .returns::<Status>(),
     read("/api/v1/policy/usage", "Get the usage by HSM state, age, user and project", &[])
         .returns::<Option<Usage>>(),
-    act("/api/v1/policy/pause", "Pause all rules", &[]).returns::<Reply>(),
-    act("/api/v1/policy/resume", "End the pause of all rules", &[]).returns::<Reply>(),
-    act("/api/v1/policy/scan", "Request a scan of the file system", &[]).returns::<Reply>(),
-    act("/api/v1/policy/rules/{name}/run", "Request a run of a rule", &[]).returns::<Reply>(),
-    act("/api/v1/policy/rules/{name}/pause", "Pause a rule", &[]).returns::<Reply>(),
-    act("/api/v1/policy/rules/{name}/resume", "Resume a rule", &[]).returns::<Reply>(),
-    act("/api/v1/policy/rules/{name}/enable", "End the dry-run mode of a rule", &[])
+    act("/api/v1/policy/pause", "Pause all rules").returns::<Reply>(),
+    act("/api/v1/policy/resume", "End the pause of all rules").returns::<Reply>(),
+    act("/api/v1/policy/scan", "Request a scan of the file system").returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/run", "Request a run of a rule").returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/pause", "Pause a rule").returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/resume", "Resume a rule").returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/enable", "End the dry-run mode of a rule")
         .takes::<Approval>()
         .returns::<Reply>(),
-    act("/api/v1/policy/rules/{name}/disable", "Return a rule to dry-run mode", &[]).returns::<Reply>(),
+    act("/api/v1/policy/rules/{name}/disable", "Return a rule to dry-run mode").returns::<Reply>(),
     read("/api/v1/openapi.json", "Get this document", &[]),
     read("/metrics", "Get the metrics in the Prometheus text format", &[]),
 ];
