@@ -62,7 +62,8 @@ fn save_dashboard_screenshot(site: &Site<'_>, incident: Option<Incident>, file: 
     browser.log_in("operator", "/");
     if let Some(incident) = incident {
         incident.start(site);
-        support::wait("the incident", || browser.has(&incident.entry()).then_some(()));
+        support::wait("the incident", || incident.is_diagnosed(site).then_some(()));
+        browser.open("/");
     }
     browser.screenshot(file, 1440, "light");
     println!("Saved the screenshot as {}", file.display());

@@ -164,7 +164,10 @@ fn administrators_manage_accounts() {
     }
     assert_contains(&page.request("/login", &["-d", "name=bert&password=0123456789"]), &["set-cookie"]);
     assert_eq!(page.user("list"), "script\tadmin\nbert\tviewer\nviewer\tviewer\nanna\tadmin");
-    page.wait_for_text("/events.csv?events=anna", "added with the role admin");
+    assert_contains(
+        &page.wait_for_text("/events.csv?events=anna", "anna,account,"),
+        &["added with the role admin"],
+    );
 
     let answer = submit(&page, &log_in(&page, "anna"), "/account?name=script", "do=token");
     let token = between(&answer, "id=\"token\">", "<");

@@ -15,8 +15,9 @@ fn no_page_has_a_serious_accessibility_problem() {
         // A failover puts alerts, events and all status colors on the pages.
         site.page.wait_for_text("/server?name=oss2", "OST0001");
         site.crash("oss2");
-        site.page.wait_for_text("/ha", ">not on home host<");
-        site.page.wait_for_text("/data", "Usage by project");
+        site.page.wait_for_text("/ha", "oss2 → oss1");
+        site.page.wait_for_ha_states("groups", "running", 4);
+        site.page.wait_for_text("/data", " id=\"project\"");
         let mut check = |path: &str| {
             browser.open(path);
             problems.extend(browser.accessibility_problems());

@@ -10,7 +10,7 @@ use crate::{HOSTILE, PLAN, assert_contains};
 fn every_action_is_accepted_within_the_configured_role() {
     PLAN.run(|site| {
         let page = site.page;
-        page.wait_for_text("/ha", "4 of 4 groups are running");
+        assert_contains(&page.wait_for_ha_states("groups", "running", 4), &["4 of 4 groups are running"]);
         page.wait_for_text("/hsm", "File too large");
         let ha = |rest: &str| format!("/order?at={}&{rest}", site.manager);
         for (object, verbs) in [
@@ -48,8 +48,8 @@ fn every_action_is_accepted_within_the_configured_role() {
 
         let hsm = |rest: &str| page.post(&format!("/order?at={}&{rest}", site.daemon), "typed=testfs0");
         for (verb, shown) in [
-            ("drain", "Undrain mover1"),
-            ("undrain", "Drain mover1"),
+            ("drain", "name=mover1&amp;do=undrain"),
+            ("undrain", "name=mover1&amp;do=drain"),
             ("limit&value=777", ">777<"),
             ("limit&value=none", ""),
         ] {
@@ -76,10 +76,15 @@ fn every_action_is_accepted_within_the_configured_role() {
         site.failed.wait_archived();
 
         site.cluster.lock().kill_manager();
-        page.wait_for_all("/ha", &["the HA manager is not responding", "Showing the last known state"]);
+        page.wait_for_alert("other", &format!("{} critical lost", site.manager));
+        assert_contains(
+            &page.get("/ha"),
+            &["the HA manager is not responding", "Showing the last known state"],
+        );
         assert_contains(&page.post(&stop, ""), &["No changes were made"]);
         site.cluster.lock().start_manager();
-        page.wait_for_text("/events.csv", "cleared,the HA manager is not responding");
+        let events = page.wait_for_text("/events.csv", &format!("{},cleared,", site.manager));
+        assert_contains(&events, &["cleared,the HA manager is not responding"]);
     });
 }
 
@@ -88,7 +93,7 @@ fn untrusted_text_is_escaped_everywhere() {
     PLAN.run(|site| {
         let page = site.page;
         let encoded: String = form_urlencoded::byte_serialize(HOSTILE.as_bytes()).collect();
-        page.wait_for_text("/ha", "4 of 4 groups are running");
+        page.wait_for_ha_states("groups", "running", 4);
         page.post(&format!("/order?at={}&on=cluster&do=clear", site.manager), &format!("reason={encoded}"));
         let escaped = "=1&lt;script&gt;alert(&quot;x&quot;)&lt;/script&gt;'&amp;";
         for path in [

@@ -33,9 +33,10 @@ fn a_storm_is_attributed_while_it_runs_and_after_a_restart() {
 
     let range = format!("from={}&to={}", now(), now() + 600);
     start_storm(&directory, MDT);
-    let dashboard = work_until("/", "metadata storm: job untar_all.4105 of user 4105", true);
+    work_until("/api/v1/site", "\"job_storm\"", true);
+    let dashboard = page.get("/");
     let job_page = format!("/job?name={STORM_JOB}");
-    assert_contains(&dashboard, &[&job_page]);
+    assert_contains(&dashboard, &["metadata storm: job untar_all.4105 of user 4105", &job_page]);
     assert_contains(&page.get(&job_page), &["metadata storm", "/user?name=4105", "<th>getattr", MDT]);
     assert_contains(&page.get("/user?name=4105"), &[&job_page]);
     assert_contains(&page.get(&format!("/target?name={MDT}")), &[STORM_CLIENT, "(empty job id)"]);
@@ -43,7 +44,7 @@ fn a_storm_is_attributed_while_it_runs_and_after_a_restart() {
     assert_contains(&page.get("/user?name=root"), &["rsync.0"]);
     work_until(&format!("/jobs?{range}"), STORM_CLIENT, true);
     stop_storm(&directory, MDT);
-    work_until("/api/v1/site", "metadata storm", false);
+    work_until("/api/v1/site", "\"job_storm\"", false);
 
     observer.kill();
     page.start(&config);
@@ -53,7 +54,7 @@ fn a_storm_is_attributed_while_it_runs_and_after_a_restart() {
         ["/?", "/fs?name=scratch&", "/target?name=scratch-MDT0001&", "/heat?", "/widget?", "/servers?"]
     {
         let answer = page.get(&format!("{path}{range}"));
-        let causes = between(&answer, "Who caused the load", "</section>");
+        let causes = between(&answer, "class=\"card causes\"", "</section>");
         assert_eq!(between(causes, "/job?name=", "&"), STORM_JOB, "{path}");
     }
     assert_contains(

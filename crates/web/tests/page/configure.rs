@@ -70,7 +70,7 @@ impl Pair {
 
     fn start_page(&mut self, more: &str) {
         self.page.start(&format!("ha: {}\ncertificate: ca/web.crt\n{more}", self.at));
-        self.page.wait_for_text("/ha", "2 of 2 hosts are connected");
+        self.page.wait_for_ha_states("hosts", "connected", 2);
     }
 
     /// Writes a file system draft that uses the first `count` disks.
@@ -107,16 +107,19 @@ fn a_deliberate_stop_raises_no_alert_and_is_not_a_failover() {
     pair.page.wait_for_text("/fs?name=fs", "1 MDT, 1 OST");
 
     pair.cluster.run_client("fs stop fs --no-hsm --yes");
-    pair.page.wait_for_text("/ha", "0 of 2 groups are running");
+    let status = pair.page.wait_for_ha_states("groups", "stopped", 2);
+    assert_contains(&status, &["0 of 2 groups are running", "2 of 2 hosts are connected"]);
     targets.iter().for_each(|target| fs::remove_dir(target).unwrap());
     // The manager did not stop the third target, so only that one raises an alert.
-    let alerts = pair.page.wait_for_text("/alerts", "is not mounted; it was last mounted");
+    pair.page.wait_for_alert("target_down", "other-OST0000");
+    let alerts = pair.page.get("/alerts");
+    assert_contains(&alerts, &["is not mounted; it was last mounted"]);
     assert!(alerts.contains("other-OST0000") && !alerts.contains("name=fs-"), "{alerts}");
     pair.page.wait_for_text("/target?name=fs-OST0000", r#"<span class="badge plain">stopped"#);
 
     // The OST starts on its home host, h1.
     pair.cluster.run_client("fs start fs --no-hsm");
-    let status = pair.page.wait_for_text("/ha", "2 of 2 groups are running");
+    let status = pair.page.wait_for_ha_states("groups", "running", 2);
     assert!(status.contains("h1 → h0") && !status.contains("h0 → h1"), "{status}");
 }
 
@@ -135,9 +138,9 @@ fn a_file_system_is_created_from_empty_disks() {
     };
     browser.log_in("admin", "/configure");
     browser.press("Volumes");
-    browser.wait_for_text("#free", "3 of 4 volumes are free");
     browser.wait_for_text("#volumes", &format!("free 1 GiB h0, h1 {}", mdt.path));
     browser.wait_for_text("#volumes", &format!("contains data 2 GiB h1 {} <b>home (xfs)", foreign.path));
+    browser.assert_text("#free", "3 of 4 volumes are free");
     browser.fill("name", "fs");
     browser.press("Generate draft");
     browser.wait_for_text("#draft", &ost.serial);
@@ -149,7 +152,7 @@ fn a_file_system_is_created_from_empty_disks() {
     browser.press("File systems");
     browser.wait_for_text("#systems", "fs draft");
     browser.press("Create fs");
-    browser.wait_for_text("#consequences", "fs-OST0000: format");
+    browser.assert_text("#consequences", "fs-OST0000: format");
     confirm("fs");
     let command = browser.address();
     let cluster = "lustre";
@@ -174,7 +177,8 @@ fn a_file_system_is_created_from_empty_disks() {
     assert!(site.mounted().is_empty());
     browser.press(&format!("Resume {id}"));
     browser.press("Confirm");
-    browser.wait_for_text("#steps", "fs-OST0000 format, register and keep running failed");
+    browser.wait_for_element(r#"//*[@id="steps"]//tr[.//b="fs-OST0000"]//*[@class="badge critical"]"#);
+    browser.assert_text("#steps", "fs-OST0000 format, register and keep running failed");
     browser.wait_for_text("#steps", "h1 5");
     browser.press("Log out");
 
@@ -189,7 +193,8 @@ fn a_file_system_is_created_from_empty_disks() {
 
     site.run("h0", "lctl set_param mdt.fs-MDT0000.hsm.max_requests=77");
     browser.log_in("admin", "/configure/fs?name=fs");
-    browser.wait_for_text("#system", "running Client mount source 10.0.0.1@tcp:10.0.0.2@tcp:/fs");
+    browser.wait_for_element(r#"//*[@id="system"]//dd[normalize-space()="running"]"#);
+    browser.assert_text("#system", "running Client mount source 10.0.0.1@tcp:10.0.0.2@tcp:/fs");
     browser.wait_for_text("#targets", &format!("fs-OST0000 running h1 h0 {} {}", ost.path, ost.serial));
     browser.press("Parameters");
     browser.wait_for_text("#parameters tbody tr:first-child", "differs");
@@ -320,8 +325,10 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
     let is_locked = || daemon.status()["locked"] == 1;
 
     pair.cluster.mount_client(FSNAME);
+    bed.wait("three requests are running", || daemon.status()["running_archive"] == 3);
     for action in [&stop, "on=site&do=shutdown&force=yes"] {
-        page.wait_for_text(&pair.action(action), "testfs0 will be held first; running requests: 3");
+        let preview = page.wait_for_text(&pair.action(action), "HTTP/2 200");
+        assert_contains(&preview, &["testfs0 will be held first; running requests: 3"]);
     }
     assert_contains(
         &page.post(&pair.action(&to("stop")), &typed),
@@ -332,9 +339,11 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
         &page.post(&pair.action(&stop), &typed),
         &["HTTP/2 409", "The file system was not stopped:"],
     );
-    page.wait_for_text("/alerts", "suspends dispatch (file system stop)");
+    page.wait_for_alert("other", " held ");
+    assert_contains(&page.get("/alerts"), &["suspends dispatch (file system stop)"]);
     gate.open();
-    page.wait_for_text(&pair.action(&stop), "is already held; running requests: 0");
+    bed.wait("no request is running", || daemon.status()["running_archive"].as_u64().unwrap_or(0) == 0);
+    assert_contains(&page.get(&pair.action(&stop)), &["is already held; running requests: 0"]);
     assert_eq!(site.mounted().len(), 2, "the stop must not proceed without a new confirmation");
     pair.run_action(&stop, FSNAME);
     assert_eq!((site.mounted().len(), mover.copies()), (0, 3));
@@ -342,7 +351,10 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
     assert_contains(&page.get(&pair.action(&to("start"))), &["will end when the command succeeds"]);
     pair.run_action(&to("start"), FSNAME);
     files.wait_archived();
-    page.wait_for_text("/events", "HSM work resumed after a file system start");
+    wait("the events of the hold and of its end", || {
+        (page.get("/events.csv").matches(",lock,").count() >= 2).then_some(())
+    });
+    assert_contains(&page.get("/events"), &["HSM work resumed after a file system start"]);
 
     daemon.kill();
     assert_contains(
@@ -382,15 +394,15 @@ fn a_file_system_is_created_without_a_shell() {
     pair.start_page("");
     let browser = Browser::start(&pair.page, Input::Mouse);
     browser.log_in("admin", "/configure");
-    browser.press("New file system…");
+    browser.press_element(r#"//main//a[starts-with(@href, "/configure/new")]"#);
     browser.fill("name", "fs");
     browser.choose("d", "MDT on h1");
     browser.press("Review…");
-    browser.wait_for_text("main", "at least one OST");
+    browser.assert_text("main", "at least one OST");
     browser.press("Back");
-    browser.press("Make all unused disks OSTs");
+    browser.press_element(r#"//button[@name="rest"]"#);
     browser.press("Review…");
-    browser.wait_for_text("#consequences", "fs-OST0001: format");
+    browser.assert_text("#consequences", "fs-OST0001: format");
     assert!(!pair.cluster.directory().join("ha.d").exists() && pair.cluster.site().ledger().is_empty());
     browser.fill("typed", "fs");
     browser.press("Confirm");

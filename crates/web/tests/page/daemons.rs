@@ -32,23 +32,28 @@ fn the_web_ui_follows_the_active_daemon() {
     let [first, second] = [0, 1].map(|node| group.name(node));
 
     page.start(&format!("hsm: {second}\ncertificate: ca/web.crt"));
-    page.wait_for_text("/alerts", "join all daemons of the file system with +");
+    page.wait_for_alert("hsm_daemon_down", "");
+    assert_contains(&page.get("/alerts"), &["join all daemons of the file system with +"]);
     assert_contains(&page.get("/data"), &["HTTP/2 200", "policy: HOST"]);
 
     let viewer = page.user("add watcher --token --role viewer");
     let operator = page.user("add helper --token --role operator");
     page.start(&format!("hsm: {second}+{first}\ncertificate: ca/web.crt"));
-    page.wait_for_text("/hsm", &format!("Switch over to {second}"));
+    let shown = page.wait_for_text("/hsm", &format!("do=switchover&amp;value={second}\""));
+    assert_contains(&shown, &[&format!("Switch over to {second}")]);
     let for_viewer = page.request("/hsm", &["--oauth2-bearer", &viewer]);
-    assert!(for_viewer.contains(&second) && !for_viewer.contains("Switch over"), "{for_viewer}");
+    assert!(for_viewer.contains(&second) && !for_viewer.contains("do=switchover"), "{for_viewer}");
     let switchover = format!("/order?at={second}:5125&on=daemon&do=switchover&value={second}");
     let post = |token: &str| page.request(&switchover, &["--oauth2-bearer", token, "-d", "reason=test"]);
     assert_contains(&post(&viewer), &["HTTP/2 403"]);
     assert_contains(&post(&operator), &["HTTP/2 200", &format!(r#""to":"{second}""#)]);
-    page.wait_for_text("/hsm", &format!("Switch over to {first}"));
-    page.wait_for_text("/events", &format!("{second} is the active daemon instead of {first}"));
+    page.wait_for_text("/hsm", &format!("do=switchover&amp;value={first}\""));
+    page.wait_for_text("/events.csv", ",takeover,");
+    assert_contains(&page.get("/events"), &[&format!("{second} is the active daemon instead of {first}")]);
 
     group.process(1).kill();
-    let shown = page.wait_for_all("/hsm", &["no healthy standby is left", "unhealthy"]);
-    assert!(!shown.contains("Switch over"), "{shown}");
+    page.wait_for_alert("other", "no_standby");
+    let shown = page.wait_for_text("/hsm", "unhealthy");
+    assert_contains(&shown, &["no healthy standby is left"]);
+    assert!(!shown.contains("do=switchover"), "{shown}");
 }

@@ -71,14 +71,24 @@ fn rules_are_shown_and_controlled_through_a_takeover() {
     drop(browser);
 
     active.reload("rules: 7");
-    page.wait_for_text("/incidents", "the previous policy still applies");
+    page.wait_for_alert("policy_other", "reload_failed");
+    assert_contains(&page.get("/incidents"), &["the previous policy still applies"]);
     active.process().kill();
-    page.wait_for_all("/data", &["size &gt; 1GiB", &format!("the standby policy engine at {first}")]);
+    page.wait_for_alert("policy_other", &format!("policy lost {first}"));
+    let shown = page.wait_for_text("/data", "size &gt; 1GiB");
+    assert_contains(&shown, &[&format!("the standby policy engine at {first}")]);
     standby.stop();
-    page.wait_for_all("/", &["no active policy engine", ">outdated<"]);
-    wait("a notification", || {
-        std::fs::read_to_string(pager.with_extension("input")).ok()?.find("no active policy engine")
+    page.wait_for_alert("policy_engine_down", "");
+    assert_contains(&page.wait_for_text("/", ">outdated<"), &["no active policy engine"]);
+    let sent = wait("a notification", || {
+        let sent = std::fs::read_to_string(pager.with_extension("input")).ok()?;
+        let mut payloads = serde_json::Deserializer::from_str(&sent).into_iter::<harness::Value>();
+        // The last payload may still be incomplete.
+        payloads.find_map(|payload| {
+            Some(payload.ok()?.to_string()).filter(|text| text.contains("policy_engine_down"))
+        })
     });
+    assert_contains(&sent, &["no active policy engine"]);
 }
 
 fn check_roles(page: &WebUi, address: &str, engine: &Engine<'_>) {
@@ -103,5 +113,6 @@ fn check_roles(page: &WebUi, address: &str, engine: &Engine<'_>) {
         assert_contains(&response, &[&format!("HTTP/2 {code}")]);
         assert_eq!(engine.rule("archive")["mode"], mode, "{action}");
     }
-    page.wait_for_text("/events", "rule archive of testfs0");
+    page.wait_for_text("/events.csv", ",scan,");
+    assert_contains(&page.get("/events"), &["rule archive of testfs0"]);
 }

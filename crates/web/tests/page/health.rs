@@ -44,7 +44,9 @@ fn the_states_that_lustre_reports_are_shown_on_their_targets() {
     ] {
         page.wait_for_all(&format!("/target?name=project-{target}"), texts);
     }
-    let alerts = page.wait_for_text("/alerts.csv", "cl1 has not cleared 3 M records");
+    page.wait_for_alert("changelog_backlog", "cl1");
+    let alerts = page.get("/alerts.csv");
+    assert_contains(&alerts, &["cl1 has not cleared 3 M records"]);
     assert!(!alerts.contains("cl2"), "{alerts}");
 }
 
@@ -56,8 +58,10 @@ fn unreadable_values_make_sums_partial() {
     ]);
     page.wait_for_text("/", "partial: 3 of 4");
     assert!(!page.get("/alerts.csv").contains("space usage"));
-    page.wait_for_text("/widget?figure=used", "Some targets sent no metrics");
-    page.wait_for_all("/quotas?type=group", &["Only 4 of 5 targets", ">78.0 TiB<"]);
+    let widget =
+        page.wait_for_text("/widget?figure=used", r#"<p class="note"><span class="badge warning">partial<"#);
+    assert_contains(&widget, &["Some targets sent no metrics"]);
+    assert_contains(&page.wait_for_text("/quotas?type=group", ">78.0 TiB<"), &["Only 4 of 5 targets"]);
 
     // Space is summed over all targets, but the objects on OSTs are not files.
     let users = page.get("/quotas");

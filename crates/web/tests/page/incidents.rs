@@ -4,8 +4,6 @@
 
 use std::time::Instant;
 
-use harness::Value;
-
 use crate::PLAN;
 use crate::support::browser::{Browser, Input};
 use crate::support::incidents::Incident;
@@ -21,7 +19,9 @@ fn the_dashboard_names_the_causes_of_slowdowns() {
             site,
             [Incident::SlowOst, Incident::MetadataStorm, Incident::FailingDisk, Incident::ArchiveFull],
         );
-        browser.wait_for_text("#incidents", "Likely effect on scratch-OST0005: target is slow");
+        site.page.wait_for_alert("target_slow", "scratch-OST0005");
+        browser.open("/");
+        browser.assert_text("#incidents", "Likely effect on scratch-OST0005: target is slow");
     });
 }
 
@@ -38,12 +38,17 @@ fn the_dashboard_names_the_causes_of_outages() {
         );
 
         browser.wait_for_text(".bars tr:first-child", "scratch-OST0009");
-        browser.wait_for_text("#incidents", "testfs0-MDT0001 is serving clients on mds1");
-        browser.press_in(r#"//li[contains(., "mds2: the server")]"#, "Acknowledge…");
+        wait("the end of the recovery", || {
+            let status = site.page.site_status();
+            let target = status["targets"].as_array()?.iter().find(|one| one["name"] == "testfs0-MDT0001")?;
+            (target["server"] == "mds1" && target["recovering"] == false).then_some(())
+        });
+        browser.open("/");
+        browser.assert_text("#incidents", "testfs0-MDT0001 is serving clients on mds1");
+        browser.press_in(&Incident::ServerCrash.entry(), "Acknowledge…");
         browser.press("Acknowledge");
-        let answer = site.page.get("/api/v1/site");
-        let answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
-        let alerts = answer["response"]["alerts"].as_array().unwrap();
+        let status = site.page.site_status();
+        let alerts = status["alerts"].as_array().unwrap();
         let acknowledged = alerts.iter().filter(|alert| alert["silence"]["by"] == "operator");
         let mut faults: Vec<_> = acknowledged.map(|alert| alert["fault"].as_str().unwrap()).collect();
         faults.sort_unstable();
@@ -63,16 +68,20 @@ fn play(site: &Site<'_>, incidents: [Incident; 4]) -> Browser {
     let mut pending = incidents.to_vec();
     while let Some(limit) = pending.iter().map(|incident| incident.time_limit()).min() {
         let shown = harness::poll(limit.saturating_sub(started.elapsed()), || {
-            pending.iter().position(|incident| browser.has(&incident.entry()))
+            pending.iter().position(|incident| incident.is_diagnosed(site) && browser.has(&incident.entry()))
         });
         let Some(shown) = shown else {
             panic!("{pending:?} not shown in time: {}", browser.text("#incidents"))
         };
         let incident = pending.remove(shown);
         println!("{incident:?} was named after {} s", started.elapsed().as_secs());
+
+        // The live update with the latest facts may not have arrived yet.
+        browser.open("/");
+        assert!(browser.has(&incident.entry_with_cause()), "{incident:?}: {}", browser.text("#incidents"));
     }
     for incident in incidents {
-        browser.press_in(&incident.subject_entry(), "Evidence");
+        browser.press_in(&incident.entry(), "Evidence");
         for (selector, text) in evidence(incident) {
             browser.wait_for_text(selector, text);
         }

@@ -41,7 +41,8 @@ fn lines_appear_live_and_outlast_their_server() {
     {
         let browser = Browser::start(&page, Input::Mouse);
         browser.log_in("viewer", "/logs");
-        browser.wait_for_text("#lines", "The server has booted.");
+        browser.wait_for_text("#lines", "Linux version 5.14.0");
+        browser.assert_text("#lines", "The server has booted.");
         journal::kernel(&server.root, ERROR, &format!("{EVICTION}\nLustre: a-OST0002: {HOSTILE}"));
         browser.wait_for_text("#lines", "<script>alert(\"x\")</script>'&␛[2J");
     }
@@ -51,7 +52,7 @@ fn lines_appear_live_and_outlast_their_server() {
     assert_eq!(page.wait_for_text("/logs?repeats=all", "LBUG").matches("138-a").count(), 1);
 
     server.observer.kill();
-    page.wait_for_all("/logs", &["oss1: cannot fetch new lines", "LBUG"]);
+    assert_contains(&page.wait_for_text("/logs", ">incomplete<"), &["oss1: cannot fetch new lines", "LBUG"]);
     page.start(&server.config);
     let around =
         page.get(&format!("/logs?server=oss1&target=a-OST0001&from={}&to={}", now() - 600, now() + 600));
@@ -69,7 +70,8 @@ fn a_storm_is_limited_and_hides_no_other_message() {
         (0..20_000).map(|sector| format!("I/O error, dev sdb, sector {sector}")).collect();
     storm.insert(15_000, EVICTION.to_owned());
     journal::kernel(&server.root, ERROR, &storm.join("\n"));
-    page.wait_for_all("/logs", &["50 times since", "10.0.0.7@tcp", "rate limit", "sector 19999"]);
+    let shown = page.wait_for_all("/logs", &["10.0.0.7@tcp", "sector 19999"]);
+    assert_contains(&shown, &["50 times since", "rate limit"]);
     assert!(fs::metadata(page.state().join("logs-1.jsonl")).unwrap().len() < 20_000);
 }
 

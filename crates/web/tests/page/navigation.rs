@@ -44,10 +44,10 @@ fn the_time_range_stays_while_searching_and_sorting() {
             ("1041", "location: /user?name=1041\r"),
             ("10.1.0.2@o2ib", "location: /client?name="),
             ("%3Cb%3E", "value=\"&lt;b&gt;\""),
-            ("[0x12", "Cannot look up the file"),
         ] {
             page.wait_for_text(&format!("/search?find={query}"), wanted);
         }
+        assert_contains(&page.get("/search?find=[0x12"), &["Cannot look up the file"]);
 
         let browser = Browser::start(page, Input::Mouse);
         browser.log_in("viewer", "/");
@@ -63,7 +63,7 @@ fn the_time_range_stays_while_searching_and_sorting() {
         browser.press("Sort servers by Server");
         browser.wait_for_text("#servers tbody th", "oss12 oss11 oss2 oss1 mds2 mds1");
         assert_contains(&browser.address(), &[&format!("from={start}&to={}", start + 600)]);
-        browser.press("Back to now");
+        browser.press_element(r#"//main/header//a[@data-range="own"]"#);
         assert_eq!(browser.address(), "/servers?servers_sort=-Server");
 
         let color_of_oss11 = |query: &str| {
@@ -88,7 +88,7 @@ fn the_time_range_stays_while_searching_and_sorting() {
         assert_contains(&page.get("/search?find=/lustre/a+b"), &[&format!("{fid} in testfs0")]);
         assert_contains(&page.get("/search?find=/lustre/c"), &["(No such file)"]);
         browser.open("/search?find=/lustre/a+b");
-        browser.wait_for_text("main", "requires the role operator");
+        browser.assert_text("main", "requires the role operator");
         browser.open(&format!("/search?find={fid}"));
         browser.press(&format!("{fid} in testfs0"));
         browser.wait_for_text("main", "File too large");

@@ -51,7 +51,10 @@ fn an_incident_is_sent_when_it_begins_and_ends_and_a_failed_delivery_raises_an_a
     assert_contains(&page.get(link.strip_prefix("https://web.example").unwrap()), &["a-OST0000"]);
 
     targets.iter().for_each(|target| write(target.join("kbytesavail"), 900));
-    page.wait_for_text("/", "cannot deliver a notification: /bin/false failed");
+    assert_contains(
+        &page.wait_for_text("/", "/bin/false"),
+        &["cannot deliver a notification: /bin/false failed"],
+    );
     assert_eq!(payload("resolved")["alerts"][0]["labels"], firing["alerts"][0]["labels"]);
 }
 

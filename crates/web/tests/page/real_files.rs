@@ -3,9 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::printed;
 use crate::support::lustre_files::write;
 use crate::support::page::WebUi;
+use crate::{assert_contains, printed};
 
 #[test]
 fn metrics_are_computed_from_real_lustre_files() {
@@ -51,10 +51,15 @@ fn a_failed_plugin_disk_names_the_affected_targets() {
     let (_observer, address) = page.observe_own_directory();
     page.start(&format!("observe: oss1={address}"));
     let alert = "disk &lt;script&gt; (pulled) has failed; affected targets: a-OST0000";
-    page.wait_for_text("/fs?name=a", alert);
+    page.wait_for_alert("storage", "oss1");
+    assert_contains(&page.wait_for_text("/fs?name=a", "a-OST0000"), &[alert]);
     for path in ["/storage?components=oss1+failed", "/target?name=a-OST0000"] {
         assert!(!page.wait_for_text(path, ", plugin array").contains("<script>"), "{path}");
     }
     write(page.directory.join("answer"), "Segmentation fault");
-    page.wait_for_all("/alerts", &["storage plugin array failed: cannot parse the plugin's output", alert]);
+    page.wait_for_alert("other", "plugin:array");
+    assert_contains(
+        &page.get("/alerts"),
+        &["storage plugin array failed: cannot parse the plugin's output", alert],
+    );
 }

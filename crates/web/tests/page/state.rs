@@ -19,7 +19,9 @@ fn state_survives_a_crash_and_a_vanished_target_raises_an_alert() {
     let (mut observer, address) = page.observe_own_directory();
     let config = format!("observe: <script>={address}");
     page.start(&config);
-    let alerts = page.wait_for_text("/alerts", "space usage is 95 %");
+    page.wait_for_alert("target_full", "a-OST0000");
+    let alerts = page.get("/alerts");
+    assert_contains(&alerts, &["space usage is 95 %"]);
     page.post(&format!("/alert?{}", between(&alerts, "/alert?", "\"")), "do=3600&note=ordered");
     page.post("/dashboard?do=add&widget=/widget?figure=space", "name=Night");
     page.post("/dashboard?do=default", "name=Night");
@@ -33,7 +35,8 @@ fn state_survives_a_crash_and_a_vanished_target_raises_an_alert() {
     page.wait_for_text("/events.csv", "muted,ordered");
     observer.kill();
     page.start(&config);
-    page.wait_for_text("/", "is not mounted on any responding server");
+    page.wait_for_alert("target_unknown", "a-OST0000");
+    assert_contains(&page.get("/"), &["is not mounted on any responding server"]);
     page.wait_for_text("/widget.csv?figure=used", ",972800\n");
     page.post("/forget?name=a", "");
     page.start(&config);

@@ -16,13 +16,15 @@ fn on_call_workflow_works_with_the_mouse() {
         browser.point("[data-map]", [0.5, 0.75], Some(0.5));
         browser.wait_for_text("h1", SLOW_OST);
         browser.wait_for_text("footer", "Log out");
-        wait("the chart tooltip", || {
+        let tooltip = wait("the chart tooltip", || {
             browser.point("[data-times]", [0.25, 0.5], None);
-            browser.text("#bubble").contains("MiB/s write throughput").then_some(())
+            Some(browser.text("#bubble")).filter(|text| text.contains("MiB/s"))
         });
+        crate::assert_contains(&tooltip, &["MiB/s write throughput"]);
         browser.point("[data-times]", [0.25, 0.5], Some(0.5));
-        browser.wait_for_text("main", "Zoom out");
+        wait("the selected range", || browser.address().contains("from=").then_some(()));
         browser.wait_for_text(".causes", "Client 10.1.0.");
+        browser.assert_text("main", "Zoom out");
         let length = browser
             .eval("(query => query.get('to') - query.get('from'))(new URLSearchParams(location.search))", "");
         assert!(
@@ -39,7 +41,8 @@ fn on_call_workflow_works_with_the_mouse() {
 
         let page = rustix::process::Pid::from_raw(site.page.process.as_ref().unwrap().id() as i32).unwrap();
         rustix::process::kill_process(page, harness::Signal::KILL).unwrap();
-        browser.wait_for_text("#offline", "Live updates interrupted");
+        browser.wait_for_element(r#"//*[@id="offline"][normalize-space()]"#);
+        browser.assert_text("#offline", "Live updates interrupted");
     });
 }
 
@@ -59,9 +62,10 @@ fn run_on_call_workflow(site: &Site<'_>, input: Input) -> Browser {
     browser.press("Log out");
 
     browser.log_in("viewer", &widget);
-    browser.wait_for_text(".widget h2", "Write throughput by server");
+    browser.assert_text(".widget h2", "Write throughput by server");
     browser.press("Heat maps");
-    browser.wait_for_text(".outlier", &format!("{SLOW_OST} is an outlier"));
+    browser.wait_for_text(".outlier", SLOW_OST);
+    browser.assert_text(".outlier", &format!("{SLOW_OST} is an outlier"));
     browser.press(SLOW_OST);
     browser.wait_for_text("dl", "Server oss12 Failover servers oss11");
     browser.press("High availability");
@@ -78,7 +82,7 @@ fn run_on_call_workflow(site: &Site<'_>, input: Input) -> Browser {
     browser.press("Fence mds1");
     browser.fill("typed", "mds2");
     browser.press("Confirm");
-    browser.wait_for_text("main", "No changes were made");
+    browser.assert_text("main", "No changes were made");
     assert!(!site.cluster.lock().is_off("mds1"));
     browser.fill("typed", "mds1");
     browser.press("Confirm");
@@ -94,7 +98,8 @@ fn move_a_group(site: &Site<'_>, browser: &Browser) {
     assert!(site.cluster.lock().is_placed("testfs0-MDT0000", "mds1"));
     browser.fill("reason", "a <b>fan");
     browser.press("Confirm");
-    browser.wait_for_text("#groups", "testfs0-MDT0000 running mds2 not on home host");
+    browser.wait_for_text("#groups", "testfs0-MDT0000 running mds2");
+    browser.assert_text("#groups", "testfs0-MDT0000 running mds2 not on home host");
     browser.wait_for_text("#commands", "a <b>fan");
     let history = site.cluster.lock().client(&["history", "testfs0-MDT0000"]);
     crate::assert_contains(
@@ -122,7 +127,7 @@ fn build_a_widget(browser: &Browser) -> String {
     browser.press("Show");
     browser.wait_for_text(".legend", "oss11");
     let address = browser.address();
-    browser.press("Add to a dashboard…");
+    browser.press_element(r#"//main//a[starts-with(@href, "/dashboard?do=add")]"#);
     browser.fill("name", "night");
     browser.press("Create");
     assert_eq!(
@@ -139,8 +144,10 @@ fn build_a_widget(browser: &Browser) -> String {
 fn watch_a_failover(site: &Site<'_>, browser: &Browser) {
     browser.fill("pacemaker", "half typed");
     site.crash("oss2");
-    browser.wait_for_text("#groups", "testfs0-OST0001 running oss1 not on home host");
-    browser.wait_for_text("#failovers", "oss2 → oss1 oss2 stopped responding");
+    browser.wait_for_text("#groups", "testfs0-OST0001 running oss1");
+    browser.assert_text("#groups", "testfs0-OST0001 running oss1 not on home host");
+    browser.wait_for_text("#failovers", "oss2 → oss1");
+    browser.assert_text("#failovers", "oss2 → oss1 oss2 stopped responding");
     assert_eq!(
         browser.eval("document.activeElement.value", ""),
         "half typed",

@@ -158,6 +158,18 @@ impl Browser {
         );
     }
 
+    /// Waits until the page has an element that matches `xpath`.
+    #[track_caller]
+    pub fn wait_for_element(&self, xpath: &str) {
+        wait(xpath, || self.has(xpath).then_some(()));
+    }
+
+    #[track_caller]
+    pub fn assert_text(&self, selector: &str, text: &str) {
+        let shown = self.text(selector);
+        assert!(shown.contains(text), "{text:?} not found in {selector} at {}: {shown}", self.address());
+    }
+
     fn keys(&self, keys: &str) {
         let strokes: Vec<_> = keys
             .chars()
@@ -200,15 +212,20 @@ impl Browser {
     /// Like [`Self::press`], within the element that the XPath `scope` selects.
     #[track_caller]
     pub fn press_in(&self, scope: &str, name: &str) {
-        self.eval("window.left = true", "");
-        self.reach(
+        self.press_element(
             &format!(r#"({scope}//a|{scope}//button[not(@disabled)])[(normalize-space()="{name}" and not(ancestor::thead)) or (@aria-label|@title)="{name}"]"#),
-            self.input,
         );
+    }
+
+    /// Activates the first link or button that matches `xpath` and waits for the next page to load.
+    #[track_caller]
+    pub fn press_element(&self, xpath: &str) {
+        self.eval("window.left = true", "");
+        self.reach(xpath, self.input);
         if self.input == Input::Keyboard {
             self.keys(ENTER);
         }
-        wait(name, || (self.eval("!window.left && document.readyState", "") == "complete").then_some(()));
+        wait(xpath, || (self.eval("!window.left && document.readyState", "") == "complete").then_some(()));
     }
 
     #[track_caller]

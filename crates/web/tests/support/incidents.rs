@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::job_files::{STORM_JOB, start_storm};
 use super::journal::{self, ERROR, WARNING};
 use super::lustre_files::{Fault, set_fault, write};
+use super::page::is_alert;
 use super::site::Site;
 
 /// The incidents refer to targets and servers that a site has only with this number of OSTs.
@@ -77,20 +78,61 @@ impl Incident {
         Duration::from_secs(if self == Self::MetadataStorm { 120 } else { 60 })
     }
 
-    /// Returns the XPath of the dashboard's entry that names the whole cause.
+    /// Returns the kind of fault and the subject of the alert that is the incident's cause.
+    fn fault_and_subject(self) -> (&'static str, &'static str) {
+        match self {
+            Self::SlowOst => ("target_slow", "scratch-OST0002"),
+            Self::StalledOst => ("target_stalled", "scratch-OST0003"),
+            Self::MetadataStorm => ("job_storm", "testfs0-MDT0000"),
+            Self::FullOst => ("target_full", "scratch-OST0009"),
+            Self::ServerCrash => ("server_down", "mds2"),
+            Self::SilentObserver => ("observer_silent", "oss11"),
+            Self::FailingDisk => ("storage", "oss12"),
+            Self::ArchiveFull => ("archive_paused", "testfs0"),
+        }
+    }
+
+    /// Returns whether the web UI has all the facts of [`Self::cause`], and treats them as the cause of an
+    /// incident.
+    pub fn is_diagnosed(self, site: &Site<'_>) -> bool {
+        let status = site.page.site_status();
+        let [alerts, incidents, targets] =
+            ["alerts", "incidents", "targets"].map(|list| status[list].as_array().unwrap());
+
+        // The server is down before its target has failed over.
+        let has_failed_over = targets.iter().any(|target| {
+            target["name"] == "testfs0-MDT0001" && target["server"] == "mds1" && target["recovering"] == true
+        });
+        if self == Self::ServerCrash && !has_failed_over {
+            return false;
+        }
+
+        // The first alerts are weaker: the kernel logs I/O errors before the RAID reports the disk, and the
+        // archive is paused for one mover before it is for all.
+        let key_part = match self {
+            Self::FailingDisk => "sdc",
+            Self::ArchiveFull => "critical",
+            _ => "",
+        };
+        let (fault, subject) = self.fault_and_subject();
+        alerts.iter().any(|alert| {
+            is_alert(alert, fault, key_part)
+                && alert["subject"] == subject
+                && incidents.iter().any(|incident| incident["alerts"][0] == alert["key"])
+        })
+    }
+
+    /// Returns the XPath of the dashboard's entry whose cause has the incident's subject.
     pub fn entry(self) -> String {
-        entry_with(&self.cause())
+        let (_, subject) = self.fault_and_subject();
+        format!(r#"//ul[@id="incidents"]/li[.//p[@class="cause"]/a[.="{subject}"]]"#)
     }
 
-    /// Like [`Self::entry`], but still matches when the incident has progressed.
-    pub fn subject_entry(self) -> String {
-        entry_with(&self.cause()[..1])
+    /// Returns the XPath of that entry if it has all texts of [`Self::cause`].
+    pub fn entry_with_cause(self) -> String {
+        let conditions = self.cause().map(|text| format!(r#"[contains(., "{text}")]"#));
+        format!(r#"{}[.//p[@class="cause"]{}]"#, self.entry(), conditions.concat())
     }
-}
-
-fn entry_with(texts: &[&str]) -> String {
-    let conditions: Vec<_> = texts.iter().map(|text| format!(r#"[contains(., "{text}")]"#)).collect();
-    format!(r#"//ul[@id="incidents"]/li[.//p[@class="cause"]{}]"#, conditions.concat())
 }
 
 /// Turns a device mapper device into a logical volume on a RAID 6 whose disk `sdc` has failed.

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use harness::{Process, TestDirectory};
+use harness::{Process, TestDirectory, Value};
 
 use super::{curl, logged, program, spawn, wait};
 
@@ -105,7 +105,38 @@ impl WebUi {
         self.request(path, &["--oauth2-bearer", &self.token, "-d", form])
     }
 
-    /// Waits until the page at `path` contains `text`, and returns the page.
+    /// Returns the alerts, incidents and targets from the JSON API.
+    pub fn site_status(&self) -> Value {
+        let answer = self.get("/api/v1/site");
+        let (_, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut envelope: Value = serde_json::from_str(body).unwrap();
+        envelope["response"].take()
+    }
+
+    /// Waits for an alert about this kind of fault whose key contains `key_part`. A key consists of the
+    /// alert's subsystem, subject, severity and rule. All pages that are requested afterwards have the alert.
+    #[track_caller]
+    pub fn wait_for_alert(&self, fault: &str, key_part: &str) {
+        wait(&format!("the alert {fault} with the key `{key_part}`"), || {
+            let status = self.site_status();
+            let mut alerts = status["alerts"].as_array()?.iter();
+            alerts.any(|alert| is_alert(alert, fault, key_part)).then_some(())
+        });
+    }
+
+    /// Waits until `count` rows of a table on the HA page have this state, and returns the page. `table` is
+    /// the table's id.
+    #[track_caller]
+    pub fn wait_for_ha_states(&self, table: &str, state: &str, count: usize) -> String {
+        wait(&format!("{count} {table} in the state {state}"), || {
+            let page = self.get("/ha");
+            let (rows, _) = page.split_once(&format!(" id=\"{table}\""))?.1.split_once("</section>")?;
+            (rows.matches(&format!(">{state}</span>")).count() == count).then_some(page)
+        })
+    }
+
+    /// Waits until the page at `path` contains `text`, and returns the page. Wait for a name, a state or a
+    /// value, and assert a sentence afterwards.
     #[track_caller]
     pub fn wait_for_text(&self, path: &str, text: &str) -> String {
         self.wait_for_all(path, &[text])
@@ -119,4 +150,9 @@ impl WebUi {
         let Some(page) = found else { panic!("{texts:?} not found in {path}: {}", self.get(path)) };
         page
     }
+}
+
+/// Returns whether an alert of the JSON API is about this kind of fault and has `key_part` in its key.
+pub fn is_alert(alert: &Value, fault: &str, key_part: &str) -> bool {
+    alert["fault"] == fault && alert["key"].as_str().is_some_and(|key| key.contains(key_part))
 }
